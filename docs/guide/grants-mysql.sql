@@ -10,6 +10,9 @@ create user if not exists sekali_reader@'%' account lock;
 grant select on webhook_schema to sekali_receiver@'%';
 grant select, insert on webhook_payloads to sekali_receiver@'%';
 grant select, insert on webhook_deliveries to sekali_receiver@'%';
+-- Only to redrive an unusable event that then gets another id, entity or time. The database's owner can do that without them:
+-- grant update (scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, type_rank) on webhook_inbox to sekali_receiver@'%';
+-- grant delete on webhook_positions to sekali_receiver@'%';
 -- Only for sources with mode = "sync", whose deliveries are answered after their rows are written:
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver@'%';
 grant select, insert on webhook_attempts to sekali_receiver@'%';
@@ -83,6 +86,8 @@ grant select, delete,
     on webhook_inbox to sekali_keeper@'%';
 grant select, delete on webhook_row_keys to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
+-- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
+grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper@'%';
 -- Erasing an entity replaces its id everywhere.
 grant select, insert on webhook_erasure_key to sekali_keeper@'%';
 grant select, insert, update on webhook_erasures to sekali_keeper@'%';

@@ -52,6 +52,9 @@ grant select, insert, update, delete on webhook_nodes, webhook_outages, webhook_
 -- Late events of erased entities keep no body.
 grant select on webhook_erasure_key, webhook_erasures to sekali_receiver;
 grant update (count) on webhook_rejections to sekali_receiver;
+-- Only to redrive an unusable event that then gets another id, entity or time. The database's owner can do that without them:
+-- grant update (scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, type_rank) on webhook_inbox to sekali_receiver;
+-- grant delete on webhook_positions to sekali_receiver;
 -- Only for sources with mode = "sync", whose deliveries are answered after their rows are written:
 -- grant update (outcome, reason, http_status) on webhook_deliveries to sekali_receiver;
 -- Add the grants that effects need on your own tables:
@@ -70,6 +73,8 @@ grant update (processing_status, status_reason, response, error_message, next_at
     on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
 grant select, delete on webhook_row_keys, webhook_missing to sekali_keeper;
+-- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
+grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper;
 -- Erasing an entity replaces its id everywhere.
 grant select, insert on webhook_erasure_key to sekali_keeper;
 grant select, insert, update on webhook_erasures to sekali_keeper;

@@ -147,6 +147,18 @@ impl Admin {
         seq: i64,
         force: bool,
     ) -> Result<(), Problem> {
+        let event = self
+            .store
+            .read(ShowEvent {
+                id: format!("#{seq}"),
+                source: None,
+            })
+            .await?
+            .event;
+        if sekali_ops::bulk::is_unusable(&event) {
+            actions::readmit_event(&self.store, actor, &self.sources, seq).await?;
+            return Ok(());
+        }
         let note = actor.note(if force { "replayed" } else { "redriven" });
         Ok(actions::redrive_event(&self.store, actor, seq, force, note).await?)
     }

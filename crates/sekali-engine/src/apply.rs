@@ -202,6 +202,9 @@ impl Worker {
         }
         let mut usable = Vec::with_capacity(planned.usable.len());
         for prepared in planned.usable {
+            if let Some(own) = prepared.excluded {
+                prepared.source.log_exclusion(own);
+            }
             match self.fits.refusal(&prepared) {
                 Some(hold) => self.hold(&prepared, leases, hold, Duration::ZERO).await,
                 None => usable.push(prepared),

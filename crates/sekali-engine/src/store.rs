@@ -88,3 +88,6 @@ pub use summaries::{
     EventSummary, RECENT_EVENTS, history, read_event, recent_events, recent_until,
 };
 pub use variants::VariantRow;
+
+pub use inbox::discard_reconciled;
+pub(crate) use inbox::readmit;

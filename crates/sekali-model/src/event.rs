@@ -145,6 +145,8 @@ pub struct NewEvent {
     pub traceparent: Option<String>,
     /// Its initial state.
     pub initial_state: InitialState,
+    /// Names the field that makes it a dead letter, if one does.
+    pub problem: Option<String>,
 }
 
 /// The settings of a source that the inbox needs.
@@ -160,11 +162,23 @@ pub struct Sender {
     /// The rules of its preset that change ids or relax the replay guard.
     #[doc(hidden)]
     pub id_rules: Vec<MapRule>,
+    /// Whether events may also come from its provider's API.
+    #[doc(hidden)]
+    pub has_api: bool,
 }
 
 /// Returns the id of a variant that an operator accepted.
 pub fn variant_id(id: &str, payload_hash: &Hash) -> String {
     format!("{id}#{}", hex::encode(&payload_hash[..8]))
+}
+
+/// Returns the id of a webhook that replaces a reconciled event.
+pub fn webhook_id(id: &str) -> String {
+    const SUFFIX: &str = "#webhook";
+    format!(
+        "{}{SUFFIX}",
+        &id[..id.floor_char_boundary(MAX_KEY_BYTES - SUFFIX.len())]
+    )
 }
 
 /// Appends a suffix that distinguishes events with the same id. The id stays in front, because stored events are looked

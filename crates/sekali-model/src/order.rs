@@ -23,6 +23,7 @@ pub mod owner;
 pub mod row;
 pub mod shared;
 pub mod sort_key;
+pub mod states;
 pub mod tick;
 
 /// An event's position in its entity's order.

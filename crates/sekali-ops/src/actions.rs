@@ -8,7 +8,8 @@ use std::sync::Arc;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::restore;
-use sekali_engine::sources::source::Source;
+use sekali_engine::admit::readmit::{Readmit, Readmitted};
+use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
@@ -41,6 +42,23 @@ pub async fn redrive_event(
         .commit(store, action, &format!("#{seq}"), change)
         .await?;
     Ok(())
+}
+
+/// Reads an unusable event again under the current configuration, and queues it.
+pub async fn readmit_event(
+    store: &Store,
+    actor: &Actor,
+    sources: &Sources,
+    seq: i64,
+) -> Result<Readmitted> {
+    let change = Readmit {
+        sources: sources.clone(),
+        seq,
+        note: actor.note("read again and redriven"),
+    };
+    actor
+        .commit(store, "event.redrive", &format!("#{seq}"), change)
+        .await
 }
 
 /// Dismisses a dead letter. The actor must give a reason.

@@ -14,7 +14,7 @@ use sekali_model::reason::{Reason, Status};
 use crate::actor::Actor;
 use crate::display::format::counted;
 use crate::messages::{ChangeMessages, ListMessages, MessageAction, RetryMessages};
-use crate::reports::{ListEvents, NextRetryable, RetryBounds, Retryable};
+use crate::reports::{EventRow, ListEvents, NextRetryable, RetryBounds, Retryable};
 
 /// The most events or messages that one transaction changes.
 pub const BATCH_LEN: usize = 200;
@@ -86,7 +86,9 @@ impl Selection {
     /// Returns the first sequence numbers, and the selection that remains. A page may be empty without being the last.
     async fn split_first(self, store: &Store) -> Result<(Vec<i64>, Option<Self>)> {
         match self {
-            Self::Events { filter, before } => Ok((matching(store, filter, before).await?, None)),
+            Self::Events { filter, before } => {
+                Ok((matching(store, filter, before, |_| true).await?, None))
+            }
             Self::DeadMessages { destination, after } => {
                 let list = ListMessages {
                     destination: destination.clone(),
@@ -117,7 +119,12 @@ impl Selection {
 }
 
 /// Returns the sequence numbers of all matching events, oldest first. `ListEvents` returns the newest first, so all pages are read.
-async fn matching(store: &Store, filter: EventFilter, before: Option<i64>) -> Result<Vec<i64>> {
+async fn matching(
+    store: &Store,
+    filter: EventFilter,
+    before: Option<i64>,
+    is_wanted: fn(&EventRow) -> bool,
+) -> Result<Vec<i64>> {
     let mut list = ListEvents {
         filter,
         before_seq: before,
@@ -126,13 +133,23 @@ async fn matching(store: &Store, filter: EventFilter, before: Option<i64>) -> Re
     let mut seqs = Vec::new();
     loop {
         let page = store.read(list.clone()).await?;
-        seqs.extend(page.events.iter().map(|event| event.seq));
+        seqs.extend(
+            page.events
+                .iter()
+                .filter(|event| is_wanted(event))
+                .map(|event| event.seq),
+        );
         if page.next.is_none() {
             seqs.reverse();
             return Ok(seqs);
         }
         list.before_seq = page.next;
     }
+}
+
+/// Lists the dead letters that match a filter and must be read again before they can run, oldest first.
+pub async fn unusable(store: &Store, filter: EventFilter) -> Result<Vec<i64>> {
+    matching(store, filter, None, is_unusable).await
 }
 
 /// The result of a bulk action.
@@ -268,4 +285,12 @@ async fn in_batches<F: Future<Output = Result<usize>>>(
         }
     }
     Ok(result)
+}
+
+/// Returns whether a plain redrive cannot help an event, because admission could not read it or read too little.
+pub fn is_unusable(event: &EventRow) -> bool {
+    let lacks_identity = [Reason::EntityMissing, Reason::PositionMissing]
+        .iter()
+        .any(|reason| event.reason.as_deref() == Some(reason.code()));
+    event.status == Status::DeadLetter.code() && (event.attempts == 0 || lacks_identity)
 }

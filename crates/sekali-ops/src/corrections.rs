@@ -4,7 +4,7 @@ use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::outbox::wake;
-use sekali_engine::store::{operator_attempt, read_state, row_keys};
+use sekali_engine::store::{discard_reconciled, operator_attempt, read_state, row_keys};
 use sekali_model::event::{Delivery, EntityKey};
 use sekali_model::reason::{Reason, Status};
 
@@ -194,7 +194,9 @@ pub struct AcceptVariant {
     pub event: Box<sekali_model::event::Delivery>,
 }
 
-const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and decision is null and body is not null";
+const ACCEPT: &str = "update webhook_variants set decision = 'accepted' where id = ? and coalesce(decision, 'reconciled') = 'reconciled' and body is not null";
+const RECONCILED: &str =
+    "select v.inbox_seq from webhook_variants v where v.id = ? and v.decision = 'reconciled'";
 
 /// Marks a variant as needing no action. It is kept as evidence.
 #[derive(Clone, Copy, Debug)]
@@ -234,6 +236,16 @@ impl Transaction for AcceptVariant {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
         conn.wake_nodes().await?;
+        // It is the same event in another rendering, so only one of the two may run.
+        if let Some(seq) = conn
+            .query_value(RECONCILED, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+            && !discard_reconciled(conn, seq).await?
+        {
+            let problem = "this variant is the same event as the provider's API listed, which is not a dead letter or has partly run".into();
+            return Err(Error::Conflict { problem });
+        }
         if conn
             .execute(ACCEPT, &[self.id.into()])
             .await

@@ -4,12 +4,13 @@
 //! find it in `receiver`, `queues` or `sources`, and list it in `docs/guide/status.md`.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::sources::source::SourceDefinition;
+use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_engine::store::{PausedDestinations, PausedRow, ReadRefusedSources, Stall, read_stalls};
 use tokio::sync::watch;
 
@@ -17,7 +18,8 @@ use crate::fields::ReadVanishedFields;
 use crate::nodes::{NodeReport, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
-    Completeness, Depth, ReadAlertConditions, ReadDepth, ReadFailing, read_completeness,
+    Completeness, Depth, FindAllExcluded, ReadAlertConditions, ReadDepth, ReadFailing,
+    read_completeness,
 };
 use crate::traffic::Traffic;
 
@@ -60,6 +62,8 @@ pub struct WatchedSource {
     loses_refused: bool,
     /// The expiry of each secret that has one, in milliseconds UTC.
     secret_ends: Vec<Option<i64>>,
+    /// The source itself, if it runs the events of only one environment.
+    exclusive: Option<Arc<Source>>,
 }
 
 impl From<&SourceDefinition> for WatchedSource {
@@ -68,6 +72,11 @@ impl From<&SourceDefinition> for WatchedSource {
             id: source.id.clone(),
             has_api: source.api.is_some(),
             loses_refused: source.loses_refused(),
+            exclusive: source
+                .has_one_environment()
+                .then(|| Source::without_secrets(source.clone()).ok())
+                .flatten()
+                .map(Arc::new),
             secret_ends: source
                 .secrets
                 .iter()
@@ -135,6 +144,16 @@ impl Health {
             store.read(ReadRefusedSources).await?,
             store.read(ReadFailing).await?,
         );
+        for source in settings
+            .sources
+            .iter()
+            .filter_map(|source| source.exclusive.as_ref())
+        {
+            let found = store.read(FindAllExcluded(source.clone())).await?;
+            health
+                .problems
+                .extend(found.map(|found| sources::all_excluded(source, &found)));
+        }
         health.judge_receiver(store, settings, nodes).await;
         health.judge_queues(settings, &conditions, failing, is_alerted);
         health.judge_sources(

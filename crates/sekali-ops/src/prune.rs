@@ -3,11 +3,11 @@
 //! Keys are kept much longer than payloads, so a duplicate is still detected after the payload is pruned. Pending
 //! events, entities and tombstones are never deleted.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Delete, Rows, Select};
+use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Rows, Select};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
 /// Retention periods in milliseconds. `None` means forever.
@@ -230,6 +230,7 @@ impl Transaction for Prune {
             .expired(conn, KEYS, next.keys, |retention| retention.keys_ms, now)
             .await?;
         next.keys = end;
+        remember_pruned(conn, &expired).await?;
         delete_positions(conn, &expired).await?;
         // An erased event has no payload row, so the payload scan missed its variants.
         pruned.variants += delete(conn, &DELETE_VARIANTS, &expired).await?;
@@ -358,4 +359,42 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
         .await
         .step(Prune::STEP)
         .map(drop)
+}
+
+static ARRIVALS: Select = Select::new("source, received_at", "webhook_inbox", "seq = {0}", ID);
+static NEW_SOURCE: Insert = Insert::new(
+    "webhook_reconciliations",
+    &[("source", Kind::Key), ("api_host", Kind::Key)],
+    OnConflict::Ignore,
+);
+
+/// Records up to when each source's keys are pruned. Otherwise their events would look lost to `reconcile` once the retention is raised.
+async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
+    const RAISE: &str = "update webhook_reconciliations set pruned_until = ? where source = ? and coalesce(pruned_until, 0) < ?";
+    if ids.is_empty()
+        || !conn
+            .may("insert", "webhook_reconciliations")
+            .await
+            .step(Prune::STEP)?
+    {
+        return Ok(());
+    }
+    let rows: Rows<'_> = ids.iter().copied().collect();
+    let found = conn.select_all(&ARRIVALS, &rows, |_, row| {
+        Ok((row.get("source")?, row.get("received_at")?))
+    });
+    let mut arrivals: Vec<(String, i64)> = found.await.step(Prune::STEP)?;
+    arrivals.sort_unstable();
+    // The last arrival of each source is the one that stays in the map.
+    for (source, at) in BTreeMap::from_iter(arrivals) {
+        let mut rows = Rows::with_capacity(2, 1);
+        rows.push([Value::Text(&source), Value::Text("")]);
+        conn.change(BulkWrite::insert(&NEW_SOURCE, rows))
+            .await
+            .step(Prune::STEP)?;
+        conn.execute(RAISE, &[at.into(), Value::Text(&source), at.into()])
+            .await
+            .step(Prune::STEP)?;
+    }
+    Ok(())
 }

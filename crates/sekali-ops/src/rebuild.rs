@@ -25,6 +25,7 @@ mod index;
 mod parents;
 mod report;
 mod sort;
+mod states;
 mod store;
 mod write;
 

@@ -1,7 +1,8 @@
 //! Finds webhooks that never came, by comparing a provider's log with the inbox.
 //!
 //! A run pages through the log (`pages`), identifies each item as if it had been delivered (`listed`), and looks its
-//! ids up (`compare`). To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
+//! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`).
+//! To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
 //! Admission's unique key keeps each event from being applied twice, so a run can be killed or repeated at any point.
 //!
 //! No provider has code of its own. To add one, describe its API in its preset: see [`sekali_verify::api`].
@@ -15,20 +16,25 @@ use sekali_engine::receive::fetch::{FetchClient, FetchPolicy};
 use sekali_engine::sources::source::{ReconcileSettings, Source};
 use sekali_model::clock::millis;
 use sekali_model::error::{chain, storable};
+use sekali_model::pattern::matches_pattern;
 use sekali_verify::Settings;
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 
+use rest::Rest;
 use store::{FinishRun, LeaseRun, RenewRun, RunLease, RunStart};
 
 mod auth;
 mod client;
 mod compare;
+mod evidence;
 mod fill;
 mod item;
 mod listed;
+mod obstacles;
 mod pages;
 mod report;
+mod rest;
 mod setup;
 mod store;
 
@@ -75,10 +81,14 @@ pub struct RunOptions {
     pub include: Vec<Obstacle>,
     /// Whether events without an id of the provider run all effects, at the risk of running them twice.
     pub all_effects: bool,
+    /// How many pages to read, if not `reconcile.max_pages`.
+    pub max_pages: Option<u32>,
+    /// How long to read, if not `reconcile.max_time`.
+    pub max_time: Option<Duration>,
 }
 
 impl Reconciler {
-    /// Runs once, after any other run for this source has ended.
+    /// Runs once, after any other run for this source has ended. If the last call with these options reached a limit, it continues that.
     pub async fn run(
         &self,
         store: &Store,
@@ -86,17 +96,21 @@ impl Reconciler {
         progress: OnProgress<'_>,
     ) -> Result<Report> {
         let lease = self.new_lease();
-        let now_ms = loop {
+        let leased = loop {
             match self.take(store, &lease, Duration::ZERO).await? {
-                RunStart::Leased { now_ms, .. } => break now_ms,
+                RunStart::Leased(leased) => break leased,
                 RunStart::Wait(_) => progress(Progress::WaitingForOtherRun),
             }
             sleep(Duration::from_millis(500)).await;
         };
-        let report = while_leased(
+        let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
+        let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
+        let rest = Rest::decode(leased.manual_rest.as_deref())
+            .filter(|rest| rest.is_asked_for(since, until, options.fill));
+        let result = while_leased(
             store,
             &lease,
-            compare::run(self, store, options, now_ms, progress),
+            compare::run(self, store, options, &leased, rest, progress),
         )
         .await;
         store
@@ -104,9 +118,10 @@ impl Reconciler {
                 lease,
                 checked_until: None,
                 problem: None,
+                rest: rest_of(&result),
             })
             .await?;
-        report
+        result.map(|(report, _)| report)
     }
 
     /// Runs on the source's schedule, taking turns with other nodes. Returns only if there is no schedule.
@@ -131,16 +146,15 @@ impl Reconciler {
     /// Returns how long to wait before the next try.
     async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
         let lease = self.new_lease();
-        let (now_ms, checked_until) = match self.take(store, &lease, every).await? {
-            RunStart::Leased {
-                now_ms,
-                checked_until,
-            } => (now_ms, checked_until),
+        let leased = match self.take(store, &lease, every).await? {
+            RunStart::Leased(leased) => leased,
             RunStart::Wait(wait) => return Ok(wait),
         };
-        let overlap = millis(self.settings.overlap);
+        let (now_ms, overlap) = (leased.now_ms, millis(self.settings.overlap));
         let first_since = now_ms - millis(FIRST_WINDOW.min(self.api.keeps.0));
-        let checked_until = checked_until.unwrap_or(first_since.saturating_add(overlap));
+        let checked_until = leased
+            .checked_until
+            .unwrap_or(first_since.saturating_add(overlap));
         let until_ms = now_ms - self.settings.margin.or(self.api.lag).map_or(0, millis);
         let options = RunOptions {
             since_ms: (checked_until - overlap).min(until_ms),
@@ -148,14 +162,19 @@ impl Reconciler {
             fill: self.settings.fill,
             ..RunOptions::default()
         };
-        let report = while_leased(
+        let rest = Rest::decode(leased.scheduled_rest.as_deref());
+        let progress = |progress| {
+            tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
+        };
+        let result = while_leased(
             store,
             &lease,
-            compare::run(self, store, &options, now_ms, &drop),
+            compare::run(self, store, &options, &leased, rest, &progress),
         )
         .await;
-        let (checked_until, problem) = match &report {
-            Ok(report) => (until_ms, report.gap.clone()),
+        let (checked_until, problem) = match &result {
+            Ok((report, None)) => (report.until.min(until_ms), report.gap.clone()),
+            Ok((report, Some(_))) => (checked_until, report.unknown.clone()),
             Err(error) => (checked_until, Some(storable(&chain(error)))),
         };
         store
@@ -163,10 +182,19 @@ impl Reconciler {
                 lease,
                 checked_until: Some(checked_until),
                 problem,
+                rest: rest_of(&result),
             })
             .await?;
-        report?.log();
+        result?.0.log();
         Ok(every)
+    }
+
+    /// Returns whether the endpoint subscribes to an event type.
+    fn subscribes_to(&self, event_type: &str) -> bool {
+        self.settings
+            .types
+            .iter()
+            .any(|pattern| matches_pattern(pattern, event_type))
     }
 
     fn new_lease(&self) -> RunLease {
@@ -194,12 +222,17 @@ impl Reconciler {
     }
 }
 
+/// Encodes what a run has left. After a failure the next run starts anew, since the provider's cursor may have expired.
+fn rest_of(result: &Result<(Report, Option<Rest>)>) -> Option<String> {
+    result.as_ref().ok()?.1.as_ref()?.encode()
+}
+
 /// Renews a lease while `work` runs, and cancels the work if the lease is lost.
-async fn while_leased(
+async fn while_leased<T>(
     store: &Store,
     lease: &RunLease,
-    work: impl Future<Output = Result<Report>>,
-) -> Result<Report> {
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
     let renew = async {
         loop {
             sleep(RunLease::DURATION / 5).await;

@@ -6,6 +6,7 @@ mod current;
 mod database_warnings;
 mod depth;
 mod destination;
+mod environments;
 mod failing;
 mod handovers;
 mod handshakes;
@@ -43,3 +44,6 @@ pub use outcome::{BulkOutcome, ReadReplayOutcome, RetryReceipt};
 pub use rejected::{FindRejected, ListRejected, RejectedRow};
 pub use replay_preview::ReplayPreview;
 pub use row_order::row_order_warnings;
+
+pub use environments::recent_environments;
+pub(crate) use environments::{AllExcluded, FindAllExcluded};

@@ -46,6 +46,8 @@ pub struct Api {
     /// Whether listed events lack the tenant that their webhooks carry.
     #[serde(default)]
     pub omits_tenant: bool,
+    /// The request header that names a tenant, if each tenant has a log of its own.
+    pub tenant_header: Option<String>,
     /// The log of what was sent.
     pub log: Log,
     /// The request that makes the provider deliver an event again.
@@ -138,6 +140,10 @@ pub struct Log {
     pub redacted: Option<String>,
     /// A value that shows that the payload is only a placeholder.
     pub placeholder: Option<Pointer>,
+    /// A flag that is true if the item repeats an earlier delivery.
+    pub redelivery: Option<Pointer>,
+    /// The version of the API in which a payload is rendered, in that payload.
+    pub api_version: Option<Pointer>,
 }
 
 /// A request. All of its texts are templates.

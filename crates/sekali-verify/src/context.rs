@@ -162,6 +162,7 @@ impl<'o> VerificationContext<'o, '_> {
             Part::UrlUnescaped => unescaped(inputs.url).into(),
             Part::Path => Bytes::copy_from_slice(request.path().as_bytes()),
             Part::Target => Bytes::copy_from_slice(split_authority(request.url).1.as_bytes()),
+            Part::TargetEncoded => encoded_target(split_authority(request.url).1).into(),
             Part::FormSorted => sorted(self.lazy.form()).into(),
             Part::Key => inputs.key.cloned().unwrap_or_default(),
             Part::BodySha256Hex => hex::encode(Sha256::digest(body)).into(),
@@ -185,6 +186,10 @@ impl<'o> VerificationContext<'o, '_> {
                 }
             }
             Part::Query(name) => self.required(&RequestField::Query(name.clone()))?,
+            Part::QueryLowercase(name) => self
+                .required(&RequestField::Query(name.clone()))?
+                .to_ascii_lowercase()
+                .into(),
             Part::Form(name) => self.required(&RequestField::Form(name.clone()))?,
             Part::Json(pointer) => self.required(&RequestField::Json(pointer.clone()))?,
             Part::JsonOrEmpty(pointer) => {
@@ -346,6 +351,39 @@ fn minified(json: &[u8]) -> Vec<u8> {
         text.push(byte);
     }
     text
+}
+
+/// Applies JavaScript's `querystring.escape` to the query, and then its `encodeURI` to the whole: `/a?b=1` becomes `/a?b%253D1`.
+fn encoded_target(target: &str) -> String {
+    use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+    const QUERY: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'_')
+        .remove(b'.')
+        .remove(b'!')
+        .remove(b'~')
+        .remove(b'*')
+        .remove(b'\'')
+        .remove(b'(')
+        .remove(b')');
+    const URI: &AsciiSet = &QUERY
+        .remove(b';')
+        .remove(b',')
+        .remove(b'/')
+        .remove(b'?')
+        .remove(b':')
+        .remove(b'@')
+        .remove(b'&')
+        .remove(b'=')
+        .remove(b'+')
+        .remove(b'$')
+        .remove(b'#');
+    let escaped = match target.split_once('?') {
+        Some((path, "")) => path.to_owned(),
+        Some((path, query)) => format!("{path}?{}", utf8_percent_encode(query, QUERY)),
+        None => target.to_owned(),
+    };
+    utf8_percent_encode(&escaped, URI).to_string()
 }
 
 #[cfg(test)]

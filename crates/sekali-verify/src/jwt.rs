@@ -55,6 +55,17 @@ impl Jwt {
         })
     }
 
+    /// Returns the certificates in its header, each in base64.
+    pub(crate) fn certificates(&self) -> Option<Vec<String>> {
+        let header = Json::parse(&self.header).ok()?;
+        let Json::Array(all) = find(&header, "x5c")? else {
+            return None;
+        };
+        all.iter()
+            .map(|one| one.as_str().map(str::to_owned))
+            .collect()
+    }
+
     pub(crate) fn claims(&self) -> Option<Json<'_>> {
         Json::parse(&self.claims).ok()
     }
@@ -81,12 +92,17 @@ impl Jwt {
                     .is_ok()
             }
             ("ES256", "EC") if member(key, "crv") == Some("P-256") => {
-                let point = [vec![4], part("x")?, part("y")?].concat();
-                let key = UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point);
-                key.verify(&self.signed, &self.signature).is_ok()
+                self.verify_with_point(&[vec![4], part("x")?, part("y")?].concat())
             }
             _ => false,
         })
+    }
+
+    /// Verifies an ES256 signature with an uncompressed point on P-256.
+    pub(crate) fn verify_with_point(&self, point: &[u8]) -> bool {
+        UnparsedPublicKey::new(&signature::ECDSA_P256_SHA256_FIXED, point)
+            .verify(&self.signed, &self.signature)
+            .is_ok()
     }
 
     /// Verifies the signature with a shared secret.

@@ -198,7 +198,7 @@ pub(crate) fn decode_base64(text: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Finds the key in a SubjectPublicKeyInfo: SEQUENCE { algorithm SEQUENCE, key BIT STRING }.
-fn public_key_bits(der: &[u8]) -> Option<&[u8]> {
+pub(crate) fn public_key_bits(der: &[u8]) -> Option<&[u8]> {
     const SEQUENCE: u8 = 0x30;
     const BIT_STRING: u8 = 0x03;
     let (info, rest) = der_value(der, SEQUENCE)?;

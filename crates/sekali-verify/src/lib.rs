@@ -51,6 +51,7 @@ mod secret;
 mod settings;
 mod sign;
 mod signature;
+mod signed_payload;
 mod span;
 mod structured;
 mod times;
@@ -69,9 +70,9 @@ pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 pub use preset::{
-    AnswerRules, EntityNaming, FieldKind, MapRule, Missing, PayloadObject, Payloads, Preset,
-    PresetRules, Progress, Repeats, Retries, RetryTimestamp, Revision, SettingRule, Tick, Unusable,
-    Vectors, Verb, signs_places, singular,
+    AnswerRules, EntityNaming, Environment, EnvironmentMark, FieldKind, MapRule, Missing,
+    PayloadObject, PayloadStates, Payloads, Preset, PresetRules, Progress, Repeats, Retries,
+    RetryTimestamp, Revision, SettingRule, Tick, Unusable, Vectors, Verb, signs_places, singular,
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use rejection::Rejection;
@@ -84,6 +85,8 @@ pub use scheme::{
 pub use secret::{Secret, WeakSecret};
 pub use settings::Settings;
 pub use sign::{CannotSign, Outgoing};
+#[doc(hidden)]
+pub use signed_payload::SignedPayload;
 pub use span::Span;
 pub use times::{NumberUnit, WrittenTime, parse_any, parse_time};
 pub use timestamp::Stale;

@@ -21,14 +21,16 @@ use crate::span::Span;
 use crate::timestamp::Window;
 
 mod entities;
+mod environment;
 mod files;
 mod generic;
 mod payloads;
 mod rules;
 
 pub use entities::{EntityNaming, singular};
+pub use environment::{Environment, EnvironmentMark};
 use files::FILES;
-pub use payloads::{FieldKind, Missing, PayloadObject, Payloads};
+pub use payloads::{FieldKind, Missing, PayloadObject, PayloadStates, Payloads};
 pub use rules::{MapRule, PresetRules, Progress, Repeats, Revision};
 
 /// Everything that is known about a provider.

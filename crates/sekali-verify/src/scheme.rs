@@ -15,12 +15,14 @@ use crate::json::Pointer;
 use crate::place::ValueSource;
 
 mod algorithm;
+mod chain;
 mod consistency;
 mod declaration;
 mod fetched_keys;
 mod message;
 
 pub use algorithm::{Algorithm, Coverage, Encoding, KeyForm};
+pub(crate) use chain::{ChainRules, ClaimRule};
 pub(crate) use declaration::{DeclarationError, FieldDeclaration};
 pub use fetched_keys::{JwtRules, KeyUrl, OutsideKeys};
 pub use message::{MessageParameter, MessageRules};
@@ -45,6 +47,7 @@ pub struct Scheme {
     pub(crate) jwt: Option<JwtRules>,
     pub(crate) keys: Option<OutsideKeys>,
     pub(crate) message: Option<MessageRules>,
+    pub(crate) chain: Option<ChainRules>,
 }
 
 impl Scheme {
@@ -57,6 +60,8 @@ impl Scheme {
     pub fn coverage(&self) -> Coverage {
         if let Some(rules) = &self.message {
             return rules.coverage();
+        } else if self.chain.is_some() {
+            return Coverage::Fields;
         }
         let covers = |part: &Part| match part {
             Part::Body
@@ -71,9 +76,13 @@ impl Scheme {
             | Part::BodyCrc32 => Coverage::Fields,
             // The payload of a GET is its query string.
             Part::Url | Part::UrlUnescaped | Part::Target if self.is_for_get() => Coverage::Body,
-            Part::Url | Part::UrlUnescaped | Part::Target | Part::Path | Part::Query(_) => {
-                Coverage::Url
-            }
+            Part::Url
+            | Part::UrlUnescaped
+            | Part::Target
+            | Part::TargetEncoded
+            | Part::Path
+            | Part::Query(_)
+            | Part::QueryLowercase(_) => Coverage::Url,
             _ => Coverage::Nothing,
         };
         let hashes_body = self.body_hash.is_some()
@@ -155,6 +164,8 @@ impl Scheme {
         match source {
             ValueSource::Header(name) | ValueSource::DecodedHeader(name) => self.signs_header(name),
             ValueSource::Query(_) => has_url,
+            // The document is the token's claims.
+            ValueSource::Body(_) if self.chain.is_some() => true,
             ValueSource::Tail(_) => has_url || self.signed.contains(&Part::Path),
             ValueSource::Nonce => self.message.is_some(),
             ValueSource::Form(name) => {
@@ -176,9 +187,9 @@ impl Scheme {
         }
     }
 
-    /// Returns whether the scheme fetches its keys from a URL.
+    /// Returns whether the scheme needs no secret, because it fetches its keys or gets them with the request.
     pub fn has_outside_keys(&self) -> bool {
-        self.keys.is_some()
+        self.keys.is_some() || self.chain.is_some()
     }
 
     /// Returns whether the scheme verifies with a public key, so that only the sender can sign.
@@ -241,6 +252,10 @@ pub enum Part {
     Lines(Vec<String>),
     /// The first scheme's signature of another part. Valid only in a handshake reply.
     Mac(Box<Part>),
+    /// The URL's path and query, with the query escaped and then the whole encoded, as Contentful signs it.
+    TargetEncoded,
+    /// A query parameter in lower case.
+    QueryLowercase(String),
 }
 
 impl Part {

@@ -20,6 +20,7 @@ use crate::timestamp::Window;
 use crate::verify::{Proof, Verify};
 
 mod attempt;
+mod chain;
 mod message;
 mod token;
 

@@ -59,7 +59,7 @@ pub struct InnerPlace {
 /// A delivery's body, decoded according to its source's [`Decode`].
 pub struct Opening<'a> {
     form: Pairs<'a>,
-    document: Cow<'a, [u8]>,
+    pub(crate) document: Cow<'a, [u8]>,
     xml: Option<String>,
 }
 

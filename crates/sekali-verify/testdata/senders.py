@@ -17,6 +17,10 @@ import re
 import subprocess
 import tempfile
 import urllib.parse
+from collections.abc import Iterator
+from typing import Any
+
+import app_store
 
 NOW = 1760000000
 MS = NOW * 1000
@@ -161,6 +165,24 @@ def client_state(key, body, url):
 
 def token_in_form(key, body, url):
     return None, f"{body}&token={key}"
+
+
+def paymob(key: str, body: str, url: str) -> str:
+    """The values of twenty fields of the transaction, in the order of their names."""
+    fields = json.loads(body)["obj"]
+    fields |= {"order": fields["order"]["id"]} | {f"source_data.{name}": value for name, value in fields["source_data"].items()}
+    names = sorted(fields.keys() - {"updated_at", "is_live", "source_data"})
+    return f"{url}?hmac={mac('sha512', key, *(json.dumps(fields[name]).strip(chr(34)) for name in names)).hex()}"
+
+
+def mercado_pago(key: str, _body: str, url: str) -> tuple[str, dict[str, str]]:
+    signature = mac("sha256", key, f"id:ord99;request-id:request-1;ts:{NOW};").hex()
+    return f"{url}?data.id=ORD99", {"x-signature": f"ts={NOW},v1={signature}"}
+
+
+def box(key: str, body: str, _url: str) -> dict[str, str]:
+    at = "2025-10-09T01:53:20-07:00"
+    return {"BOX-DELIVERY-TIMESTAMP": at, "BOX-SIGNATURE-PRIMARY": b64(mac("sha256", key, body, at))}
 
 
 SECRET = "fake-{}-secret-0001"
@@ -487,6 +509,108 @@ SENDERS = {
         ("urn:uuid:94ec", "Announce.coar-notify:ReviewAction", "https://repository.example.test/preprint/201203/421/", None),
         {"is_token": True, "type": "application/ld+json"},
     ),
+    "paystack": (
+        of_body("x-paystack-signature", "sha512"),
+        '{"event":"charge.success","data":{"id":302961,"domain":"live","status":"success","reference":"order-1","amount":10000,"currency":"NGN","channel":"card","paid_at":"2025-10-09T08:53:10.100Z"}}',
+        (None, "charge.success", "order-1", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "flutterwave": (
+        of_body("flutterwave-signature", encode=b64),
+        '{"webhook_id":"wbk_1","timestamp":1759999990100,"type":"charge.completed","data":{"id":"chg_1","reference":"order-1","amount":2500,"currency":"NGN","status":"pending"}}',
+        ("wbk_1", "charge.completed", "chg_1", "1759999990100"),
+        {},
+    ),
+    "checkout-com": (
+        of_body("Cko-Signature"),
+        '{"id":"evt_1","type":"payment_approved","created_on":"2025-10-09T08:53:10.100Z","data":{"id":"pay_1","reference":"order-1","amount":1999,"currency":"GBP","response_summary":"Approved"}}',
+        ("evt_1", "payment_approved", "pay_1", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "paymongo": (
+        stamped("Paymongo-Signature", "t={at},te=,li={sig}"),
+        '{"data":{"id":"evt_1","type":"event","attributes":{"type":"payment.paid","livemode":true,"created_at":1759999990,"data":{"id":"pay_1","type":"payment","attributes":{"status":"pending","amount":1999,"currency":"PHP","payment_intent_id":"order-1"}}}}}',
+        ("evt_1", "payment.paid", "pay_1", "1759999990"),
+        {},
+    ),
+    "cashfree": (
+        lambda key, body, url: {"x-webhook-timestamp": str(MS), "x-webhook-signature": b64(mac("sha256", key, str(MS), body))},
+        '{"type":"PAYMENT_SUCCESS_WEBHOOK","event_time":"2025-10-09T08:53:10.100Z","data":{"order":{"order_id":"order-1"},"payment":{"cf_payment_id":"5001","payment_status":"PENDING","payment_amount":19.99,"payment_currency":"INR"}}}',
+        (None, "PAYMENT_SUCCESS_WEBHOOK", "5001", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "paymob": (
+        paymob,
+        '{"type":"TRANSACTION","obj":{"id":501,"amount_cents":100,"currency":"EGP","created_at":"2026-01-01T10:00:00.000000","updated_at":"2025-10-09T08:53:10.100Z","is_live":true,"error_occured":false,"has_parent_transaction":false,"integration_id":7,"is_3d_secure":true,"is_auth":false,"is_capture":false,"is_standalone_payment":true,"is_voided":false,"owner":3,"order":{"id":88,"merchant_order_id":"order-1"},"source_data":{"pan":"2346","sub_type":"MasterCard","type":"card"},"pending":false,"success":true,"is_refunded":false}}',
+        (None, "TRANSACTION", "501", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "mercado-pago": (
+        mercado_pago,
+        '{"id":12001,"live_mode":true,"type":"payment","action":"payment.created","date_created":"2025-10-09T08:53:10.100Z","user_id":44,"data":{"id":"ORD99"}}',
+        ("12001:payment.created", "payment.created", "ORD99", "2025-10-09T08:53:10.100Z"),
+        {"is_token": True, "headers": {"x-request-id": "request-1"}},
+    ),
+    "revenuecat": (
+        lambda key, body, url: {"Authorization": key},
+        '{"api_version":"1.0","event":{"id":"E1","type":"RENEWAL","event_timestamp_ms":1759999990100,"environment":"PRODUCTION","app_user_id":"u1","original_transaction_id":"1001","transaction_id":"1001","product_id":"weekly","period_type":"NORMAL","store":"APP_STORE","currency":"USD","price_in_purchased_currency":4.99,"purchased_at_ms":1759999990100,"expiration_at_ms":1767900001000,"entitlement_ids":["pro"]}}',
+        ("E1", "RENEWAL", "1001", "1759999990100"),
+        {"is_token": True},
+    ),
+    "box": (
+        box,
+        '{"type":"webhook_event","id":"event-1","created_at":"2025-10-09T08:53:10.100Z","trigger":"FILE.RENAMED","source":{"id":"7301","type":"file","name":"draft.pdf"}}',
+        ("event-1", "FILE.RENAMED", "7301", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "cal-com": (
+        of_body("x-cal-signature-256"),
+        '{"triggerEvent":"BOOKING_CREATED","createdAt":"2025-10-09T08:53:10.100Z","payload":{"uid":"b1","title":"Consultation","status":"PENDING"}}',
+        (None, "BOOKING_CREATED", "b1", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "confluence": (
+        of_body("X-Hub-Signature", label="sha256="),
+        '{"timestamp":1759999990100,"event":"page_updated","userKey":"user-a","page":{"id":9001}}',
+        (None, "page_updated", "9001", "1759999990100"),
+        {},
+    ),
+    "persona": (
+        stamped("Persona-Signature", "t={at},v1={sig}"),
+        '{"data":{"type":"event","id":"evt_1","attributes":{"name":"inquiry.transitioned","created-at":"2025-10-09T08:53:10.100Z","payload":{"data":{"type":"inquiry","id":"inq_1","attributes":{"status":"pending"}}}}}}',
+        ("evt_1", "inquiry.transitioned", "inq_1", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "mux": (
+        stamped("mux-signature", "t={at},v1={sig}"),
+        '{"type":"video.asset.updated","id":"event-1","created_at":"2025-10-09T08:53:10.100Z","object":{"type":"asset","id":"a1"},"data":{"id":"a1","status":"preparing"},"attempts":[]}',
+        ("event-1", "video.asset.updated", "a1", "2025-10-09T08:53:10.100Z"),
+        {},
+    ),
+    "modern-treasury": (
+        of_body("X-Signature"),
+        '{"event":"updated","data":{"id":"po_1","object":"payment_order","live_mode":true,"amount":1999,"currency":"USD","status":"sent","updated_at":"2025-10-09T08:53:10.100Z"}}',
+        ("webhook-1", "payment_order.updated", "po_1", "2025-10-09T08:53:10.100Z"),
+        {"headers": {"X-Webhook-ID": "webhook-1"}},
+    ),
+    "acuity": (
+        of_body("X-Acuity-Signature", encode=b64),
+        'action=scheduled&id=1301&calendarID=1&appointmentTypeID=13',
+        (None, "scheduled", "1301", None),
+        {"type": "application/x-www-form-urlencoded"},
+    ),
+    "salesforce": (
+        in_url,
+        '<Envelope><Body><notifications><Notification><Id>04l1</Id><sObject><Id>001A</Id><Name>First</Name></sObject></Notification></notifications></Body></Envelope>',
+        (None, "notifications", None, None),
+        {"is_token": True, "type": "text/xml"},
+    ),
+    "crossref": (
+        in_url,
+        '',
+        ("1", "notification", "batch-1", None),
+        {"is_token": True, "headers": {"CROSSREF-INTERNAL-ID": "1", "CROSSREF-EXTERNAL-ID": "batch-1", "CROSSREF-RETRIEVE-URL": "https://example.org/1"}},
+    ),
 }
 
 # What a provider asks beside sending events: method, query, headers, body, parameters, and the answer.
@@ -513,6 +637,10 @@ FURTHER = [
         lambda key, body, url: {"X-Gitlab-Event": "Issue Hook", "X-Gitlab-Token": key, "Idempotency-Key": "f5e57c2e-0000-4000-8000-000000000010"},
         '{"object_kind":"issue","project":{"id":15},"object_attributes":{"id":301,"iid":23,"state":"opened","action":"open","updated_at":"2025-10-09T08:53:10Z"}}',
         ("f5e57c2e-0000-4000-8000-000000000010", "Issue Hook.open", "301", "2025-10-09T08:53:10Z"), {},
+    ),
+    (
+        "contentful", 10, "its library escapes a query before it signs it",
+        lambda key, body, url: (f"{url}?a=1", contentful(key, body, f"{url}?a%253D1")), SENDERS["contentful"][1], SENDERS["contentful"][2], {"ordering": "3"},
     ),
     ("mailchimp", 10, "signed with the signing secret", stamped("X-Mailchimp-Signature", "t={at},v1={sig}"), MAILCHIMP, SENDERS["mailchimp"][2], {"type": FORM}),
     ("mailchimp", 11, "signed, and changed on its way", stamped("X-Mailchimp-Signature", "t={at},v1={sig}"), MAILCHIMP, "invalid_signature", {"type": FORM, "change": ("unsubscribe", "subscribe")}),
@@ -590,6 +718,8 @@ def requested(made, url, front, body):
     """Puts what a sender made to its place: into the address, the headers or the body."""
     if isinstance(made, str):
         return made, front, body
+    if isinstance(made, tuple) and isinstance(made[1], dict):
+        return made[0], {**front, **made[1]}, body
     if isinstance(made, tuple):
         return url, front, made[1]
     return url, {**front, **made}, body
@@ -640,7 +770,7 @@ def further():
         front = {"Content-Type": more.get("type", "application/json")}
         url, headers, body = requested(sign(secret, body, url), url, front, body)
         body = body.replace(*more.get("change", ("", "")))
-        expect, event = (read, {}) if isinstance(read, str) else ("valid", stated(read))
+        expect, event = (read, {}) if isinstance(read, str) else ("valid", stated(read, more.get("ordering")))
         extra = {"params": more["params"]} if "params" in more else {}
         yield vector(name, number, about, expect, secret, url, headers, body, **extra, **event)
 
@@ -678,10 +808,22 @@ def completed(known):
             yield like("signed by somebody else", "invalid_signature", params=secrets)
 
 
+def google_play(known: list[dict[str, Any]]) -> Iterator[dict[str, Any]]:
+    """Pub/Sub's tokens do not cover the body, so its requests can carry a notification of Google Play."""
+    subscription = {"version": "1.0", "notificationType": 2, "purchaseToken": "token-1"}
+    notification = {"packageName": "com.example.app", "eventTimeMillis": str(MS), "subscriptionNotification": subscription}
+    body = json.dumps({"message": {"messageId": "9001", "data": b64(json.dumps(notification))}})
+    event = {"event_id": "9001", "event_type": "subscription.2", "entity_id": "sha256:" + hashlib.sha256(b"token-1").hexdigest()}
+    for one in (one for one in known if one["provider"] == "google-pubsub"):
+        request = {key: value for key, value in one.items() if key not in ("event_id", "event_type", "entity_id", "occurred_at", "ordering")}
+        named = {"id": one["id"].replace("google-pubsub", "google-play"), "provider": "google-play", "body": body}
+        yield request | named | (event if one["expect"] == "valid" else {})
+
+
 def main():
     known = json.loads((pathlib.Path(__file__).parent / "vectors.json").read_text())
     made = [one for name, parts in SENDERS.items() for one in sender(name, *parts)]
-    made += [*further(), *questions(), *completed(known)]
+    made += [*further(), *questions(), *completed(known), *google_play(known), *app_store.vectors(NOW, f"{HOST}/hooks/app-store")]
     print("[\n" + ",\n".join(json.dumps(one, ensure_ascii=False) for one in made) + "\n]")
 
 

@@ -119,7 +119,9 @@ pub(super) fn problem_page(problem: &HealthProblem) -> String {
             url("/refusals", [source])
         }
         Kind::EventDeadLetter | Kind::EventFailing => url("/failures", [source]),
-        Kind::EventBacklog | Kind::FieldMissing => url("/events", [source]),
+        Kind::EventBacklog | Kind::FieldMissing | Kind::WrongEnvironment => {
+            url("/events", [source])
+        }
         Kind::InconsistentDuplicate => "/variants".to_owned(),
         Kind::SecretEnded | Kind::SecretEnding => "/sources".to_owned(),
         Kind::SourceSilent | Kind::Stalled | Kind::EventsMissing | Kind::ReconcileFailed => {

@@ -179,6 +179,19 @@ impl KeySpeller<'_> {
         self.targets.columns[column].is_required
     }
 
+    /// Returns whether the column with this index takes only numbers, times or booleans.
+    pub fn refuses_words(&self, column: usize) -> bool {
+        let own = &self.targets.columns[column].column_type;
+        own.is_numeric()
+            || matches!(
+                own,
+                ColumnType::Boolean
+                    | ColumnType::Flag(_)
+                    | ColumnType::Date
+                    | ColumnType::Timestamp { .. }
+            )
+    }
+
     /// Returns whether the column with this index may be set to null.
     pub fn is_nullable(&self, column: usize) -> bool {
         self.targets.columns[column].is_nullable

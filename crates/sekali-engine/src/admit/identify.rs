@@ -10,7 +10,9 @@ use bytes::Bytes;
 use http::HeaderMap;
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
-use sekali_model::event::{Delivery, Hash, InitialState, NewEvent, variant_id, with_suffix};
+use sekali_model::event::{
+    ClaimedEvent, Delivery, Hash, InitialState, NewEvent, variant_id, webhook_id, with_suffix,
+};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::order::Position;
@@ -20,14 +22,18 @@ use sekali_verify::{
     Verified, View, all_hold, elements,
 };
 
-use crate::sources::mapping::{IdGenerator, Lookup, MappedFields, Mapping, Matched, traceparent};
+use crate::sources::mapping::{
+    IdGenerator, Lookup, MappedFields, MappedKey, Mapping, Matched, traceparent,
+};
 use crate::sources::source::Source;
 use crate::store::VariantRow;
 
+mod again;
 mod usable;
 
+pub(crate) use again::{Reread, reread};
 pub use sekali_verify::parse_time;
-use usable::initial_state;
+use usable::{Needs, Verdict, initial_state};
 
 /// Why a verified delivery is not an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,6 +104,7 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
             body: &body,
             replay_key: None,
             problem: None,
+            stored: None,
         };
         map_event(source, lookup, arrival, raw)
     });
@@ -109,7 +116,10 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
         event.initial_state = InitialState::Due;
     }
     // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
-    if event
+    if variant.decision.as_deref() == Some("reconciled") {
+        event.event_id = webhook_id(&variant.event_id);
+        event.position.event_id.clone_from(&event.event_id);
+    } else if event
         .event_id
         .rsplit_once('@')
         .is_none_or(|(former, _)| former != variant.event_id)
@@ -133,6 +143,8 @@ struct RawEvent<'a> {
     replay_key: Option<Hash>,
     /// Why the body as a whole cannot be read.
     problem: Option<Reason>,
+    /// The event as it was stored, if it is read again.
+    stored: Option<&'a ClaimedEvent>,
 }
 
 /// A delivery whose body is decoded and parsed.
@@ -154,7 +166,7 @@ fn read(
     let request = arrival
         .url
         .unwrap_or_else(|| Request::post(arrival.headers, body));
-    let decoded = source.mapping.decode.open(&request);
+    let decoded = source.mapping.open(&request);
     let json = decoded.json();
     let delivery = ParsedDelivery {
         source,
@@ -165,7 +177,7 @@ fn read(
         view: View::whole(arrival.headers, arrival.url, &decoded, body),
     };
     match delivery.batch_elements(&request)? {
-        None => Ok(vec![delivery.read_single(replay_key)?]),
+        None => Ok(vec![delivery.map_single(delivery.raw_single(replay_key))?]),
         Some((document, elements)) => elements
             .iter()
             .map(|element| delivery.read_element(document, element))
@@ -191,32 +203,40 @@ impl ParsedDelivery<'_> {
         Ok(found.map(|elements| (document, elements)))
     }
 
-    fn read_single(&self, replay_key: Option<Hash>) -> Result<NewEvent, Refusal> {
+    fn raw_single(&self, replay_key: Option<Hash>) -> RawEvent<'_> {
         let mapping = &self.source.mapping;
         let expects_json = !self.decoded.is_no_json_by_right()
             && (mapping.reads_the_body() || !self.body.is_empty());
-        let raw = RawEvent {
+        RawEvent {
+            stored: None,
             body: self.body,
             replay_key,
             problem: self.json.err().filter(|_| expects_json).map(json_reason),
-        };
-        mapping.with_inner(self.view, self.json.ok().as_slice(), |lookup| {
-            map_event(self.source, lookup, self.arrival, raw)
-        })
+        }
+    }
+
+    fn map_single(&self, raw: RawEvent<'_>) -> Result<NewEvent, Refusal> {
+        self.source
+            .mapping
+            .with_inner(self.view, self.json.ok().as_slice(), |lookup| {
+                map_event(self.source, lookup, self.arrival, raw)
+            })
     }
 
     fn read_element(&self, document: &Json<'_>, element: &Element) -> Result<NewEvent, Refusal> {
         let mapping = &self.source.mapping;
         let range = element.bytes.clone();
-        let body = match mapping.decode.document {
-            None => self.body.slice(range),
-            // The document was decoded from a form field, so it is not a slice of the body.
-            Some(_) => Bytes::copy_from_slice(&self.decoded.document()[range]),
+        let body = if mapping.decode.document.is_none() && mapping.signed_payload.is_none() {
+            self.body.slice(range)
+        } else {
+            // The document was decoded from a form field or a token, so it is not a slice of the body.
+            Bytes::copy_from_slice(&self.decoded.document()[range])
         };
         let raw = RawEvent {
             body: &body,
             replay_key: None,
             problem: None,
+            stored: None,
         };
         let view = self.view.of_element(element, &body);
         mapping.with_inner(view, &element.lineage(document), |lookup| {
@@ -233,13 +253,19 @@ fn map_event(
 ) -> Result<NewEvent, Refusal> {
     let (mapping, body) = (&source.mapping, raw.body);
     let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
-    let event_id = event_id(mapping, &rules, &lookup, raw.problem)?;
+    let event_id = match (raw.stored, event_id(mapping, &rules, &lookup, raw.problem)) {
+        (Some(stored), read) if read.is_err() || mapping.may_lose_id() => {
+            stored.position.event_id.clone()
+        }
+        (_, read) => read?,
+    };
     let refusal = |reason| Refusal {
         reason,
         event_id: Some(event_id.clone()),
     };
-    let (mut found, state) = map_fields(source, lookup, &rules, &raw, arrival.now_ms);
-    let initial_state = match (state.map_err(refusal)?, source.sync_lease) {
+    let (mut found, verdict) = map_fields(source, lookup, &rules, &raw, arrival);
+    let (state, fault) = verdict.map_err(refusal)?;
+    let initial_state = match (state, source.sync_lease) {
         (InitialState::Due, Some(lease)) => {
             InitialState::Leased(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
         }
@@ -279,6 +305,7 @@ fn map_event(
         body: Bytes::clone(body),
         traceparent: traceparent(arrival.headers),
         initial_state,
+        problem: fault.map(|fault| mapping.explain(fault, &rules)),
     })
 }
 
@@ -288,34 +315,51 @@ fn map_fields<'l>(
     lookup: Lookup<'l>,
     rules: &Matched<'_>,
     raw: &RawEvent<'_>,
-    now_ms: i64,
-) -> (MappedFields<'l>, Result<InitialState, Reason>) {
-    let mapping = &source.mapping;
+    arrival: Arrival<'_>,
+) -> (MappedFields<'l>, Result<Verdict, Reason>) {
+    let (mapping, now_ms) = (&source.mapping, arrival.now_ms);
     let find = |rules: &Matched<'_>| {
-        let found = mapping.find(lookup, rules);
-        MappedFields {
-            problem: raw.problem.or(found.problem),
-            has_escapes: raw.body.windows(2).any(|pair| pair == b"\\u"),
-            ..found
+        let mut found = mapping.find(lookup, rules);
+        found
+            .faults
+            .splice(..0, raw.problem.map(|reason| MappedKey::Body.fault(reason)));
+        found.has_nul =
+            !found.faults.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
+        found.may_be_opaque =
+            lookup.view.json().is_none() && mapping.may_be_opaque(arrival.headers);
+        if let Some(stored) = raw.stored {
+            mapping.keep_lost(&mut found, rules, stored);
         }
+        found
     };
-    let is_usable = |state: &Result<InitialState, Reason>| {
-        !matches!(state, Err(_) | Ok(InitialState::Settled(..)))
+    let if_complete = |found: &MappedFields<'_>| {
+        let verdict =
+            initial_state(source, found, Needs::of_mapping(source, found), now_ms).ok()?;
+        verdict.1.is_none().then_some(verdict)
     };
     let found = find(rules);
-    let first = initial_state(source, &found, now_ms);
-    // An event that the source's revision cannot apply has no key to protect, so the newest revision may map it.
-    if !is_usable(&first) && mapping.rules.revision < Revision::NEWEST {
-        let rescued = MappedFields {
-            event_type: found.event_type.clone(),
-            ..find(&mapping.rules.matched(&lookup, Revision::NEWEST))
-        };
-        let second = initial_state(source, &rescued, now_ms);
-        if is_usable(&second) {
-            return (rescued, second);
+    if let Some(verdict) = if_complete(&found) {
+        return (found, Ok(verdict));
+    }
+    // An event that the source's revision cannot map has no key to protect, so a later revision may.
+    for revision in [Revision::Second, Revision::Third] {
+        if revision > mapping.rules.revision {
+            let rescued = MappedFields {
+                event_type: found.event_type.clone(),
+                ..find(&mapping.rules.matched(&lookup, revision))
+            };
+            if let Some(verdict) = if_complete(&rescued) {
+                return (rescued, Ok(verdict));
+            }
         }
     }
-    (found, first)
+    let context = raw.stored.and_then(|stored| stored.context.as_deref());
+    let verdict = match source.excluded_environment(&lookup, context) {
+        // It runs nothing, so it needs nothing.
+        Some(_) => Ok((InitialState::Due, None)),
+        None => initial_state(source, &found, Needs::of_effects(source, &found), now_ms),
+    };
+    (found, verdict)
 }
 
 fn event_id(

@@ -116,6 +116,15 @@ impl<'a> Decision<'a> {
         }
     }
 
+    /// Records that another event has the same time or none, and a later state.
+    pub(super) fn precedes_by_state(&mut self, later: &Origin) {
+        self.reason = Some(Reason::EarlierInSequence);
+        self.note(format!(
+            "the state of the event {} follows this one's",
+            later.position.event_id
+        ));
+    }
+
     /// Records that it is left out, because the row that it needs in a table was deleted.
     pub(super) fn lacks_deleted_row(&mut self, table: &str) {
         (self.decision, self.columns, self.rows, self.lacks_row) =
@@ -229,7 +238,15 @@ pub(super) fn settlement(
     let notes = decisions
         .iter()
         .filter_map(|decision| Some(format!("{}: {}", decision.effect, decision.note.as_ref()?)));
-    let notes = prepared.handlers_summary.clone().into_iter().chain(notes);
+    let excluded = prepared
+        .excluded
+        .map(|own| prepared.source.explain_exclusion(own));
+    let notes = prepared
+        .handlers_summary
+        .clone()
+        .into_iter()
+        .chain(excluded)
+        .chain(notes);
     let message = Some(notes.collect::<Vec<_>>().join("; ")).filter(|notes| !notes.is_empty());
     let settle = |status, reason| Settlement {
         status,

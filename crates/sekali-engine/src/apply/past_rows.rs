@@ -6,6 +6,7 @@ use std::sync::Arc;
 use sekali_db::error::Result;
 use sekali_db::{Cell, Conn};
 use sekali_model::order::shared::Origin;
+use sekali_model::order::states::Report;
 
 use super::order::{EventRef, Target, origin_of, targets};
 use super::prepare::{Prepared, prepare_stored};
@@ -18,6 +19,8 @@ pub(super) struct PastEvent {
     pub(super) origin: Origin,
     /// Its writes to each row, in the order of its effects.
     rows: HashMap<RowId, Vec<PastWrite>>,
+    /// What it reports about each row whose effect has `states`.
+    reports: HashMap<RowId, Report>,
 }
 
 /// An effect, and the values that it read.
@@ -26,16 +29,25 @@ pub(super) type PastWrite = (Arc<RowEffect>, Vec<Cell>);
 impl PastEvent {
     async fn of(conn: &mut Conn<'_>, sources: &Sources, prepared: &Prepared) -> Result<Self> {
         let mut rows = HashMap::<RowId, Vec<PastWrite>>::new();
+        let (origin, mut reports) = (
+            origin_of(prepared, prepared.event.position.clone(), None),
+            HashMap::new(),
+        );
         for ((_, plan), target) in prepared
             .plans
             .iter()
             .zip(targets(conn, prepared, sources.tables()).await?)
         {
             match (plan, target) {
-                (Ok(Plan::Row(row)), Target::Row(id)) => rows
-                    .entry(id)
-                    .or_default()
-                    .push((row.effect.clone(), row.cells.clone())),
+                (Ok(Plan::Row(row)), Target::Row(id)) => {
+                    reports.extend(
+                        row.report(origin.clone().into(), prepared.is_timed())
+                            .map(|report| (id.clone(), report)),
+                    );
+                    rows.entry(id)
+                        .or_default()
+                        .push((row.effect.clone(), row.cells.clone()));
+                }
                 (Ok(Plan::List(list)), Target::List(target)) => {
                     for (id, cells) in target
                         .rows
@@ -52,9 +64,14 @@ impl PastEvent {
             }
         }
         Ok(Self {
-            origin: origin_of(prepared, prepared.event.position.clone(), None),
+            origin,
             rows,
+            reports,
         })
+    }
+
+    pub(super) fn report(&self, id: &RowId) -> Option<&Report> {
+        self.reports.get(id)
     }
 
     pub(super) fn writes(&self, id: &RowId) -> &[PastWrite] {

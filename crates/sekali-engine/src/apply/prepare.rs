@@ -15,7 +15,7 @@ use sekali_model::order::EffectOrder;
 use sekali_model::order::tick::SequenceValue;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
-use sekali_verify::Revision;
+use sekali_verify::{Environment, Revision};
 
 use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
@@ -43,6 +43,8 @@ pub(super) struct Prepared {
     pub(super) plans: Plans,
     /// What the source's current mapping reads from it.
     pub(super) remapped: RemappedEvent,
+    /// Its environment, if that keeps it from running anything.
+    pub(super) excluded: Option<Environment>,
     /// The headers and body, if a forward or a handler needs them.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
     /// Its place in the sender's own sequence, if an application's handlers need that.
@@ -58,6 +60,11 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
+    /// Returns whether the event has a time or version of its own.
+    pub(super) fn is_timed(&self) -> bool {
+        self.event.position.is_placed() && !self.remapped.is_untimed
+    }
+
     /// Returns the entries by which a search for the key of a row finds the event. It could confirm a guess, so a private key has none.
     pub(super) fn row_keys(&self) -> Vec<RowKeyEntry> {
         let values = self
@@ -164,7 +171,7 @@ fn prepare_for(
     let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
     let len = body.len();
     event.private = source.private_values(&body);
-    let (mut plans, remapped) = plans(source, &mut event, &headers, &body, is_wanted);
+    let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
         return Err(Box::new((event, failure)));
@@ -177,8 +184,11 @@ fn prepare_for(
         sequence: has_sequence
             .then(|| source.mapping.sequence_value(&headers, &body))
             .flatten(),
-        payload: (source.needs_raw_payload() && event.allowed_effects == AllowedEffects::All)
-            .then_some((headers, body)),
+        excluded,
+        payload: (source.needs_raw_payload()
+            && event.allowed_effects == AllowedEffects::All
+            && excluded.is_none())
+        .then_some((headers, body)),
         len,
         answer: None,
         handlers_summary: None,
@@ -210,14 +220,14 @@ fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
     }
 }
 
-/// Plans the effects that match an event. Stops after the first temporary failure.
+/// Plans the effects that match an event, and stops after the first temporary failure. An event of another environment gets no plans.
 pub(super) fn plans(
     source: &Source,
     event: &mut ClaimedEvent,
     headers: &HeaderMap,
     body: &Bytes,
     is_wanted: WantedEffects,
-) -> (Plans, RemappedEvent) {
+) -> (Plans, RemappedEvent, Option<Environment>) {
     source.mapping.look(headers, body, |lookup| {
         let mut remapped = source.mapping.read_stored(event, &lookup);
         remapped.is_untimed &= source.feeds_app()
@@ -227,6 +237,9 @@ pub(super) fn plans(
         if remapped.is_untimed {
             // For `event:occurred_at`, and for an entity that has no event yet.
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
+        }
+        if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
+            return (Plans::new(), remapped, Some(own));
         }
         let matching = source
             .effects
@@ -251,6 +264,6 @@ pub(super) fn plans(
                 break;
             }
         }
-        (plans, remapped)
+        (plans, remapped, None)
     })
 }

@@ -25,6 +25,7 @@ mod deleted;
 mod lists;
 mod refill;
 mod rows;
+mod states;
 
 /// Why an event cannot be readied.
 pub(super) enum NotReady {

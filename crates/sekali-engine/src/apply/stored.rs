@@ -41,7 +41,7 @@ impl PlannedEvent {
 /// have all their values, each with the index of its effect.
 pub fn plan_rows(source: &Source, event: &ClaimedEvent, body: &Bytes) -> Vec<(usize, PlannedRow)> {
     let headers = headers::read(&event.headers);
-    let (plans, _) = plans(source, &mut event.clone(), &headers, body, |effect| {
+    let (plans, ..) = plans(source, &mut event.clone(), &headers, body, |effect| {
         effect.row().is_some()
     });
     plans

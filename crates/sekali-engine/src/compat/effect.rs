@@ -236,6 +236,7 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         each: None,
         parent: BTreeMap::new(),
         no_row: None,
+        states: None,
         values: settings.values,
         initial: settings.initial,
         transitions: settings.transitions,

@@ -137,6 +137,7 @@ impl From<NewEvent> for event::NewEvent {
             replay_key: event.replay_key,
             body: event.body,
             traceparent: event.traceparent,
+            problem: None,
             initial_state: match event.entry {
                 Entry::Due => InitialState::Due,
                 Entry::HeldUntil(at) => InitialState::ScheduledAt(at),

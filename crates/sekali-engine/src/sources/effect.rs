@@ -17,14 +17,14 @@ use sekali_model::machine::Machine;
 use sekali_model::order::EffectOrder;
 use sekali_model::pattern::patterns_overlap;
 use sekali_model::reason::Reason;
-use sekali_verify::Payloads;
+use sekali_verify::{Payloads, ValueSource};
 
 use crate::sources::handler::Run;
 use crate::sources::mapping::{Lookup, Rules};
 
 mod column;
 mod computed;
-mod context;
+pub(crate) mod context;
 mod definition;
 mod field;
 mod filter;
@@ -44,6 +44,7 @@ mod risks;
 mod row;
 mod samples;
 mod statements;
+mod states;
 mod tables;
 mod transition;
 mod value;
@@ -72,6 +73,7 @@ pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
 pub use sekali_verify::Missing;
 pub use statements::{PlannedStatements, Statements, TableWrite};
+pub use states::{PlannedState, StateRule};
 pub use tables::{OrderedTable, Tables, WrittenTable};
 pub use transition::{PlannedTransition, Transition};
 use value::Reader;
@@ -151,6 +153,11 @@ impl Effect {
                 "version_column cannot be used with order = \"none\"; remove one of them".into(),
             );
         }
+        if order == EffectOrder::None && config.states.is_some() {
+            return Err(
+                "states orders the events, so it cannot be used with order = \"none\"".into(),
+            );
+        }
         let effect = Self {
             has_written_order: config.order.is_some(),
             name: config.name.clone().unwrap_or_else(|| config.default_name()),
@@ -208,11 +215,7 @@ impl Effect {
 
     /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
     pub(crate) fn with_preset_rules(mut self, rules: &Rules) -> Self {
-        if rules.types_have_actions {
-            let names = self.when.iter().filter(|pattern| !pattern.contains('.'));
-            self.when
-                .extend(names.map(|name| format!("{name}.*")).collect::<Vec<_>>());
-        }
+        self.when = rules.with_actions(&self.when);
         self
     }
 
@@ -279,6 +282,61 @@ impl Effect {
     /// Returns whether it writes rows in the order of events. Running it again is harmless.
     pub(crate) fn is_ordered_row(&self) -> bool {
         self.any_row().is_some() && self.order == EffectOrder::LatestWins
+    }
+
+    /// Returns whether it follows the order of events.
+    pub(crate) fn is_ordered(&self) -> bool {
+        self.order == EffectOrder::LatestWins
+    }
+
+    /// Returns its `states`, if it has any.
+    #[doc(hidden)]
+    pub fn states(&self) -> Option<&StateRule> {
+        self.row()?.states.as_ref()
+    }
+
+    /// Returns whether an event needs a version or a time. States can do without.
+    #[doc(hidden)]
+    pub fn needs_position(&self) -> bool {
+        self.is_ordered() && self.states().is_none()
+    }
+
+    /// Returns whether an event needs an entity.
+    pub(crate) fn needs_entity(&self) -> bool {
+        self.is_ordered() || self.keeps_state() || self.reads(EventField::EntityId)
+    }
+
+    /// Returns whether one of its values is this field of the event.
+    pub(crate) fn reads(&self, field: EventField) -> bool {
+        self.paths()
+            .contains(&&ValuePath::Field(FieldRef::Event(field)))
+    }
+
+    /// Returns whether it reads the body as JSON.
+    pub(crate) fn reads_json(&self) -> bool {
+        let is_json = |place: &ValueSource| {
+            matches!(
+                place,
+                ValueSource::Body(_) | ValueSource::Inner(_) | ValueSource::Key(_)
+            )
+        };
+        self.has_filter()
+            || self
+                .paths()
+                .iter()
+                .any(|path| path.places().iter().any(is_json))
+    }
+
+    /// Returns whether it may read or pass on a value that contains `text`. Messages, handlers and filters get the whole body.
+    pub(crate) fn may_read_text(&self, lookup: &Lookup<'_>, text: &str) -> bool {
+        let has_text = |place: &ValueSource| matches!(lookup.view.json_at(place), Ok(Some(json)) if json.to_string().contains(text));
+        self.is_handler()
+            || self.message().is_some()
+            || self.has_filter()
+            || self
+                .paths()
+                .iter()
+                .any(|path| path.places().iter().any(has_text))
     }
 
     fn condition(&self) -> Option<&str> {
@@ -386,7 +444,10 @@ impl Effect {
     /// Lists every value that it reads.
     fn values(&self) -> Vec<&ValueDefinition> {
         match &self.act {
-            EffectAction::Row(row) => row.columns().collect(),
+            EffectAction::Row(row) => row
+                .columns()
+                .chain(row.states.iter().flat_map(StateRule::values))
+                .collect(),
             EffectAction::List(list) => list.row().columns().chain([list.from()]).collect(),
             EffectAction::Statements(statements) => statements.columns().collect(),
             EffectAction::Transition(transition) => {
@@ -466,18 +527,6 @@ impl Effect {
                 .is_some_and(|message| message.transform.is_some())
     }
 
-    /// Returns whether a column would get text that cannot be stored, because it has an unpaired surrogate or a NUL.
-    pub(crate) fn has_unwritable_text(&self, lookup: &Lookup<'_>) -> bool {
-        let is_unwritable = |value: &ValueDefinition| value.is_unwritable(lookup);
-        match &self.act {
-            EffectAction::Row(row) => row.columns().any(is_unwritable),
-            EffectAction::List(list) => list.row().columns().any(is_unwritable),
-            EffectAction::Statements(statements) => statements.columns().any(is_unwritable),
-            EffectAction::Transition(transition) => transition.columns().any(is_unwritable),
-            EffectAction::Message(_) | EffectAction::Handler(_) => false,
-        }
-    }
-
     /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
     #[doc(hidden)]
     pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
@@ -493,7 +542,7 @@ impl Effect {
 
     /// Reads the effect's values from an event.
     pub(crate) fn plan(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<Plan, Failure> {
-        if let (EffectOrder::LatestWins, Some(reason)) = (self.order, unordered(event)) {
+        if let Some(reason) = self.unordered(event) {
             let message = format!("{}: {}", self.name, reason.sentence());
             return Err(Failure {
                 reason,
@@ -552,15 +601,15 @@ pub fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
-fn unordered(event: &ClaimedEvent) -> Option<Reason> {
-    let position = &event.position;
-    if event.entity_id.is_empty() {
-        Some(Reason::EntityMissing)
-    } else if position.version.is_none() && position.occurred_at.is_none() {
-        Some(Reason::PositionMissing)
-    } else {
-        None
+impl Effect {
+    /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
+    fn unordered(&self, event: &ClaimedEvent) -> Option<Reason> {
+        if self.is_ordered() && event.entity_id.is_empty() {
+            Some(Reason::EntityMissing)
+        } else {
+            (self.needs_position() && !event.position.is_placed())
+                .then_some(Reason::PositionMissing)
+        }
     }
 }
 

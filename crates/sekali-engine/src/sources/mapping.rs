@@ -4,22 +4,23 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
-use sekali_model::event::Provenance;
-use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+
 use sekali_model::order::Position;
 use sekali_model::order::tick::SequenceValue;
 use sekali_model::pattern::matches_pattern;
-use sekali_model::reason::Reason;
+
 use sekali_verify::{
-    Condition, Decode, EventIds, Json, MapRule, Pattern, Request, Sequence, ValueSource,
-    ValueSources, VersionIs, View,
+    Condition, Decode, EnvironmentMark, EventIds, Json, MapRule, Opening, Pattern, Request,
+    Sequence, SignedPayload, ValueSource, ValueSources, VersionIs, View,
 };
 use serde_json::value::RawValue;
 
+mod fields;
 mod rules;
 mod stored;
 mod values;
 
+pub(crate) use fields::{Fault, MappedFields, MappedKey};
 pub(crate) use rules::{Matched, Rules};
 pub(crate) use stored::RemappedEvent;
 pub(crate) use values::{IdGenerator, Lookup, TimeFormats, traceparent};
@@ -43,30 +44,18 @@ pub struct Mapping {
     pub(crate) times: TimeFormats,
     /// The currencies in which the provider's minor units differ from ISO 4217.
     pub(crate) currency_exponents: BTreeMap<String, u8>,
+    /// The field that marks test events.
+    pub environment_mark: Option<EnvironmentMark>,
+    /// Whether its preset allows bodies of any media type. `None` if it has no preset.
+    pub(crate) any_body: Option<bool>,
     pub decode: Decode,
+    /// Where the body has its token, if that token's claims are the document.
+    pub(crate) signed_payload: Option<SignedPayload>,
     pub(crate) batch: Vec<Pattern>,
     pub(crate) batch_when: Vec<Condition>,
     pub(crate) rank: Vec<String>,
     pub(crate) max_future_ms: i64,
     pub rules: Rules,
-}
-
-/// The fields read from an event, before admission decides whether it is usable.
-pub(crate) struct MappedFields<'a> {
-    pub(crate) entity_type: Option<String>,
-    pub(crate) entity_id: Option<String>,
-    pub(crate) event_type: Option<String>,
-    pub(crate) scope: Option<String>,
-    pub(crate) version: Option<i64>,
-    pub(crate) occurred_at: Option<i64>,
-    /// Whether the event may lack both version and time.
-    pub(crate) is_untimed: bool,
-    pub(crate) provenance: Provenance,
-    pub(crate) lookup: Lookup<'a>,
-    /// Whether the body contains `\u…`, the only way for a string to have an unpaired surrogate or a NUL.
-    pub(crate) has_escapes: bool,
-    /// The first error, in the order in which fields are read.
-    pub(crate) problem: Option<Reason>,
 }
 
 impl Mapping {
@@ -139,6 +128,9 @@ impl Mapping {
             &self.producer,
             self.rising(),
             &self.rules.places(),
+            self.environment_mark
+                .as_ref()
+                .map_or(&[], |mark| &mark.at.0),
         ];
         ValueSources(lists.concat())
             .all()
@@ -151,6 +143,15 @@ impl Mapping {
             .into_iter()
     }
 
+    /// Finds the document in a body.
+    pub(crate) fn open<'a>(&self, request: &Request<'a>) -> Opening<'a> {
+        let opening = self.decode.open(request);
+        match &self.signed_payload {
+            Some(payload) => opening.with_claims(payload),
+            None => opening,
+        }
+    }
+
     /// Decodes a stored event as admission did, and passes it to `read`.
     pub fn look<T>(
         &self,
@@ -158,7 +159,7 @@ impl Mapping {
         body: &Bytes,
         read: impl FnOnce(Lookup<'_>) -> T,
     ) -> T {
-        let opening = self.decode.open(&Request::post(headers, body));
+        let opening = self.open(&Request::post(headers, body));
         let json = opening.json().ok();
         let lineage: Vec<&Json<'_>> = json.iter().collect();
         let view = View::whole(headers, None, &opening, body);
@@ -195,11 +196,11 @@ impl Mapping {
         })
     }
 
-    /// Returns the JSON of an event whose body is a form: the field that holds its document, or else all fields.
+    /// Returns the JSON of an event whose body is a form or a signed token: its document, or else all fields of the form.
     pub(crate) fn form_as_json(&self, headers: &HeaderMap, body: &Bytes) -> Option<Box<RawValue>> {
-        let opening = self.decode.open(&Request::post(headers, body));
+        let opening = self.open(&Request::post(headers, body));
         let fields: BTreeMap<&str, &str> = opening.form_fields().collect();
-        if fields.is_empty() {
+        if fields.is_empty() && self.signed_payload.is_none() {
             return None;
         }
         match serde_json::from_slice(opening.document()) {
@@ -274,62 +275,22 @@ impl Mapping {
         .flatten()
     }
 
-    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> MappedFields<'a> {
-        let lookup = rules.reading(lookup);
-        let mut problem = None;
-        let mut text = |refs: &[ValueSource], max: usize| {
-            lookup.text(refs, max).unwrap_or_else(|reason| {
-                problem.get_or_insert(reason);
-                None
-            })
+    /// Returns whether the sender may send a body that is not JSON with these headers.
+    pub(crate) fn may_be_opaque(&self, headers: &HeaderMap) -> bool {
+        let media_type = headers
+            .get(http::header::CONTENT_TYPE)
+            .map(|value| value.as_bytes().to_ascii_lowercase());
+        let claims_json = media_type
+            .as_ref()
+            .map(|text| text.windows(4).any(|part| part == b"json"));
+        let reads_json = || {
+            self.identifying()
+                .chain(self.id_places())
+                .any(|source| matches!(source, ValueSource::Body(_) | ValueSource::Join(_)))
         };
-        let (scope, event_type) = (
-            text(&self.scope, MAX_KEY_BYTES),
-            text(
-                rules.places(|rule| &rule.event_type, &self.event_type),
-                MAX_KEY_BYTES,
-            ),
-        );
-        let (entity_type, entity_id) = (
-            text(
-                rules.places(|rule| &rule.entity_type, &self.entity_type),
-                MAX_KEY_BYTES,
-            ),
-            text(
-                rules.places(|rule| &rule.entity_id, &self.entity_id),
-                MAX_KEY_BYTES,
-            ),
-        );
-        let provenance = Provenance {
-            source_url: text(&self.source_url, MAX_URL_BYTES),
-            content_hash: text(&self.content_hash, MAX_TEXT_BYTES),
-            producer: text(&self.producer, MAX_TEXT_BYTES),
-            delivered_at: text(&self.delivered_at, MAX_TEXT_BYTES),
-        };
-        let version = lookup
-            .version(rules.places(|rule| &rule.version, &self.version))
-            .unwrap_or_else(|reason| {
-                problem.get_or_insert(reason);
-                None
-            });
-        let occurred_at = lookup
-            .time(rules.places(|rule| &rule.occurred_at, &self.occurred_at))
-            .unwrap_or_else(|reason| {
-                problem.get_or_insert(reason);
-                None
-            });
-        MappedFields {
-            entity_type,
-            entity_id,
-            event_type,
-            scope,
-            version,
-            occurred_at,
-            provenance,
-            lookup,
-            has_escapes: false,
-            is_untimed: rules.iter().any(|rule| rule.untimed),
-            problem,
+        match self.any_body {
+            Some(any_body) => any_body && claims_json != Some(true),
+            None => claims_json == Some(false) && !reads_json(),
         }
     }
 }

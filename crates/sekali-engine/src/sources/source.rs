@@ -4,16 +4,18 @@
 //! defines how requests are verified ([`Source::verify`]), how payloads are read ([`crate::admit::identify`]) and which
 //! effects run ([`crate::sources::effect`]). It does no I/O, so the caller resolves its secrets.
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use http::Method;
-use sekali_db::Check;
-use sekali_db::error::{Error, Result};
+use sekali_db::error::{DbError, Error, Result};
+use sekali_db::{Cell, Check, Conn, ConvertedRow, Write};
 use sekali_model::edition::Edition;
 use sekali_model::event::Sender;
 use sekali_model::facts::KeyForm;
 use sekali_model::headers::KeptHeaders;
+use sekali_model::order::states::OwnOrder;
 use sekali_model::order::{EqualVersion, RULES, Rule, Tie};
 use sekali_model::private::Private;
 use sekali_model::reason::Outcome;
@@ -27,12 +29,13 @@ use sekali_verify::{
 use crate::sources::effect::{ContextPaths, Effect, OrderedTable};
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
-use crate::sources::mapping::Mapping;
+use crate::sources::mapping::{Lookup, Mapping};
 
 mod addresses;
 mod api;
 mod body_secrets;
 mod config;
+mod environment;
 mod mapping;
 mod setting;
 mod sources;
@@ -43,6 +46,7 @@ pub use api::{ApiSettings, ReconcileSettings};
 pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
+pub use environment::EnvironmentSetting;
 pub use sekali_model::answers::{Answers, default_status};
 pub use sekali_model::fingerprint::FingerprintRule;
 pub use sekali_verify::{Span, Unusable};
@@ -88,6 +92,13 @@ pub struct Source {
     pub equal_version: EqualVersion,
     /// The tie-breaker for events that the sender's data does not order.
     pub tie: Tie,
+    /// The tie-breakers that its configuration names itself.
+    #[doc(hidden)]
+    pub own_order: OwnOrder,
+    /// Which of its provider's environments it runs events of.
+    #[doc(hidden)]
+    pub environment: Option<EnvironmentSetting>,
+    first_ignored: environment::FirstIgnored,
     /// The ordering rules. Tests remove one to show that it is needed.
     pub rules: &'static [Rule],
     /// Whether an event without a version becomes a dead letter.
@@ -135,10 +146,10 @@ pub struct Source {
     /// The values that its effects read from parts of the request that are not stored.
     pub(crate) context: ContextPaths,
     ordered_tables: OnceLock<Vec<OrderedTable>>,
+    null_words: &'static [String],
     max_body: Option<usize>,
     methods: Vec<Method>,
     is_signed: bool,
-    has_api: bool,
     verifier: Verifier,
     custom: Option<Arc<dyn Verify>>,
     window: Window,
@@ -167,6 +178,8 @@ impl Source {
         config.check_names()?;
         let preset = config.preset()?;
         let (rules, body_secrets) = (config.rules(preset)?, config.body_secrets());
+        config.settle_environment(preset)?;
+        let own_order = config.own_order();
         let config = match preset {
             Some(preset) => config.with_preset(preset),
             None => config,
@@ -180,7 +193,7 @@ impl Source {
         let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
         let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
-        let mapping = config.mapping(rules, preset);
+        let mapping = config.mapping(rules, preset, &schemes);
         let kept_headers = config.kept_headers(&mapping)?;
         config.check_paths(&effects, &mapping, &kept_headers)?;
         let id: Arc<str> = config.id.as_str().into();
@@ -196,17 +209,26 @@ impl Source {
                 .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
                 .cloned()
                 .collect(),
+            has_api: config.api.is_some(),
         });
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
             covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
         // Without a signature the guard would compare bodies alone, although their signed times differ.
         let signs_time = schemes.iter().any(Scheme::signs_time);
+        let mark = config
+            .environment_mark
+            .as_ref()
+            .filter(|_| config.has_one_environment())
+            .map_or(&[][..], |mark| &mark.at.0);
         Ok(Self {
             id,
             sender,
+            own_order,
+            environment: config.environment,
+            first_ignored: environment::FirstIgnored::default(),
             path: config.path.clone().unwrap_or_else(|| config.id.clone()),
-            context: ContextPaths::of(&effects, &kept_headers),
+            context: ContextPaths::of(&effects, mark, &kept_headers),
             effects,
             unusable: config.unusable.unwrap_or_default(),
             strict_expiry: config.strict_expiry,
@@ -238,10 +260,10 @@ impl Source {
             sync_lease,
             wait_for_row: config.wait_for_row.map_or(WAIT_FOR_ROW, Into::into),
             ordered_tables: OnceLock::new(),
+            null_words: preset.map_or(&[], |preset| &preset.rules().null_words),
             max_body: None,
             methods: config.methods(preset)?,
             is_signed: !schemes.is_empty(),
-            has_api: config.api.is_some(),
             verifier,
             custom: None,
             window,
@@ -448,7 +470,7 @@ impl Source {
 
     /// Returns whether it has access to its provider's API, and so can be reconciled.
     pub fn has_api(&self) -> bool {
-        self.has_api
+        self.sender.has_api
     }
 
     /// Returns whether deliveries are signed.
@@ -532,6 +554,24 @@ impl Source {
         self.ordered_tables().iter().map(|table| &*table.name)
     }
 
+    /// Converts the values of a write. The provider's words for nothing become null in columns that do not take text.
+    #[doc(hidden)]
+    pub async fn convert<'c>(
+        &self,
+        conn: &mut Conn<'_>,
+        write: &Write,
+        mut cells: Cow<'c, [Cell]>,
+    ) -> std::result::Result<std::result::Result<ConvertedRow<'c>, String>, DbError> {
+        for index in 0..cells.len() {
+            if matches!(&cells[index], Cell::Text(text) | Cell::Raw(text) if self.null_words.contains(text))
+                && write.speller(conn, None).await?.refuses_words(index)
+            {
+                cells.to_mut()[index] = Cell::Null;
+            }
+        }
+        write.convert(conn, cells, self.time_offset()).await
+    }
+
     /// Returns the UTC offset to assume for times that have none.
     #[doc(hidden)]
     pub fn time_offset(&self) -> Option<&str> {
@@ -549,6 +589,15 @@ impl Source {
     /// Returns the rank that orders this event type among events with equal times, or 0 if it has none.
     pub fn rank(&self, event_type: &str) -> i64 {
         self.mapping.rank_of(event_type)
+    }
+
+    /// Returns whether anything that an event runs may get a value that contains `text`.
+    #[doc(hidden)]
+    pub fn may_read_text(&self, event_type: &str, lookup: &Lookup<'_>, text: &str) -> bool {
+        self.forward.is_some()
+            || self
+                .effects_for(event_type)
+                .any(|effect| effect.may_read_text(lookup, text))
     }
 
     /// Finds the effects that an event type matches.

@@ -25,8 +25,11 @@ mod erased;
 mod exceptions;
 mod fast_path;
 mod known;
+pub(crate) mod readmit;
+mod reconciled;
 
 pub use fast_path::FastAdmit;
+pub use reconciled::discard_reconciled;
 
 use known::{ExistingEvent, admit_existing, find_known};
 
@@ -71,6 +74,7 @@ impl Transaction for Admit {
         // Use the database's clock. A node whose own clock is ahead would delay its events.
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut all = exceptions::restore_former_ids(conn, &self.deliveries).await?;
+        reconciled::redirect(conn, &mut all).await?;
         erased::screen(conn, &mut all).await?;
         let all = &all[..];
         let mut order: Vec<usize> = (0..all.len()).collect();
@@ -95,6 +99,7 @@ impl Transaction for Admit {
             .zip(firsts)
             .filter_map(|(seq, index)| Some((seq?, index)))
             .collect();
+        name_problems(conn, all, &new).await?;
         let receipts = receipts(conn, all, order, &new, now).await?;
         let lease = self.lease.as_ref().map(|lease| Lease {
             until: now.saturating_add(lease.ms),
@@ -105,6 +110,19 @@ impl Transaction for Admit {
             .step(Self::STEP)?;
         Ok(Admitted { receipts, leased })
     }
+}
+
+/// Stores what is wrong with each new dead letter. They are rare, so the insert has no column for it.
+async fn name_problems(conn: &mut Conn<'_>, all: &[Delivery], new: &[(i64, usize)]) -> Result<()> {
+    const NAME: &str = "update webhook_inbox set error_message = ? where seq = ? and processing_status = 'dead_letter'";
+    for (seq, index) in new {
+        if let Some(problem) = &all[*index].event.problem {
+            conn.execute(NAME, &[Value::Text(problem), (*seq).into()])
+                .await
+                .step(Admit::STEP)?;
+        }
+    }
+    Ok(())
 }
 
 /// Determines the outcome of each delivery. `new` holds the `seq` and delivery index of each inserted event.

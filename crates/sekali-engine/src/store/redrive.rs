@@ -93,9 +93,15 @@ impl Redrive {
     fn check_eligible(&self, found: &StoredState) -> Result<Status> {
         let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
         let problem = match found.status {
-            // It became a dead letter at admission, so a retry cannot succeed.
+            // Only an operator's own discard has that reason.
+            Some(Status::Discarded) if found.reason != Some(Reason::DiscardedByOperator) => {
+                format!("{id} was replaced by its webhook")
+            }
+            // It became a dead letter at admission, so it must be read again first.
             Some(Status::DeadLetter | Status::Discarded) if found.attempts == 0 => {
-                format!("{id} can never be applied: {why}")
+                format!(
+                    "{id} was unusable when it arrived: {why} Correct the source, then redrive it by its id or with --unusable"
+                )
             }
             Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),
             Some(Status::Processed) if found.reason == Some(Reason::MessageRefused) => {

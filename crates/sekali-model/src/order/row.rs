@@ -105,6 +105,11 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.get(column).unwrap_or(&self.rest).as_ref()
     }
 
+    /// Sets the origin of one column, whatever it was.
+    pub fn set_column(&mut self, column: &str, origin: Option<O>) {
+        self.columns.insert(Arc::from(column), origin);
+    }
+
     /// Returns the newest event that removed or replaced the whole row, even if a later one has created it again.
     pub fn wiped_by(&self) -> Option<&O> {
         self.rest.as_ref()

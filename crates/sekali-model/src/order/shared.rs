@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::row::RowOrigins;
+use super::states::{Report, Reports};
 use super::{EqualVersion, Position, RULES, Standing, compare};
 use crate::erased::MASK_PREFIX;
 use crate::event::EntityKey;
@@ -146,6 +147,8 @@ pub struct SharedRow {
     pub waiting: BTreeSet<i64>,
     /// Its place in lists, if its table has any.
     pub child: Child,
+    /// What its events reported, if its effects have `states`.
+    pub reports: Reports,
 }
 
 /// A digest of the value of each column that names a parent. The rows of one list share it.
@@ -189,11 +192,17 @@ struct StoredRow {
     waiting: BTreeSet<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     child: Option<Child>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    reports: Vec<Report<usize>>,
 }
 
 impl From<StoredRow> for SharedRow {
     fn from(stored: StoredRow) -> Self {
+        let report = |report: &Report<usize>| {
+            Some(report.with_origin(stored.events.get(report.origin)?.clone()))
+        };
         Self {
+            reports: Reports(stored.reports.iter().filter_map(report).collect()),
             origins: stored.row.map(|index| stored.events.get(*index).cloned()),
             waiting: stored.waiting,
             child: stored.child.unwrap_or_default(),
@@ -204,16 +213,26 @@ impl From<StoredRow> for SharedRow {
 impl From<&SharedRow> for StoredRow {
     fn from(shared: &SharedRow) -> Self {
         let mut events = Vec::new();
-        let row = shared.origins.map(|origin| {
-            let known = events.iter().position(|known| known == origin);
-            known.or_else(|| {
-                events.push(origin.clone());
-                Some(events.len() - 1)
-            })
-        });
+        let mut index = |origin: &Arc<Origin>| {
+            events
+                .iter()
+                .position(|known| known == origin)
+                .unwrap_or_else(|| {
+                    events.push(origin.clone());
+                    events.len() - 1
+                })
+        };
+        let row = shared.origins.map(|origin| Some(index(origin)));
+        let reports = shared
+            .reports
+            .0
+            .iter()
+            .map(|report| report.with_origin(index(&report.origin)))
+            .collect();
         Self {
             events,
             row,
+            reports,
             waiting: shared.waiting.clone(),
             child: (shared.child != Child::default()).then(|| shared.child.clone()),
         }

@@ -21,6 +21,7 @@ pub enum ProblemKind {
     WrongSignatures,
     DeliveriesRejected,
     DeliveriesLost,
+    WrongEnvironment,
     EventFailing,
     DestinationUnavailable,
     MessageFailing,

@@ -1,12 +1,13 @@
 //! The problems of what a source's sender does, or fails to do.
 
+use sekali_engine::sources::source::Source;
 use sekali_engine::store::{RefusedSources, RejectedDeliveries, WrongSignatures};
 use sekali_model::clock::millis;
 
 use super::{Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
 use crate::display::format::{counted, duration};
 use crate::fields::VanishedField;
-use crate::reports::{AlertCondition, AlertConditions, Completeness};
+use crate::reports::{AlertCondition, AlertConditions, AllExcluded, Completeness};
 use crate::traffic::{HOUR_MS, Series};
 
 impl Health {
@@ -157,4 +158,21 @@ fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
         }
     });
     missing.into_iter().chain(failed)
+}
+
+pub(super) fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {
+    let (id, own) = (&source.id, found.environment);
+    let text = format!("source {id} has received only {own} events, and ignores them");
+    let detail = format!(
+        "{}; to run them, set environment = \"{own}\", then run `sekali events replay --source {id} --status ignored_unmatched --force`",
+        source.explain_exclusion(own)
+    );
+    HealthProblem::new(
+        ProblemKind::WrongEnvironment,
+        id,
+        found.count as i64,
+        found.latest_at,
+        text,
+    )
+    .with_detail(detail)
 }

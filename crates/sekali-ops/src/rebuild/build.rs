@@ -11,11 +11,13 @@ use sekali_engine::sources::effect::{RowId, TableWrite};
 use sekali_model::event::EntityKey;
 use sekali_model::order::row::{RowChange, RowOrigins};
 use sekali_model::order::shared::{Child, Origin, SharedRow};
+use sekali_model::order::states::Reports;
 
 use super::fold::{Folded, Kept, RowEvent, Values, fold};
 use super::history::{EntityEvents, History, Known};
 use super::index::Index;
 use super::report::Report;
+use super::states::Chosen;
 use super::write::{RowWriter, Written};
 use super::{Job, Mode};
 
@@ -158,6 +160,7 @@ impl Pass<'_> {
         self.add_events(conn, &mut events, self.build.index.events(id).collect())
             .await?;
         let is_own = is_only_row
+            && !job.written().has_states
             && events
                 .values()
                 .all(|known| known.origin.entity == *key || !known.writes_row(id))
@@ -172,28 +175,28 @@ impl Pass<'_> {
         } else {
             self.ledger.peek(conn, id).await?
         };
-        self.add_events(
-            conn,
-            &mut events,
-            current.origins.events().map(|origin| origin.seq).collect(),
-        )
-        .await?;
+        let reported = current.reports.0.iter().map(|report| &report.origin);
+        let origins = current.origins.events().chain(reported);
+        let seqs = origins.map(|origin| origin.seq).collect();
+        self.add_events(conn, &mut events, seqs).await?;
         let (mut writes, later): (Vec<_>, Vec<_>) = events
             .values()
             .flat_map(|known| known.row_events(id, job.keeps_newer))
             .partition(|write| job.includes(&write.origin));
         if job.keeps_newer {
             writes.extend(self.unreadable_origins(&current.origins));
+            let unnamed = self.build.index.unnamed.iter();
             writes.extend(
-                self.build
-                    .index
-                    .unnamed
-                    .iter()
-                    .map(|(origin, write)| kept(Arc::new(origin.clone()), write, false)),
+                unnamed.map(|(origin, write)| kept(Arc::new(origin.clone()), write, false)),
             );
         }
+
+        let is_after = |one: &Origin, other: &Origin| self.history.is_after(one, other);
+        let chosen = Chosen::from(&mut writes, self.unreadable_reports(&current), is_after);
         let mut folded = fold(writes, &job.written().columns, |one, other| {
-            self.history.is_after(one, other)
+            chosen
+                .is_after(one, other)
+                .unwrap_or_else(|| is_after(one, other))
         });
         folded.keep_place(&current.child);
         let list = ListId::of_child(job.written(), &folded.child);
@@ -212,6 +215,7 @@ impl Pass<'_> {
             job,
             history: &self.history,
             folded: &folded,
+            hidden_columns: &chosen.hidden_columns,
             unborn,
             has_left,
             adds_rows: self.build.adds_rows,
@@ -233,6 +237,7 @@ impl Pass<'_> {
                 let row = SharedRow {
                     origins,
                     child,
+                    reports: chosen.reports,
                     ..current
                 };
                 self.record_shared(conn, id, row, list).await?;
@@ -246,6 +251,17 @@ impl Pass<'_> {
             })
         };
         Ok(written != Written::Incomplete && !job.written().columns.iter().any(is_lost))
+    }
+
+    /// Returns the states that a row has recorded from events whose payloads are gone.
+    fn unreadable_reports(&self, row: &SharedRow) -> Reports {
+        let (job, mut reports) = (&self.build.job, row.reports.clone());
+        reports.0.retain(|report| {
+            job.written().has_states
+                && job.includes(&report.origin)
+                && !self.history.is_readable(report.origin.seq)
+        });
+        reports
     }
 
     /// Adds events, and those events of their entities that may have written any of their rows.

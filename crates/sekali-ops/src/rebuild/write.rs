@@ -53,6 +53,8 @@ pub(super) struct RowWriter<'r> {
     pub(super) job: &'r Job,
     pub(super) history: &'r History<'r>,
     pub(super) folded: &'r Folded<'r>,
+    /// The columns that may have the value of a payment attempt that the row does not show.
+    pub(super) hidden_columns: &'r [String],
     /// An upsert that does not count yet, if no other has created the row.
     pub(super) unborn: Option<(&'r TableEvent, &'r ComputedWrite)>,
     /// Whether a newer list lacks it.
@@ -261,7 +263,8 @@ impl RowWriter<'_> {
             return self.unordered_value(base, name);
         }
         // As of an earlier time, the old table's value is not this row's.
-        let otherwise = if self.job.until.is_some() {
+        let is_hidden = self.hidden_columns.contains(name) && self.folded.of_column(name).is_none();
+        let otherwise = if self.job.until.is_some() || is_hidden {
             Cell::Default
         } else {
             Cell::Keep
@@ -313,8 +316,9 @@ async fn convert<'c>(
     cells: Vec<Cell>,
     base: &Base<'_>,
 ) -> Result<ConvertedRow<'c>, Failed> {
-    write
-        .convert(conn, cells.into(), base.event.source.time_offset())
+    base.event
+        .source
+        .convert(conn, write, cells.into())
         .await?
         .map_err(Failed::Refused)
 }

@@ -42,6 +42,8 @@ pub(super) struct Client<'r> {
     progress: OnProgress<'r>,
     credential: Option<Credential>,
     next_request_at: Instant,
+    /// The tenant whose log is being read, or `""` for the key's own account.
+    pub(super) tenant: String,
 }
 
 impl<'r> Client<'r> {
@@ -56,6 +58,7 @@ impl<'r> Client<'r> {
             progress,
             credential: None,
             next_request_at: Instant::now(),
+            tenant: String::new(),
         }
     }
 
@@ -171,6 +174,15 @@ impl<'r> Client<'r> {
         credential: &Credential,
     ) -> Result<http::Request<Full<Bytes>>> {
         let mut request = http::Request::builder().header(&credential.name, &credential.value);
+        if let Some(name) = self
+            .reconciler
+            .api
+            .tenant_header
+            .as_ref()
+            .filter(|_| !self.tenant.is_empty())
+        {
+            request = request.header(name, &self.tenant);
+        }
         for (name, value) in &self.reconciler.api.headers {
             request = request.header(name, value);
         }

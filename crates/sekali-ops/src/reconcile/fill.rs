@@ -137,7 +137,7 @@ impl Run<'_> {
         let began = Instant::now();
         for index in asked {
             while began.elapsed() < self.reconciler.settings.resend_wait.0
-                && self.statuses(&events[*index..=*index]).await? == [None]
+                && self.statuses(&events[*index..=*index]).await?[0].is_none()
             {
                 sleep(Duration::from_millis(250)).await;
             }

@@ -99,7 +99,7 @@ impl<'j> Item<'j> {
 }
 
 /// A request below the API's base URL.
-#[derive(Clone, PartialEq, Eq, Hash)]
+#[derive(Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
 pub(super) struct ApiRequest {
     pub(super) path: String,
     /// Percent-encoded, without the `?`.

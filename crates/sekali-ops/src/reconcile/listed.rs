@@ -7,14 +7,15 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_model::clock::Clock;
-use sekali_model::event::{Delivery, InitialState, NewEvent};
+use sekali_model::event::{ClaimedEvent, Delivery, InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::api::Log;
-use sekali_verify::{Pointer, Repeats, ValueSource, ValueSources, Verified};
+use sekali_verify::{Environment, Pointer, Repeats, ValueSource, ValueSources, Verified};
 use sha2::{Digest as _, Sha256};
 
 use super::item::{ApiRequest, Item};
+use super::obstacles::FirstEntry;
 use super::pages::LogEntry;
 use super::{MissingEvent, Obstacle, Reconciler};
 use crate::reconcile::store::EventKey;
@@ -32,12 +33,23 @@ pub(super) struct Listed {
     pub(super) delivery: Option<Delivery>,
     /// Whether its id is certainly that of its webhook.
     pub(super) has_id: bool,
+    /// Whether the provider removed a value that the source reads.
     pub(super) is_redacted: bool,
+    is_redelivery: bool,
+    pub(super) environment: Option<Environment>,
+    pub(super) api_version: Option<String>,
     pub(super) detail: Option<ApiRequest>,
     pub(super) resend: Option<ApiRequest>,
 }
 
 impl Listed {
+    pub(super) fn entry(&self) -> FirstEntry {
+        FirstEntry {
+            at_ms: self.at_ms,
+            is_redelivery: self.is_redelivery,
+        }
+    }
+
     pub(super) fn event_type(&self) -> Option<&str> {
         Some(&self.delivery.as_ref()?.event.event_type)
     }
@@ -69,6 +81,8 @@ pub(super) struct EntryReader<'r> {
     pub(super) log: &'r Log,
     pub(super) clock: &'r Clock,
     pub(super) all_effects: bool,
+    /// The tenant that the log was asked for, if any. Its events need not name it.
+    pub(super) tenant: &'r str,
 }
 
 impl EntryReader<'_> {
@@ -84,11 +98,14 @@ impl EntryReader<'_> {
             at_ms: entry.at_ms,
             has_id: id.is_some(),
             keys: vec![EventKey {
-                scope: key_at(&self.log.tenant).unwrap_or_default(),
+                scope: key_at(&self.log.tenant).unwrap_or_else(|| self.tenant.to_owned()),
                 event_id: id.unwrap_or_else(|| hex::encode(Sha256::digest(entry.json.get()))),
             }],
             delivery: None,
             is_redacted: false,
+            is_redelivery: key_at(&self.log.redelivery).is_some_and(|flag| flag == "true"),
+            environment: None,
+            api_version: None,
             detail: self
                 .log
                 .detail
@@ -122,10 +139,15 @@ impl EntryReader<'_> {
         let Some(payload) = payload.filter(|_| !is_placeholder).map(Item::text) else {
             return vec![bare];
         };
-        let is_redacted = log
+        let redacted = log
             .redacted
+            .as_deref()
+            .filter(|mark| payload.contains(mark));
+        let api_version = log
+            .api_version
             .as_ref()
-            .is_some_and(|mark| payload.contains(mark));
+            .and_then(|pointer| Item::parse(payload.as_bytes())?.at(pointer))
+            .map(Item::text);
         let headers = self.headers(item);
         let now_ms = self.clock.now_ms();
         let Some(events) = self.identify(headers.clone(), payload.into(), now_ms) else {
@@ -137,7 +159,20 @@ impl EntryReader<'_> {
                 let mut delivery = self.delivery(event, now_ms);
                 let (has_id, mut ids) = self.ids(&headers, &delivery.event.body);
                 ids.extend(delivery.former_id().map(str::to_owned));
-                let event = &mut delivery.event;
+                let (source, event) = (&self.reconciler.source, &mut delivery.event);
+                if event.scope.is_empty() {
+                    self.tenant.clone_into(&mut event.scope);
+                }
+                let is_redacted = redacted.is_some_and(|mark| {
+                    [&event.event_id, &event.entity_id, &event.scope]
+                        .iter()
+                        .any(|key| key.contains(mark))
+                        || source.mapping.look(&headers, &event.body, |lookup| {
+                            source.may_read_text(&event.event_type, &lookup, mark)
+                        })
+                });
+                let environment =
+                    source.environment_of(&ClaimedEvent::new(event, &source.id, 0, None, now_ms));
                 if !has_id {
                     self.name_by_content(event, &mut ids);
                 }
@@ -155,6 +190,9 @@ impl EntryReader<'_> {
                     delivery: Some(delivery),
                     has_id,
                     is_redacted,
+                    is_redelivery: bare.is_redelivery,
+                    environment,
+                    api_version: api_version.clone(),
                     detail: None,
                     resend: bare.resend.clone(),
                 }

@@ -5,12 +5,13 @@
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use jiff::Timestamp;
 use sekali_db::error::Result;
 use sekali_model::event::Hash;
 use sekali_verify::api::{Log, Paging};
 use sekali_verify::{NumberUnit, Settings, parse_any};
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
@@ -28,6 +29,19 @@ pub(super) struct LogEntry {
     pub(super) json: Box<RawValue>,
 }
 
+/// A log may filter a page after it has cut it. But this many empty pages in a row will not end.
+const MAX_EMPTY_PAGES: u32 = 100;
+
+/// The page that a reader will ask for next.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct PageCursor {
+    request: ApiRequest,
+    /// How many pages came before it.
+    before: u32,
+    /// How many of the last ones were empty.
+    empty: u32,
+}
+
 /// The position of a reader in a log.
 pub(super) struct Pages<'r> {
     reconciler: &'r Reconciler,
@@ -35,6 +49,9 @@ pub(super) struct Pages<'r> {
     window: Window,
     first: ApiRequest,
     next: Option<ApiRequest>,
+    count: u32,
+    empty: u32,
+    is_refused: bool,
     /// The hash of each page so far. It detects an API that ignores the paging.
     seen: HashSet<Hash>,
     requested: HashSet<ApiRequest>,
@@ -55,9 +72,49 @@ impl<'r> Pages<'r> {
             window,
             next: Some(first.clone()),
             first,
+            count: 0,
+            empty: 0,
+            is_refused: false,
             seen: HashSet::new(),
             requested: HashSet::new(),
         })
+    }
+
+    /// Continues where an earlier run stopped.
+    pub(super) fn starting_at(self, cursor: Option<PageCursor>) -> Self {
+        match cursor {
+            // The settings may name another log by now.
+            Some(PageCursor {
+                request,
+                before,
+                empty,
+            }) if request.path == self.first.path => Self {
+                next: Some(request),
+                count: before,
+                empty,
+                ..self
+            },
+            _ => self,
+        }
+    }
+
+    /// Returns the next page, unless the last one has been read.
+    pub(super) fn cursor(&self) -> Option<PageCursor> {
+        Some(PageCursor {
+            request: self.next.clone()?,
+            before: self.count,
+            empty: self.empty,
+        })
+    }
+
+    /// Returns how many pages have been read.
+    pub(super) fn count(&self) -> u32 {
+        self.count
+    }
+
+    /// Returns whether the key may not read this tenant's log, as happens after an account was disconnected.
+    pub(super) fn is_refused(&self) -> bool {
+        self.is_refused
     }
 
     /// Returns the next page's entries that lie in the window, or `None` after the last page.
@@ -67,6 +124,15 @@ impl<'r> Pages<'r> {
         };
         let (log, reconciler) = (self.log, self.reconciler);
         let response = client.call(&request).await?;
+        self.is_refused = self.count == 0
+            && !client.tenant.is_empty()
+            && matches!(
+                response.status(),
+                StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN
+            );
+        if self.is_refused {
+            return Ok(None);
+        }
         let page = client.json(&response)?;
         let items = match page.at(&log.items) {
             Some(items) => items.elements(),
@@ -84,6 +150,13 @@ impl<'r> Pages<'r> {
             return Err(reconciler.api_error("returned the same page twice"));
         }
 
+        self.count += 1;
+        self.empty = if items.is_empty() { self.empty + 1 } else { 0 };
+        if self.empty > MAX_EMPTY_PAGES {
+            return Err(reconciler.api_error(format!(
+                "returned more than {MAX_EMPTY_PAGES} empty pages in a row"
+            )));
+        }
         let mut entries = Vec::new();
         let mut is_past_window = false;
         for item in &items {
@@ -150,10 +223,9 @@ impl<'r> Pages<'r> {
                 })
                 .transpose(),
             Paging::Cursor { parameter, at } => Ok(with_cursor(parameter, page.at(at))),
-            Paging::Page { parameter } => Ok(last.map(|_| {
-                self.first
-                    .with(parameter, (self.requested.len() + 1).into())
-            })),
+            Paging::Page { parameter } => {
+                Ok(last.map(|_| self.first.with(parameter, (self.count + 1).into())))
+            }
             Paging::Link { at: Some(at) } => self.follow(page.at(at).and_then(link_in_body)),
             Paging::Link { at: None } => self.follow(link_in_headers(headers)),
             _ => Err(self

@@ -46,12 +46,14 @@ impl std::fmt::Display for Progress {
 pub enum Obstacle {
     /// It is older than the source's oldest stored event, so it may have been applied already.
     Older,
-    /// The provider removed values from its payload.
+    /// The provider removed a value that an effect reads from its payload.
     Redacted,
     /// It has no time or version, and its entity has changed since it was listed. It would overwrite that change.
     Overtaken,
     /// The provider has no payload for it, or one that the source refuses.
     NoPayload,
+    /// It has another API version than the received events, and lacks a field that an effect reads.
+    OtherVersion,
 }
 
 /// How a missing event reached the inbox.
@@ -116,6 +118,12 @@ pub struct Report {
     pub gap: Option<String>,
     /// Why the provider was not asked to resend everything.
     pub resend_problem: Option<String>,
+    /// Why the number of missing events is unknown. The counts then cover only what was read.
+    pub unknown: Option<String>,
+    /// Whether the run reached a limit, so that the next one continues it.
+    pub continues: bool,
+    /// A warning if the log has another API version than the received events.
+    pub other_version: Option<String>,
 }
 
 impl Report {
@@ -139,6 +147,9 @@ impl Report {
         if let Some(gap) = &self.gap {
             tracing::warn!(target: "sekali::reconcile::report", event = "reconcile.gap", source = self.source, "{gap}");
         }
+        if let Some(warning) = &self.other_version {
+            tracing::warn!(target: "sekali::reconcile::report", event = "reconcile.other_version", source = self.source, "{warning}");
+        }
         tracing::info!(
             target: "sekali::reconcile::report", event = "reconcile.finished",
             source = self.source,
@@ -146,6 +157,7 @@ impl Report {
             filled = self.filled(),
             missing = self.missing.iter().filter(|event| event.is_open()).count(),
             resend_problem = self.resend_problem,
+            unknown = self.unknown,
             "compared the inbox with the provider's log"
         );
     }

@@ -41,7 +41,16 @@ impl Reconciler {
                 ),
             )
         })?;
-        let settings = config.reconcile.clone().unwrap_or_default();
+        let mut settings = config.reconcile.clone().unwrap_or_default();
+        settings.types = source.mapping.rules.with_actions(&settings.types);
+        if settings.max_pages == 0 {
+            return Err(config.error("reconcile.max_pages", "write 1 or more"));
+        } else if !settings.tenants.is_empty() && api.tenant_header.is_none() {
+            return Err(config.error(
+                "reconcile.tenants",
+                "this provider has one log for all tenants; remove the key",
+            ));
+        }
         if settings
             .every
             .is_some_and(|every| every.0 < Duration::from_secs(1) || every.0 >= api.keeps.0)

@@ -4,8 +4,9 @@ mod compare;
 mod state;
 
 pub(crate) use compare::{
-    AdmitListed, EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince,
+    AdmitListed, EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince, ListTenants,
+    StoredEvent,
 };
 pub(crate) use state::{
-    FinishRun, LeaseRun, PauseApi, ReadApiPause, RenewRun, RunLease, RunStart, SaveMissing,
+    FinishRun, LeaseRun, Leased, PauseApi, ReadApiPause, RenewRun, RunLease, RunStart, SaveMissing,
 };

@@ -5,6 +5,7 @@
 
 use std::convert::identity;
 use std::net::ToSocketAddrs as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,9 +19,10 @@ use sekali_model::warning::WarningCode;
 use sekali_ops::display::format::counted;
 use sekali_ops::health::{Health, ProblemKind, Verdict};
 use sekali_ops::reports::{
-    DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, row_order_warnings,
+    DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, recent_environments,
+    row_order_warnings,
 };
-use sekali_verify::NoDocuments;
+use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 
 use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
@@ -134,6 +136,15 @@ async fn run_checks(
                 .await
                 .into_iter()
                 .for_each(&mut report);
+            for source in sources
+                .received()
+                .filter(|source| source.environment.is_none())
+            {
+                check_environments(&store, source)
+                    .await
+                    .into_iter()
+                    .for_each(&mut report);
+            }
         }
         Err(error) => report(failed(
             format!("the database: {error:#}"),
@@ -326,6 +337,21 @@ async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec
     let open = found.filter(|warning| !config.check.accepts(warning));
     open.map(|warning| warned(warning.to_string(), advice(warning.code)))
         .collect()
+}
+
+/// Warns if a source that names no environment has run both live and test events.
+async fn check_environments(store: &Store, source: &Arc<Source>) -> Option<DoctorFinding> {
+    let counts = recent_environments(store, source).await.ok()?;
+    let [live, test] =
+        [Environment::Live, Environment::Test].map(|environment| counts.get(&environment));
+    let text = format!(
+        "source {} runs both live and test events: {} and {} of its newest",
+        source.id, live?, test?
+    );
+    Some(warned(
+        text,
+        "set environment = \"live\" and delete the test rows from your tables, or set environment = \"any\" if this is intended",
+    ))
 }
 
 fn advice(code: WarningCode) -> &'static str {

@@ -19,6 +19,7 @@ use crate::config::parse_database;
 use crate::run;
 
 mod row;
+mod types;
 
 use row::{Completion, HandlerRow};
 
@@ -64,6 +65,10 @@ struct Summary {
     unfinished: usize,
     /// Rows that could not be understood, by cause.
     unusable: BTreeMap<String, usize>,
+    used_columns: Vec<String>,
+    ignored_columns: Vec<String>,
+    #[serde(skip)]
+    lacks_outcome: bool,
     #[serde(skip)]
     has_answers: bool,
     #[serde(skip)]
@@ -125,11 +130,15 @@ impl ImportKeysArgs {
     ) -> anyhow::Result<Summary> {
         let (mut summary, mut batch) = (Summary::default(), Vec::new());
         let spinner = ProgressBar::new_spinner();
-        let maps_tenant = maps_tenant(source);
+        let (maps_tenant, types) = (maps_tenant(source), types::KnownTypes::of(source));
         while rows.recv_many(&mut batch, BATCH_LEN).await > 0 {
             let mut keys = Vec::new();
             for row in batch.drain(..) {
                 let row = HandlerRow::new(row, self.table.as_deref())?;
+                if summary.rows == 0 {
+                    (summary.used_columns, summary.ignored_columns) = row.columns();
+                    summary.lacks_outcome = !row.has_outcome_column();
+                }
                 summary.rows += 1;
                 summary.lacks_tenants =
                     maps_tenant && self.tenant.is_none() && !row.has_tenant_column();
@@ -139,7 +148,7 @@ impl ImportKeysArgs {
                     "source {} has tenants (map.scope), but the rows name none; select a column as tenant, or add --tenant",
                     source.id
                 );
-                match row.read(&self.completed, self.tenant.as_deref()) {
+                match row.read(&self.completed, self.tenant.as_deref(), &types) {
                     Ok(Completion::Done(key)) if !maps_tenant && !key.scope.is_empty() => {
                         bail!(
                             "the rows have tenants, but source {} has none; set its map.scope, or leave the tenant out with --query",
@@ -189,6 +198,22 @@ impl ImportKeysArgs {
             output::line(&format!(
                 "{rows} rows: {imported} imported, {stored} already stored, {unfinished} skipped as failed or unfinished"
             ));
+        }
+        for (verb, names) in [
+            ("used", &summary.used_columns),
+            ("ignored", &summary.ignored_columns),
+        ] {
+            if !self.json && !names.is_empty() {
+                output::note(&format!(
+                    "columns {verb}: {}",
+                    names.join(", ").escape_debug()
+                ));
+            }
+        }
+        if summary.lacks_outcome {
+            output::note(
+                "there is no status column, so every row counts as completed; if some failed, leave them out with --query",
+            );
         }
         if summary.lacks_tenants {
             output::note(

@@ -4,8 +4,8 @@ use std::fs::OpenOptions;
 use std::io::{BufRead, IsTerminal as _, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
-use clap::{ArgGroup, Args};
+use anyhow::{Context as _, bail, ensure};
+use clap::{ArgGroup, Args, ValueEnum as _};
 use sekali_verify::Preset;
 
 use self::app::Framework;
@@ -20,12 +20,14 @@ mod children;
 mod columns;
 mod deploy;
 mod effects;
+mod environment;
 mod file;
 mod names;
 mod new_table;
 mod object;
 mod plan;
 mod sample;
+mod states;
 mod trial;
 
 #[derive(Clone, Debug, Default, Args)]
@@ -39,6 +41,9 @@ pub(crate) struct Init {
     /// Database URL: sqlite:PATH, postgres://…, mysql://… or env:NAME
     #[arg(long, value_name = "URL")]
     store: Option<String>,
+    /// Whether the provider's live or test events should run, if it marks them [default: live]
+    #[arg(long, value_name = "KIND", requires = "preset")]
+    environment: Option<environment::Choice>,
     /// Table that events should update
     #[arg(long, requires = "payload")]
     table: Option<String>,
@@ -71,6 +76,12 @@ pub(crate) struct Init {
 impl Init {
     pub(crate) async fn run(mut self) -> anyhow::Result<u8> {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
+        let preset = self.preset.as_deref().and_then(Preset::find);
+        ensure!(
+            self.environment.is_none()
+                || preset.is_none_or(|preset| environment::mark(preset).is_some()),
+            "--environment: this provider does not mark its test events; give each environment a source and a secret of its own"
+        );
         if self.add {
             return add::add(self, &path).await.map(|()| super::DONE);
         }
@@ -79,7 +90,7 @@ impl Init {
         if is_bare && path.exists() && (self.docker || self.systemd) {
             return self.deploy(&path);
         }
-        if is_bare && is_interactive && path.as_os_str() != "-" && !path.exists() {
+        if is_interactive && path.as_os_str() != "-" && !path.exists() {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
         // Named after the config file, because other config files in the folder have their own tables.
@@ -202,7 +213,7 @@ impl Init {
         Ok(files)
     }
 
-    /// Prompts for the provider, database and table. An empty answer selects the default in brackets.
+    /// Prompts for the provider, database and table if no option names one, and for the environment. An empty answer selects the default in brackets.
     fn ask(
         &mut self,
         answers: &mut impl BufRead,
@@ -216,19 +227,34 @@ impl Init {
             let answer = answer.trim();
             Ok((!answer.is_empty()).then(|| answer.to_owned()))
         };
-        loop {
+        let is_bare = self.is_bare();
+        while is_bare && self.preset.is_none() {
             self.preset =
                 ask("Which provider, such as stripe? [none: write a file with every key]")?;
             match &self.preset {
                 None => return Ok(()),
-                Some(name) if Preset::find(name).is_some() => break,
+                Some(name) if Preset::find(name).is_some() => {}
                 Some(name) => {
-                    output::note(&format!("unknown provider {name}; see `sekali providers`"))
+                    output::note(&format!("unknown provider {name}; see `sekali providers`"));
+                    self.preset = None;
                 }
             }
         }
-        self.store = ask("Which database? postgres://…, mysql://… [sqlite:sekali.db]")?;
-        self.table = ask("Which table should events update? [none yet]")?;
+        if is_bare {
+            self.store = ask("Which database? postgres://…, mysql://… [sqlite:sekali.db]")?;
+            self.table = ask("Which table should events update? [none yet]")?;
+        }
+        let has_mark = self
+            .preset
+            .as_deref()
+            .and_then(Preset::find)
+            .and_then(environment::mark)
+            .is_some();
+        while has_mark && self.environment.is_none() {
+            let answer = ask("Should live or test events run? live, test or any [live]")?;
+            self.environment =
+                environment::Choice::from_str(answer.as_deref().unwrap_or("live"), true).ok();
+        }
         Ok(())
     }
 }
@@ -273,7 +299,7 @@ mod tests {
         };
         let some = |text: &str| Some(text.to_owned());
         assert_eq!(ask("\n"), (None, None, None, 1));
-        assert_eq!(ask("strip\nstripe\n\n\n"), (some("stripe"), None, None, 4));
+        assert_eq!(ask("strip\nstripe\n\n\n"), (some("stripe"), None, None, 5));
         assert_eq!(
             ask("github\npostgres://db/app\nissues\n"),
             (some("github"), some("postgres://db/app"), some("issues"), 3)

@@ -105,6 +105,8 @@ fn to_json(preset: &Preset) -> Value {
         "retries": { "schedule": preset.retries.schedule, "window": preset.retries.window, "timestamp": preset.retries.timestamp.word() },
         "can_send": preset.can_sign(),
         "revision_2": preset.rules().revision_2,
+        "revision_3": preset.rules().revision_3,
+        "environment_mark": environment_mark(preset),
         "can_reconcile": preset.rules().api.is_some(),
         "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(|scenario| json!({ "name": scenario.name, "about": scenario.about }))),
         "limits": preset.limits,
@@ -160,6 +162,17 @@ fn tie_breakers(preset: &Preset) -> String {
         .to_owned(),
     );
     rules.join(", then ")
+}
+
+fn environment_mark(preset: &Preset) -> Option<String> {
+    Some(list_of(&preset.rules().environment_mark.as_ref()?.at.0))
+}
+
+fn objects_with_states(preset: &Preset) -> Vec<String> {
+    let objects = preset.payloads().objects.into_iter();
+    objects
+        .filter_map(|(name, object)| object.states.map(|_| name))
+        .collect()
 }
 
 fn paths(list: &Option<ValueSources>) -> String {
@@ -257,7 +270,7 @@ fn verification(preset: &Preset) -> Vec<ProviderLine> {
     lines
 }
 
-fn mapping(preset: &Preset) -> [ProviderLine; 10] {
+fn mapping(preset: &Preset) -> [ProviderLine; 13] {
     let signed = if preset.id_signed {
         "signed"
     } else {
@@ -292,6 +305,20 @@ fn mapping(preset: &Preset) -> [ProviderLine; 10] {
         (
             "with `revision = 2`".to_owned(),
             preset.rules().revision_2.clone().unwrap_or_default(),
+        ),
+        (
+            "with `revision = 3`".to_owned(),
+            preset.rules().revision_3.clone().unwrap_or_default(),
+        ),
+        (
+            "test events are marked in".to_owned(),
+            environment_mark(preset)
+                .map(|mark| code(&mark))
+                .unwrap_or_default(),
+        ),
+        (
+            "states known for".to_owned(),
+            objects_with_states(preset).join(", "),
         ),
         ("time resolution".to_owned(), preset.clock.word().to_owned()),
         ("at equal times".to_owned(), tie_breakers(preset)),

@@ -1,6 +1,7 @@
 //! `sekali reconcile`: compares a provider's log with the inbox, and fills in what is missing.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -9,6 +10,7 @@ use indicatif::ProgressBar;
 use sekali_model::clock::Clock;
 use sekali_ops::display::format::parse_time;
 use sekali_ops::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+use sekali_verify::Span;
 
 use super::output::{self, or_dash, time};
 use super::{ConfigArgs, DONE, audit};
@@ -32,12 +34,21 @@ pub(crate) struct ReconcileArgs {
     /// Also fill events from before the source's oldest stored one, which an earlier handler may have applied
     #[arg(long, requires = "fill")]
     include_older: bool,
-    /// Also fill events from which the provider removed values
+    /// Also fill events from which the provider removed values that an effect reads
     #[arg(long, requires = "fill")]
     include_redacted: bool,
     /// Also fill events without a time, even if they overwrite what a later event wrote
     #[arg(long, requires = "fill")]
     include_overtaken: bool,
+    /// Also fill events of another API version that lack a field which an effect reads
+    #[arg(long, requires = "fill")]
+    include_other_version: bool,
+    /// Stop after this many pages of the log; the same command then continues [default: reconcile.max_pages]
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    max_pages: Option<u32>,
+    /// Stop after this time, such as 10m [default: reconcile.max_time]
+    #[arg(long, value_name = "DURATION", value_parser = str::parse::<Span>)]
+    max_time: Option<Span>,
     /// Run all effects for events without an id, not only upserts and deletes; they may then run twice
     #[arg(long, requires = "fill")]
     all_effects: bool,
@@ -68,13 +79,17 @@ impl ReconcileArgs {
 
         let spinner = ProgressBar::new_spinner().with_message("asking the provider");
         spinner.enable_steady_tick(Duration::from_millis(120));
+        let last_period = AtomicU64::new(0);
         let show = |progress: Progress| {
             let text = progress.to_string();
             let is_wait = matches!(
                 progress,
                 Progress::RateLimited(_) | Progress::WaitingForOtherRun
             );
-            if is_wait && spinner.is_hidden() && text != spinner.message() {
+            // Without a terminal, a long run prints a line every five seconds.
+            let period = spinner.elapsed().as_secs() / 5;
+            let is_due = last_period.swap(period, Ordering::Relaxed) != period;
+            if (is_wait || is_due) && spinner.is_hidden() && text != spinner.message() {
                 output::note(&text);
             }
             spinner.set_message(text);
@@ -82,8 +97,8 @@ impl ReconcileArgs {
         let report = reconciler.run(&store, &self.options(), &show).await;
         spinner.finish_and_clear();
         let report = report?;
-        if let Some(gap) = &report.gap {
-            output::note(&format!("warning: {gap}"));
+        for warning in report.gap.iter().chain(&report.other_version) {
+            output::note(&format!("warning: {warning}"));
         }
         if self.json {
             output::json(&report)?;
@@ -99,6 +114,11 @@ impl ReconcileArgs {
         options.until_ms = self.until;
         options.fill = self.fill;
         options.all_effects = self.all_effects;
+        options.max_pages = self.max_pages;
+        options.max_time = self.max_time.map(Into::into);
+        options
+            .include
+            .extend(self.include_other_version.then_some(Obstacle::OtherVersion));
         options
             .include
             .extend(self.include_older.then_some(Obstacle::Older));
@@ -163,7 +183,11 @@ impl ReconcileArgs {
         output::line(&format!(
             "{listed} listed: {applied} applied, {pending} pending, {dead_letters} dead letters, {filled} filled now"
         ));
-        output::line(&format!("events missing: {}", missing.len() - filled));
+        output::line(&match (missing.len() - filled, &report.unknown) {
+            (count, None) => format!("events missing: {count}"),
+            (0, Some(why)) => format!("events missing: unknown, because {why}"),
+            (count, Some(why)) => format!("events missing: {count} or more, because {why}"),
+        });
     }
 }
 
@@ -178,15 +202,19 @@ fn state(event: &MissingEvent) -> (&'static str, &'static str) {
         (None, None) => ("missing", "add --fill to store it"),
         (None, Some(Obstacle::Older)) => (
             "older",
-            "it is from before this source's oldest stored event, so it may have been applied already; if not, add --fill --include-older",
+            "it was first sent before this source's start, or its key may be pruned, so it may have been applied already; if not, add --fill --include-older",
         ),
         (None, Some(Obstacle::Redacted)) => (
             "redacted",
-            "the provider removed values from it; to store it like that, add --fill --include-redacted",
+            "the provider removed a value that an effect reads; to store it like that, add --fill --include-redacted",
         ),
         (None, Some(Obstacle::Overtaken)) => (
             "overtaken",
             "it has no time and would overwrite a later event; to allow that, add --fill --include-overtaken",
+        ),
+        (None, Some(Obstacle::OtherVersion)) => (
+            "other version",
+            "it lacks a field that an effect reads; resend it at the provider, give the effect the field's other path, or add --fill --include-other-version",
         ),
         (None, Some(_)) => (
             "no payload",

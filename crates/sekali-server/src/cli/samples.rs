@@ -17,6 +17,7 @@ mod assign;
 pub(super) mod edit;
 pub(super) mod ids;
 pub(super) mod input;
+mod payments;
 pub(super) mod scenarios;
 
 use assign::Assignment;
@@ -110,15 +111,9 @@ impl SampleArgs {
 
 impl Sample {
     fn complete(&mut self, ids: &IdLocation) -> anyhow::Result<()> {
-        let kind = if is_form(self.body.trim_ascii_end()) {
-            // An editor's last newline would become part of a value.
-            self.body = self.body.slice_ref(self.body.trim_ascii_end());
-            "application/x-www-form-urlencoded"
-        } else {
-            "application/json"
-        };
+        let kind = media_type(&mut self.body);
         let entry = self.headers.entry(header::CONTENT_TYPE);
-        entry.or_insert(HeaderValue::from_static(kind));
+        entry.or_insert(kind);
         if let Some(name) = &ids.header
             && !self.headers.contains_key(name)
         {
@@ -274,5 +269,17 @@ fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         place,
         headers,
         body,
+    })
+}
+
+/// Returns the media type of a body. A form loses its last newline, which an editor adds and which would become part of a value.
+pub(super) fn media_type(body: &mut Bytes) -> HeaderValue {
+    HeaderValue::from_static(if is_form(body.trim_ascii_end()) {
+        *body = body.slice_ref(body.trim_ascii_end());
+        "application/x-www-form-urlencoded"
+    } else if body.trim_ascii_start().starts_with(b"<") {
+        "application/xml"
+    } else {
+        "application/json"
     })
 }

@@ -22,6 +22,8 @@ use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, s
 use super::{ConfigArgs, DONE, FAILED, output};
 use crate::config::{files, resolve_secret, resolve_url};
 
+mod doubts;
+
 #[derive(Debug, Args)]
 pub(crate) struct Send {
     #[command(flatten)]
@@ -100,6 +102,8 @@ struct Signer {
     verifier: Verifier,
     ids: IdLocation,
     preset: Option<&'static Preset>,
+    /// The configured source that gets the events, if they go to one.
+    source: Option<Arc<sekali_engine::sources::source::Source>>,
     /// The receiver's public URL, which some schemes sign.
     url: String,
 }
@@ -108,6 +112,12 @@ impl Send {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer()?;
         let (requests, len) = self.requests(&signer)?;
+        let mut doubts = doubts::Doubts::new(signer.source.clone());
+        let requests: Requests = Box::new(requests.inspect(move |request| {
+            if let Ok(request) = request {
+                doubts.check(&request.headers, &request.body);
+            }
+        }));
         if self.print {
             return print_requests(&signer, requests);
         }
@@ -182,6 +192,7 @@ impl Send {
                     verifier,
                     ids,
                     preset,
+                    source: None,
                     url,
                 },
             ));
@@ -211,6 +222,7 @@ impl Send {
             verifier: verifier.clone(),
             ids: IdLocation::from_sources(source.mapping.all_id_places()),
             preset: source.preset,
+            source: Some(source.clone()),
             url: source.public_url.clone().unwrap_or(address),
         };
         Ok((target, signer))
@@ -226,12 +238,9 @@ impl Send {
             return self.edited_requests(signer, &ids, copies);
         }
         let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
-        let prepare = move |body: Bytes| {
+        let prepare = move |mut body: Bytes| {
             let mut headers = HeaderMap::new();
-            headers.insert(
-                header::CONTENT_TYPE,
-                HeaderValue::from_static("application/json"),
-            );
+            headers.insert(header::CONTENT_TYPE, super::samples::media_type(&mut body));
             if let Some(name) = &ids.header {
                 headers.insert(name, HeaderValue::from_str(&ids.id_for(&body)?)?);
             }

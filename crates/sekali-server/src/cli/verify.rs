@@ -245,7 +245,7 @@ impl Verify {
         }
         if diagnosis.code != "verified" && diagnosis.findings.is_empty() {
             output::line(
-                "  no common cause found; compare the secret with the provider's, character by character",
+                "  no common cause found; compare the source's secret and settings with the provider's, character by character",
             );
         }
         Ok(())

@@ -2,13 +2,17 @@
 
 use crate::support::{Server, Start};
 
+mod guesses;
 mod init;
 mod input;
+mod mappings;
 mod messages;
 mod orms;
+mod payments;
+mod stranded;
 mod tables;
 
-const SECRET: &str = "a-fake-secret-for-first-contact";
+const SECRET: &str = "whsec_ZmFrZS1zZWNyZXQtZm9yLWZpcnN0LWNvbnRhY3Q=";
 
 /// Signs a body as a source's provider would, sends it, and returns what `send` printed.
 fn send(server: &Server, source: &str, body: impl AsRef<[u8]>, arguments: &[&str]) -> String {

@@ -2,5 +2,6 @@
 
 mod deletes;
 mod same_second;
+mod states;
 mod times;
 mod versions;

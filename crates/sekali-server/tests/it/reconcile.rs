@@ -10,6 +10,7 @@ mod apis;
 mod balance;
 mod duplicates;
 mod effects;
+mod evidence;
 mod faults;
 mod keys;
 mod obstacles;

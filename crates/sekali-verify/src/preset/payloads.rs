@@ -19,34 +19,51 @@ macro_rules! files {
 
 static FILES: &[(&str, &str)] = files![
     "adyen",
+    "airwallex",
+    "app-store",
+    "auth0",
     "bitbucket",
     "buildkite",
     "calendly",
+    "cashfree",
     "chargebee",
+    "checkout-com",
     "circleci",
     "clerk",
+    "coinbase-commerce",
     "doku",
     "duitku",
+    "dwolla",
     "easypost",
+    "faspay",
+    "flip",
+    "flutterwave",
     "gitea",
     "github",
     "gitlab",
     "gocardless",
+    "google-play",
     "gumroad",
     "hubspot",
+    "huggingface",
     "intercom",
     "jira",
+    "klarna",
     "lemon-squeezy",
     "linear",
     "mailgun",
     "midtrans",
     "paddle",
     "pagerduty",
+    "paymob",
+    "paymongo",
     "paypal",
+    "paystack",
     "pipedrive",
     "polar",
     "razorpay",
     "resend",
+    "revenuecat",
     "sendgrid",
     "sentry",
     "shippo",
@@ -62,7 +79,7 @@ static FILES: &[(&str, &str)] = files![
     "workos",
     "xendit",
     "zendesk",
-    "zoom"
+    "zoom",
 ];
 
 /// A description of a provider's payloads.
@@ -78,8 +95,11 @@ pub struct Payloads {
     pub missing: Missing,
     /// The number of decimals of each currency in which the provider's minor units differ from ISO 4217.
     pub currency_exponents: BTreeMap<String, u8>,
-    /// The names of the fields that are amounts in minor units, at any depth. Their currency is the object's `currency`.
+    /// The names of the fields that are amounts in minor units, at any depth. Their currency is the nearest field
+    /// named `currency` or `currency_code`, beside them or above them.
     pub minor_units: Vec<String>,
+    /// The value source of the currency of an amount in minor units that does not follow that rule, by its name.
+    pub currencies: BTreeMap<String, String>,
     /// The paths of the fields that are known to name or reach a person, written as `admin.private` takes them.
     pub personal: Vec<String>,
     /// The main objects, by their names in the singular.
@@ -128,6 +148,14 @@ pub struct PayloadObject {
     pub occasional: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
     pub flags: BTreeMap<String, String>,
+    /// Maps the name of a text column that no field fills to a jq filter that computes it.
+    pub computed: BTreeMap<String, String>,
+    /// Where events have the id that applications store, if that is not the entity id. It is a value source, or a jq filter if it starts with a dot.
+    pub key: Option<String>,
+    /// Maps a field to a value source that is read first, because some events have the new value there.
+    pub replaced_by: BTreeMap<String, String>,
+    /// Its states, if it is a payment, an invoice or a message.
+    pub states: Option<PayloadStates>,
     /// Maps a field to its name in older versions of the API, which endpoints may be pinned to.
     pub formerly: BTreeMap<String, String>,
     /// Maps a field that keeps its first value to the one that follows edits and refunds.
@@ -138,6 +166,27 @@ pub struct PayloadObject {
     boolean: Vec<String>,
     time: Vec<String>,
     json: Vec<String>,
+}
+
+/// The states of an object, as the `states` of an effect takes them.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PayloadStates {
+    /// The value sources of the state, in order of preference, or one jq filter, which starts with a dot.
+    pub state: Vec<String>,
+    /// The value source that identifies a payment attempt, if an order can have several.
+    pub attempt: Option<String>,
+    /// The value source that names the order, if that is not the entity.
+    pub order_id: Option<String>,
+    /// The states in the order in which they can follow each other.
+    pub order: Vec<String>,
+    /// The states in which the money has arrived, best first.
+    pub paid: Vec<String>,
+    /// The states in which it was returned, best first.
+    pub refunded: Vec<String>,
+    /// The states in which it will not arrive.
+    pub failed: Vec<String>,
 }
 
 /// The type of a field.
@@ -212,7 +261,8 @@ mod tests {
                     .keys()
                     .chain(object.current.keys())
                     .chain(object.current.values())
-                    .chain(&object.occasional);
+                    .chain(&object.occasional)
+                    .chain(object.replaced_by.keys());
                 for named in object.aliases.values().chain([&object.id]).chain(others) {
                     assert_eq!(
                         object.fields().filter(|(field, _)| field == named).count(),

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+use super::EnvironmentMark;
 use crate::api::Api;
 use crate::json::{Json, Pointer};
 use crate::place::ValueSources;
@@ -21,6 +22,14 @@ pub struct PresetRules {
     pub types_have_actions: bool,
     /// What changes for a source that switches to revision 2, if anything does.
     pub revision_2: Option<String>,
+    /// The same for revision 3.
+    pub revision_3: Option<String>,
+    /// Whether a body that does not claim to be JSON may be of any media type.
+    pub any_body: bool,
+    /// The field that marks test events, if the provider has one.
+    pub environment_mark: Option<EnvironmentMark>,
+    /// The texts that the provider sends in place of a missing number or time.
+    pub null_words: Vec<String>,
     /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
@@ -31,7 +40,11 @@ pub struct PresetRules {
 }
 
 impl PresetRules {
-    pub(super) const KEYS: [&str; 5] = [
+    pub(super) const KEYS: [&str; 9] = [
+        "revision_3",
+        "any_body",
+        "environment_mark",
+        "null_words",
         "types_have_actions",
         "revision_2",
         "rule",
@@ -74,7 +87,7 @@ pub enum Revision {
     First = 1,
     /// Each entity corresponds to one table row.
     Second,
-    /// The default of edition 2. So far it has the same rules as the second.
+    /// The default of edition 2. It corrects further entities and types.
     Third,
 }
 
@@ -161,6 +174,13 @@ mod tests {
                 all.rules
                     .iter()
                     .any(|rule| rule.revision == Revision::Second),
+                "{name}"
+            );
+            assert_eq!(
+                all.revision_3.is_some(),
+                all.rules
+                    .iter()
+                    .any(|rule| rule.revision == Revision::Third),
                 "{name}"
             );
             for rule in &all.rules {

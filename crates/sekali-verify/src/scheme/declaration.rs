@@ -128,6 +128,7 @@ pub(super) struct SchemeDeclaration {
     jwt: Option<JwtRules>,
     keys: Option<OutsideKeys>,
     message: Option<MessageRules>,
+    chain: Option<super::ChainRules>,
 }
 
 impl SchemeDeclaration {
@@ -169,6 +170,7 @@ impl SchemeDeclaration {
             body_hash: None,
             each: None,
             jwt: None,
+            chain: None,
             keys: None,
             message: Some(rules),
         })
@@ -359,6 +361,22 @@ impl TryFrom<SchemeDeclaration> for Scheme {
             declared.jwt.as_ref(),
             declared.keys.as_ref(),
         )?;
+        let is_plain_es256 = |jwt: &JwtRules| {
+            jwt.algorithms == ["ES256"]
+                && jwt.issuers.is_empty()
+                && jwt.claims.is_empty()
+                && jwt.audience.is_none()
+                && jwt.body_hash.is_none()
+        };
+        let suits_chain = declared.jwt.as_ref().is_some_and(is_plain_es256)
+            && matches!(signature.spot, RequestField::Json(_))
+            && declared.keys.is_none()
+            && time.is_none();
+        if declared.chain.is_some() && !suits_chain {
+            return Err(DeclarationError::Other(
+                "`chain` needs a signature in the JSON body and `jwt = { algorithms = [\"ES256\"] }`, without further claims, `keys` or `time`",
+            ));
+        }
         match &time {
             Some(time) => check_time(time, &declared.signed, &signature)?,
             None if declared.signed.contains(&Part::Timestamp) => {
@@ -382,6 +400,7 @@ impl TryFrom<SchemeDeclaration> for Scheme {
                 .transpose()?,
             each: declared.each,
             jwt: declared.jwt,
+            chain: declared.chain,
             keys: declared.keys,
             message: None,
         })

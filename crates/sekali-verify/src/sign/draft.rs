@@ -48,6 +48,10 @@ impl Draft<'_> {
                 Part::Json(pointer) if self.scheme.each.is_none() && !self.has_json(pointer) => {
                     self.set_json(pointer, id)?;
                 }
+                Part::QueryLowercase(name) if !self.has_query(name) => {
+                    let value = self.field_named(name).unwrap_or_else(|| id.to_owned());
+                    self.add_query(name, &value);
+                }
                 _ => {}
             }
         }
@@ -148,6 +152,24 @@ impl Draft<'_> {
             .append_pair(name, value)
             .finish();
         self.request.url = format!("{}{mark}{pair}", self.request.url);
+    }
+
+    fn has_query(&self, name: &str) -> bool {
+        let query = self
+            .request
+            .url
+            .split_once('?')
+            .map_or("", |(_, query)| query);
+        form_urlencoded::parse(query.as_bytes()).any(|(own, _)| own == name)
+    }
+
+    /// Returns the field of the body that a query parameter such as `data.id` repeats.
+    fn field_named(&self, name: &str) -> Option<String> {
+        let pointer = format!("/{}", name.replace('.', "/")).parse().ok()?;
+        match Json::parse(&self.request.body).ok()?.get(&pointer).ok()?? {
+            Json::Number(digits) => Some((*digits).to_owned()),
+            other => other.as_str().map(str::to_owned),
+        }
     }
 
     fn has_json(&self, pointer: &Pointer) -> bool {

@@ -28,6 +28,9 @@ pub(super) struct SchemeAttempt<'l> {
 impl SchemeAttempt<'_> {
     pub(super) fn run(&self, context: &VerificationContext<'_, '_>) -> Result<Proof, Rejection> {
         let scheme = &self.keyed.scheme;
+        if let Some(rules) = &scheme.chain {
+            return self.chain(context, rules);
+        }
         if scheme.algorithm == Algorithm::Jwt {
             return self.token(context);
         }

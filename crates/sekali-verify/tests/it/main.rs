@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
 
+mod app_store;
 mod flips;
 mod json;
 mod messages;

@@ -104,7 +104,11 @@ fn unusable() -> Vec<(String, Reason)> {
 #[tokio::test]
 async fn unusable_events_are_refused_by_default() {
     let rig = Rig::start(&docs("")).await;
-    for (body, reason) in unusable() {
+    // A NUL never costs the delivery.
+    for (body, reason) in unusable()
+        .into_iter()
+        .filter(|(body, _)| !body.contains("u0000"))
+    {
         assert_eq!(
             receive(&rig, body.clone()).await,
             malformed(reason),

@@ -207,6 +207,32 @@ impl<'e> EventOrder<'e> {
         Ok(judged)
     }
 
+    /// Decides about a shared row. `overwrites` says whether the event may overwrite an origin, or leaves that to the usual order.
+    pub(in crate::apply) async fn judge_overruled(
+        &mut self,
+        conn: &mut Conn<'_>,
+        ledger: &mut Ledger<'_>,
+        id: &RowId,
+        request: &RowRequest<'_, 'e>,
+        overwrites: impl Fn(&Origin) -> Option<bool>,
+    ) -> Result<Judged<'e>> {
+        let row = self.row(conn, ledger, id).await?;
+        let verdicts = self
+            .rivals()
+            .judge_all(conn, ledger, request.order, &row)
+            .await?
+            .overruled(&row, overwrites);
+        Ok(Judged {
+            extent: row.origins.extent(
+                |origin| verdicts.overwrites(origin),
+                request.change,
+                request.columns,
+            ),
+            of_entity: self.judge_by_entity(request).of_entity,
+            shared: Some((id.clone(), row, verdicts)),
+        })
+    }
+
     /// Decides by the order of the event's entity alone.
     pub(in crate::apply) fn judge_by_entity(&self, request: &RowRequest<'_, 'e>) -> Judged<'e> {
         let RowRequest {

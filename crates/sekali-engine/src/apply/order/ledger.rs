@@ -124,7 +124,10 @@ impl<'s> Ledger<'s> {
             let own_row = owner
                 .zip(writer.entity)
                 .and_then(|(owner, entity)| owner.row_of(entity));
-            if own_row.as_ref() == Some(&writer.id.values) && writer.may_own() {
+            if own_row.as_ref() == Some(&writer.id.values)
+                && writer.may_own()
+                && writer.effect.states().is_none()
+            {
                 own.push(writer);
                 continue;
             }

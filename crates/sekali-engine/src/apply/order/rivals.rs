@@ -65,6 +65,17 @@ impl Verdicts {
         !self.0.iter().any(|newer| Arc::ptr_eq(newer, origin))
     }
 
+    /// Replaces the verdicts for which `overwrites` has one of its own.
+    pub(super) fn overruled(
+        self,
+        row: &SharedRow,
+        overwrites: impl Fn(&Origin) -> Option<bool>,
+    ) -> Self {
+        let is_newer =
+            |origin: &&Arc<Origin>| !overwrites(origin).unwrap_or_else(|| self.overwrites(origin));
+        Self(row.origins.events().filter(is_newer).cloned().collect())
+    }
+
     /// Returns an event that it may not overwrite.
     pub(super) fn newer(&self) -> Option<&Arc<Origin>> {
         self.0.first()

@@ -164,7 +164,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
 }
 
 /// Gives a column the value that a stored event has for it, if it has one.
-fn take(draft: &mut Draft<'_>, name: &str, past: &PastEvent, id: &RowId) {
+pub(super) fn take(draft: &mut Draft<'_>, name: &str, past: &PastEvent, id: &RowId) {
     let index = draft.write.columns().names().position(|own| own == name);
     if let Some((index, (effect, cell))) = index.zip(past.value(id, name)) {
         draft.unresolved.retain(|other| other.index != index);

@@ -128,7 +128,12 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             change,
             columns: &columns,
         };
-        let judged = self.order.judge(conn, self.ledger, &request).await?;
+        let Some(judged) = self
+            .judge_by_states(conn, values, planned, &request, decision)
+            .await?
+        else {
+            return Ok(());
+        };
         decision.limit(&judged.extent, judged.newer(), effect.order());
         let mut deleted = 0;
         if let Some(id) = id.filter(|_| change == RowChange::Delete) {
@@ -364,9 +369,7 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
         for one in &unresolved {
             cells.to_mut()[one.index] = Cell::Null;
         }
-        let converted = write
-            .convert(conn, cells, self.prepared.source.time_offset())
-            .await;
+        let converted = self.prepared.source.convert(conn, write, cells).await;
         let mut row = converted
             .step("read the types of columns")?
             .map_err(|problem| NotReady::Refused(refused(effect, &problem)))?;

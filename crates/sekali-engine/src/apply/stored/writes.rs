@@ -8,6 +8,7 @@ use sekali_db::{Cell, ChangeKind, Conn, TableChange};
 use sekali_model::order::EffectOrder;
 use sekali_model::order::row::RowChange;
 use sekali_model::order::shared::{Origin, Parents};
+use sekali_model::order::states::Report;
 use sekali_model::private::Private;
 
 use crate::apply::order::{Ledger, ListId, Target, origin_of, parents_in, targets};
@@ -33,6 +34,7 @@ pub struct TableEvent {
     pub lists: Vec<ListId>,
     /// Whether it lacks a value that one of the table's effects needs.
     pub is_unusable: bool,
+    is_timed: bool,
 }
 
 /// A write whose values are known.
@@ -45,6 +47,8 @@ pub struct ComputedWrite {
     pub list: Option<Arc<str>>,
     /// The digests of its values in columns that name a parent.
     pub parents: Parents,
+    /// What it reports, if its effect has `states`.
+    pub report: Option<Report>,
 }
 
 /// A write whose values only the table has.
@@ -96,6 +100,7 @@ impl TableEvent {
             opaque: Vec::new(),
             lists: Vec::new(),
             is_unusable: false,
+            is_timed: prepared.is_timed(),
         };
         let targets = targets(conn, &prepared, ledger.sources.tables()).await?;
         for ((index, plan), target) in prepared.plans.iter().zip(targets) {
@@ -149,6 +154,7 @@ impl TableEvent {
                     cells: row.cells.clone(),
                     list: None,
                     parents,
+                    report: row.report(self.origin.clone().into(), self.is_timed),
                 };
                 self.rows.entry(id).or_default().push(write);
             }
@@ -167,6 +173,7 @@ impl TableEvent {
                         cells: cells.clone(),
                         list,
                         parents: target.parents.clone(),
+                        report: None,
                     });
                 }
             }

@@ -20,8 +20,10 @@ pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
 pub(crate) struct ContextPaths(Vec<ValueSource>);
 
 impl ContextPaths {
-    pub(crate) fn of(effects: &[Effect], kept: &KeptHeaders) -> Self {
-        let mut paths = Vec::new();
+    /// `mark` has the paths of the mark that the source's `environment` reads.
+    pub(crate) fn of(effects: &[Effect], mark: &[ValueSource], kept: &KeptHeaders) -> Self {
+        let mut paths = mark.to_vec();
+        paths.retain(|place| matches!(place, ValueSource::Above(..)));
         for path in effects.iter().flat_map(Effect::paths) {
             let places = path.places();
             let is_unlisted = |place: &ValueSource| unlisted_header(place, kept).is_some();
@@ -60,7 +62,7 @@ impl ContextPaths {
 }
 
 /// Finds a stored value. The inner `None` means that it was too long.
-pub(super) fn find<'j, 'a>(
+pub(crate) fn find<'j, 'a>(
     context: &'j Json<'a>,
     place: &ValueSource,
 ) -> Option<Option<&'j Json<'a>>> {

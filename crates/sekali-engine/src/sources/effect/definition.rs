@@ -17,6 +17,7 @@ use super::column::{ColumnDefinition, ParameterDefinition, ValueDefinition};
 use super::message::MessageSettings;
 use super::row::{NoRow, RowSettings};
 use super::statements::SqlSettings;
+use super::states::StatesDefinition;
 use super::transition::TransitionSettings;
 
 /// The value of `kind`.
@@ -96,6 +97,7 @@ effect_definition! {
     each: Option<ValueDefinition>,
     parent: BTreeMap<String, ValueDefinition>,
     no_row: Option<NoRow>,
+    states: Option<StatesDefinition>,
     statements: Vec<String>,
     parameters: BTreeMap<String, ParameterDefinition>,
     only_if_changed: bool,
@@ -140,9 +142,15 @@ impl EffectDefinition {
                 let row = RowSettings {
                     columns: take(&mut keys.columns),
                     parent: take(&mut keys.parent),
+                    states: keys.states.take(),
                     ..keys.take_row(WriteKind::Upsert)
                 };
                 match keys.each.take() {
+                    Some(_) if row.states.is_some() => {
+                        return Err(
+                            "states applies to one row, and cannot be used with each".into()
+                        );
+                    }
                     Some(each) => ActionSettings::List(each, row),
                     None if row.parent.is_empty() => ActionSettings::Row(row),
                     None => return Err(
@@ -154,6 +162,7 @@ impl EffectDefinition {
             Kind::Update => ActionSettings::Row(RowSettings {
                 columns: take(&mut keys.columns),
                 no_row: keys.no_row.take(),
+                states: keys.states.take(),
                 ..keys.take_row(WriteKind::Update)
             }),
             Kind::Delete => ActionSettings::Row(keys.take_row(WriteKind::Delete)),
@@ -198,6 +207,7 @@ impl EffectDefinition {
             parent: BTreeMap::new(),
             columns: BTreeMap::new(),
             no_row: None,
+            states: None,
             table: self.table.take(),
             key: take(&mut self.key),
             version_column: self.version_column.take(),

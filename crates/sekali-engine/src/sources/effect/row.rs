@@ -8,11 +8,14 @@ use sekali_db::{Cell, Checked, Columns, Conn, ExpectedValue, RowFinder, Write, W
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::order::row::RowChange;
+use sekali_model::order::shared::Origin;
+use sekali_model::order::states::Report;
 use sekali_verify::Payloads;
 use serde::Deserialize;
 
 use super::column::UnixTime;
 use super::key::{RowKey, RowLookup, lookup_checks};
+use super::states::{PlannedState, StateRule, StatesDefinition};
 use super::value::{Reader, read_all};
 use super::{ColumnDefinition, Missing, ValueDefinition, ValuePath, check_name, samples};
 
@@ -41,6 +44,7 @@ pub(super) struct RowSettings {
     pub(super) version_column: Option<String>,
     /// What an update does if the row does not exist. By default it waits.
     pub(super) no_row: Option<NoRow>,
+    pub(super) states: Option<StatesDefinition>,
 }
 
 /// A row of a user's table, and where its values come from.
@@ -56,6 +60,8 @@ pub struct RowEffect {
     pub write: Write,
     /// Tells whether the row exists.
     pub finder: RowFinder,
+    /// The states that order its events, if it has any.
+    pub states: Option<StateRule>,
     pub(crate) no_row: NoRow,
     /// Whether a violation of a unique index makes the event wait, since the value may be moving from another row.
     pub(crate) waits_for_unique: bool,
@@ -68,6 +74,19 @@ pub struct PlannedRow {
     pub effect: Arc<RowEffect>,
     /// The values, in the order in which the statement binds them. A column with a lookup has the value to look up.
     pub cells: Vec<Cell>,
+    /// What the event reports, if the effect has `states`.
+    pub state: Option<PlannedState>,
+}
+
+impl PlannedRow {
+    /// Returns the report of the event `origin`, if the effect has `states`.
+    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool) -> Option<Report> {
+        Some(
+            self.state
+                .as_ref()?
+                .report(origin, is_timed, self.effect.given(Some(&self.cells))),
+        )
+    }
 }
 
 impl RowSettings {
@@ -106,6 +125,11 @@ impl RowSettings {
             );
         } else if self.kind == WriteKind::Update && self.columns.is_empty() {
             return Err("an update needs columns".into());
+        } else if self.states.is_some() && self.version_column.is_some() {
+            return Err(
+                "states may write an older event again, so it cannot be used with version_column"
+                    .into(),
+            );
         }
         for (name, column) in &self.columns {
             if column.insert_only && self.kind == WriteKind::Update {
@@ -198,6 +222,7 @@ impl RowEffect {
             columns,
             key,
             write,
+            states: settings.states.clone().map(StateRule::build).transpose()?,
             no_row: settings.no_row.unwrap_or(NoRow::Wait),
             waits_for_unique: edition >= Edition::Second,
         })
@@ -207,6 +232,11 @@ impl RowEffect {
         Ok(PlannedRow {
             effect: self.clone(),
             cells: self.read(reader)?,
+            state: self
+                .states
+                .as_ref()
+                .map(|rule| rule.plan(reader))
+                .transpose()?,
         })
     }
 

@@ -120,6 +120,8 @@ pub struct WrittenTable {
     pub lists: Vec<Arc<ListEffect>>,
     /// Whether an effect may delete one of its rows.
     pub(crate) has_deletes: bool,
+    /// Whether an effect has `states`. Its rows then have stored origins, even if one entity writes them all.
+    pub has_states: bool,
     /// Whether an upsert may lack a column that another event has.
     pub(crate) has_partial_upserts: bool,
     /// For each effect on its rows, an upsert with that effect's key and the columns of all effects.
@@ -179,6 +181,7 @@ impl WrittenTable {
         columns: Vec::new(),
         lists: Vec::new(),
         has_deletes: false,
+        has_states: false,
         has_partial_upserts: false,
         widened: Vec::new(),
     };
@@ -214,6 +217,7 @@ impl WrittenTable {
         Self {
             columns: ordered_columns(name, effects),
             has_deletes: !lists.is_empty() || own.clone().any(deletes),
+            has_states: rows.iter().any(|row| row.states.is_some()),
             has_partial_upserts: rows.iter().any(is_partial),
             widened: rows
                 .iter()

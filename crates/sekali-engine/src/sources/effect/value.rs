@@ -48,14 +48,22 @@ pub(super) enum Found<T> {
 /// Why a value cannot be read. It is worded to follow the name of its column.
 pub(super) struct Problem {
     reason: Reason,
-    detail: Option<String>,
+    detail: Detail,
+}
+
+enum Detail {
+    /// The reason's own sentence says it all.
+    None,
+    /// The text has a character that no database accepts.
+    Unstorable,
+    Text(String),
 }
 
 impl From<Reason> for Problem {
     fn from(reason: Reason) -> Self {
         Self {
             reason,
-            detail: None,
+            detail: Detail::None,
         }
     }
 }
@@ -68,7 +76,7 @@ impl From<FilterError> for Problem {
         };
         Self {
             reason,
-            detail: Some(error.to_string()),
+            detail: Detail::Text(error.to_string()),
         }
     }
 }
@@ -77,7 +85,7 @@ impl Problem {
     pub(super) fn invalid(detail: String) -> Self {
         Self {
             reason: Reason::FieldInvalid,
-            detail: Some(detail),
+            detail: Detail::Text(detail),
         }
     }
 
@@ -87,11 +95,16 @@ impl Problem {
         Failure {
             reason,
             message: match (detail, reason) {
-                (Some(detail), _) => format!("{subject}: {detail}"),
-                (None, Reason::FieldMissing) => {
+                (Detail::Unstorable, _) => format!(
+                    "{subject}: the text at {paths} has a NUL or half of a surrogate pair, which cannot be stored"
+                ),
+                (Detail::Text(detail), _) => format!("{subject}: {detail}"),
+                (Detail::None, Reason::FieldMissing) => {
                     format!("{subject}: the event has no value at {paths}")
                 }
-                (None, _) => format!("{subject}: {} (read from {paths})", reason.sentence()),
+                (Detail::None, _) => {
+                    format!("{subject}: {} (read from {paths})", reason.sentence())
+                }
             },
             is_permanent: reason != Reason::EffectTimeout,
             retry_after: None,
@@ -113,11 +126,20 @@ pub(super) struct AsCell;
 
 impl Take<Cell> for AsCell {
     fn json(self, json: &Json<'_>) -> Result<Cell, Problem> {
-        Ok(Cell::from_json(json).ok_or(Reason::FieldInvalid)?)
+        Cell::from_json(json).ok_or(Problem {
+            reason: Reason::FieldInvalid,
+            detail: Detail::Unstorable,
+        })
     }
 
     fn cell(self, cell: Cell) -> Result<Cell, Problem> {
-        Ok(cell)
+        match cell {
+            Cell::Raw(text) if text.contains('\0') => Err(Problem {
+                reason: Reason::FieldInvalid,
+                detail: Detail::Unstorable,
+            }),
+            cell => Ok(cell),
+        }
     }
 }
 
@@ -155,6 +177,12 @@ impl<'r, 'a> Reader<'r, 'a> {
             .map_err(|problem| problem.of(&format!("column {name}"), &value.from))
     }
 
+    /// Reads the value of a key of the effect.
+    pub(super) fn setting(&self, name: &str, value: &ValueDefinition) -> Result<Cell, Failure> {
+        self.value(value, AsCell, false)
+            .map_err(|problem| problem.of(name, &value.from))
+    }
+
     pub(super) fn value(
         &self,
         value: &ValueDefinition,
@@ -180,7 +208,7 @@ impl<'r, 'a> Reader<'r, 'a> {
             }
             return Err(Problem {
                 reason: Reason::FieldMissing,
-                detail: Some(format!(
+                detail: Detail::Text(format!(
                     "the event has no currency at {paths} for the amount {cell}"
                 )),
             });
@@ -331,21 +359,6 @@ impl ValueDefinition {
             Reader::new(event, lookup).first(&self.from, AsCell),
             Ok(Found::Missing)
         )
-    }
-
-    /// Returns whether its value is text that cannot be stored. Admission asks this, so it runs no filter.
-    pub(super) fn is_unwritable(&self, lookup: &Lookup<'_>) -> bool {
-        let counts = |path: &ValuePath| {
-            let Some(place) = path.place() else {
-                return Some(false);
-            };
-            match lookup.view.json_at(place) {
-                Ok(Some(json)) if *json != Json::Null => Some(Cell::from_json(json).is_none()),
-                Ok(Some(_)) | Err(_) => None,
-                Ok(None) => lookup.scalar_at(place).ok().flatten().map(|_| false),
-            }
-        };
-        self.from.0.iter().find_map(counts).unwrap_or(false)
     }
 }
 

@@ -113,6 +113,23 @@ impl Rules {
             .any(|rule| rule.version.is_some() || rule.occurred_at.is_some())
     }
 
+    /// Returns the revision that a stored event is read with. The first has no entities of its own that later ones would keep.
+    pub(crate) fn stored_revision(&self) -> Revision {
+        self.revision.max(Revision::Second)
+    }
+
+    /// Adds `name.*` for each bare `name`, if the preset's event types have actions.
+    pub fn with_actions(&self, patterns: &[String]) -> Vec<String> {
+        let names = patterns
+            .iter()
+            .filter(|pattern| self.types_have_actions && !pattern.contains('.'));
+        patterns
+            .iter()
+            .cloned()
+            .chain(names.map(|name| format!("{name}.*")))
+            .collect()
+    }
+
     pub fn have_untimed(&self) -> bool {
         self.all.iter().any(|rule| rule.untimed)
     }

@@ -7,14 +7,14 @@ use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_verify::{Piece, Revision, ValueSource};
 
 use super::rules::Matched;
-use super::{Lookup, Mapping};
+use super::{Lookup, MappedFields, MappedKey, Mapping};
 
 /// The result of applying the preset's rules to a stored event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemappedEvent {
     /// Other keys under which earlier events of the same entity may be stored.
     pub(crate) former_entities: Vec<EntityKey>,
-    /// The entity key under the newest revision, if it differs from the stored one.
+    /// The entity key under the source's revision, or the second if that is the first, if it differs from the stored one.
     pub(crate) new_entity: Option<EntityKey>,
     /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub(crate) is_untimed: bool,
@@ -33,8 +33,9 @@ impl Mapping {
             return RemappedEvent::default();
         };
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
-        let [first, own, newest] = [Revision::First, self.rules.revision, Revision::NEWEST]
-            .map(|revision| self.rules.matched_as(&event_type, lookup, revision));
+        let matched = |revision| self.rules.matched_as(&event_type, lookup, revision);
+        let all = [Revision::NEWEST, Revision::Second, Revision::First].map(matched);
+        let own = matched(self.rules.revision);
         let entity = |rules: &Matched<'_>| EntityKey {
             entity_type: read_again(
                 &rules.reading(*lookup),
@@ -48,12 +49,14 @@ impl Mapping {
             ),
             ..stored.clone()
         };
-        let new_entity = Some(entity(&newest)).filter(|entity| *entity != stored);
-        let fitting = if new_entity.is_none() {
-            &newest
-        } else {
-            &first
-        };
+        let entities = all.each_ref().map(entity);
+        // The rules that gave the event its entity. Admission may have used a later revision than the source's.
+        let stored_under = entities.iter().position(|entity| *entity == stored);
+        let fitting = &all[stored_under.unwrap_or(all.len() - 1)];
+        let today = usize::from(self.rules.stored_revision() < Revision::NEWEST);
+        let new_entity = stored_under
+            .is_none_or(|index| index > today)
+            .then(|| entities[today].clone());
         let renamed = own
             .iter()
             .flat_map(|rule| &rule.former_entity_types)
@@ -63,7 +66,7 @@ impl Mapping {
             });
         RemappedEvent {
             former_entities: renamed
-                .chain([entity(&first)])
+                .chain(entities.into_iter().skip(today + 1))
                 .filter(|entity| *entity != stored)
                 .collect(),
             is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
@@ -83,6 +86,48 @@ impl Mapping {
         })
     }
 
+    /// Gives an event that is read again those of its stored values that came from parts of the request that are gone.
+    pub(crate) fn keep_lost(
+        &self,
+        found: &mut MappedFields<'_>,
+        rules: &Matched<'_>,
+        stored: &ClaimedEvent,
+    ) {
+        let lookup = found.lookup;
+        let has_lost = |key| self.places(key, rules).1.iter().any(is_lost);
+        for (key, value, former) in [
+            (MappedKey::Scope, &mut found.scope, &stored.scope),
+            (
+                MappedKey::EventType,
+                &mut found.event_type,
+                &stored.event_type,
+            ),
+            (
+                MappedKey::EntityType,
+                &mut found.entity_type,
+                &stored.entity_type,
+            ),
+            (MappedKey::EntityId, &mut found.entity_id, &stored.entity_id),
+        ] {
+            if has_lost(key) && !former.is_empty() {
+                *value = Some(read_again(&lookup, self.places(key, rules).1, former));
+            }
+        }
+        found.version = found.version.or(stored
+            .position
+            .version
+            .filter(|_| has_lost(MappedKey::Version)));
+        found.occurred_at = found.occurred_at.or(stored
+            .position
+            .occurred_at
+            .filter(|_| has_lost(MappedKey::OccurredAt)));
+    }
+
+    /// Returns whether an event's id may have come from a part of the request that is not stored.
+    pub(crate) fn may_lose_id(&self) -> bool {
+        self.id_places().iter().any(is_lost)
+    }
+
     /// Returns the type that the event would get today.
     pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> String {
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
@@ -100,19 +145,20 @@ impl Mapping {
 /// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
 /// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
 fn read_again(lookup: &Lookup<'_>, places: &[ValueSource], stored: &str) -> String {
-    fn is_lost(source: &ValueSource) -> bool {
-        match source {
-            ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
-            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
-            ValueSource::Hash(source) => is_lost(source),
-            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(source) | Piece::Optional(source) if is_lost(source))),
-            _ => false,
-        }
-    }
     let readable = places.iter().take_while(|source| !is_lost(source)).count();
     lookup
         .text(&places[..readable], MAX_KEY_BYTES)
         .ok()
         .flatten()
         .unwrap_or_else(|| stored.to_owned())
+}
+
+fn is_lost(source: &ValueSource) -> bool {
+    match source {
+            ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
+            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
+            ValueSource::Hash(source) => is_lost(source),
+            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(source) | Piece::Optional(source) if is_lost(source))),
+            _ => false,
+        }
 }

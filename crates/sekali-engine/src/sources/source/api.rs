@@ -47,6 +47,12 @@ pub struct ReconcileSettings {
     pub resend: bool,
     /// How long to wait for those deliveries.
     pub resend_wait: Span,
+    /// Further tenants whose logs are read, if each has its own. Those of stored events are read anyway.
+    pub tenants: Vec<String>,
+    /// How many pages one run reads. The next run continues there.
+    pub max_pages: u32,
+    /// After this time a run reads no further page.
+    pub max_time: Span,
 }
 
 impl Default for ReconcileSettings {
@@ -59,6 +65,9 @@ impl Default for ReconcileSettings {
             types: vec!["*".to_owned()],
             start: None,
             resend: true,
+            tenants: Vec::new(),
+            max_pages: 10_000,
+            max_time: Span(Duration::from_mins(30)),
             resend_wait: Span(Duration::from_secs(30)),
         }
     }

@@ -11,16 +11,18 @@ use sekali_model::facts::KeyForm;
 use sekali_model::fingerprint::FingerprintRule;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_model::order::{EffectOrder, EqualVersion, Tie};
+use sekali_model::order::states::OwnOrder;
+use sekali_model::order::{EqualVersion, Tie};
 use sekali_model::retry::Retry;
 use sekali_verify::{
-    AnswerRules, Condition, Handshake, Map, Pattern, Pointer, Preset, Revision, Span, Unusable,
-    ValueSources, Verb, VersionIs,
+    AnswerRules, Condition, EnvironmentMark, Handshake, Map, Pattern, Pointer, Preset, Revision,
+    Span, Unusable, ValueSources, Verb, VersionIs,
 };
 use serde::Deserialize;
 
 use super::addresses::Addresses;
 use super::api::{ApiSettings, ReconcileSettings};
+use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 use crate::sources::effect::{Effect, EffectDefinition};
 use crate::sources::forward::{Forward, ForwardSettings};
@@ -44,6 +46,10 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub revision: Option<Revision>,
     /// The defaults that apply to it. In a config file, the line at the top sets them for all sources.
     pub edition: Option<Edition>,
+    /// Which of the provider's environments it runs events of. All by default.
+    pub environment: Option<EnvironmentSetting>,
+    /// The field that marks test events, if the preset knows none.
+    pub environment_mark: Option<EnvironmentMark>,
     /// How the sender signs.
     pub scheme: Option<SchemeRef>,
     /// The values that the preset or scheme needs in addition to the secrets.
@@ -282,6 +288,14 @@ impl<E> SourceDefinition<E> {
         self.tie.unwrap_or(default)
     }
 
+    /// Returns the tie-breakers that it names. Call this before the preset's are merged in.
+    pub(super) fn own_order(&self) -> OwnOrder {
+        OwnOrder {
+            has_rank: self.rank.is_some(),
+            has_tie: self.tie.is_some(),
+        }
+    }
+
     /// Returns whether the replay guard is on. Turning it on is an error if the source cannot support it.
     pub(super) fn replay_guard(&self, can_be_on: bool) -> Result<bool> {
         match self.replay_guard {
@@ -329,16 +343,13 @@ impl<E> SourceDefinition<E> {
             places.as_ref().is_some_and(|places| !places.0.is_empty())
         };
         let has_entity = is_mapped(&map.entity_id);
-        let needs_order = effects
-            .iter()
-            .any(|effect| effect.order() == EffectOrder::LatestWins);
-        if needs_order && !has_entity {
+        if effects.iter().any(Effect::is_ordered) && !has_entity {
             return Err(self.error(
                 "map.entity_id",
                 "an effect with order = \"latest_wins\" needs an entity",
             ));
         }
-        if needs_order
+        if effects.iter().any(Effect::needs_position)
             && !is_mapped(&map.version)
             && !is_mapped(&map.occurred_at)
             && !rules.provide_order()

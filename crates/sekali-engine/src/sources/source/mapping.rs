@@ -2,7 +2,7 @@
 
 use sekali_db::error::Result;
 use sekali_model::fingerprint::Fingerprinter;
-use sekali_verify::{Preset, ValueSources};
+use sekali_verify::{Preset, Scheme, ValueSources};
 
 use super::SourceDefinition;
 use crate::sources::mapping::{Mapping, Rules, TimeFormats};
@@ -12,7 +12,10 @@ impl<E> SourceDefinition<E> {
     pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
         match (preset, self.revision) {
             (Some(preset), revision) => {
-                Ok(Rules::new(preset, &self.map, revision.unwrap_or_default()))
+                let mut rules = Rules::new(preset, &self.map, revision.unwrap_or_default());
+                // Types that the source ranks itself are compared before states anyway.
+                rules.progress.take_if(|_| self.tie.is_some());
+                Ok(rules)
             }
             (None, None) => Ok(Rules::default()),
             (None, Some(_)) => {
@@ -21,7 +24,12 @@ impl<E> SourceDefinition<E> {
         }
     }
 
-    pub(super) fn mapping(&self, rules: Rules, preset: Option<&Preset>) -> Mapping {
+    pub(super) fn mapping(
+        &self,
+        rules: Rules,
+        preset: Option<&Preset>,
+        schemes: &[Scheme],
+    ) -> Mapping {
         let map = self.map.clone();
         let places = |places: Option<ValueSources>| places.unwrap_or_default().0;
         let max_future = self
@@ -30,6 +38,7 @@ impl<E> SourceDefinition<E> {
         Mapping {
             rules,
             decode: map.decode(),
+            signed_payload: schemes.iter().find_map(Scheme::signed_payload),
             event_id: map.event_id.unwrap_or_default(),
             event_id_same_as: places(map.event_id_same_as),
             scope: places(map.scope),
@@ -51,6 +60,8 @@ impl<E> SourceDefinition<E> {
             currency_exponents: preset
                 .map(|preset| preset.payloads().currency_exponents)
                 .unwrap_or_default(),
+            environment_mark: self.environment_mark.clone(),
+            any_body: preset.map(|preset| preset.rules().any_body),
             batch: self.batch.clone().unwrap_or_default(),
             batch_when: self.batch_when.clone().unwrap_or_default(),
             rank: self.rank.clone().unwrap_or_default(),

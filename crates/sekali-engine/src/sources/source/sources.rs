@@ -52,7 +52,30 @@ impl Sources {
         all.tables = Arc::new(Tables::new(
             all.by_id.values().flat_map(|source| &source.effects),
         ));
+        all.check_attempts()?;
         Ok(all)
+    }
+
+    /// Refuses payment attempts in a table whose rows effects delete. A delete could not bring back an attempt that the row does not show.
+    fn check_attempts(&self) -> Result<()> {
+        for source in self.iter() {
+            for (index, effect) in source.effects.iter().enumerate() {
+                if let Some((rule, key)) = effect.states().zip(effect.key())
+                    && rule.has_attempts()
+                    && self.tables.has_deletes(key.table())
+                {
+                    let problem = format!(
+                        "cannot be used, because another effect deletes rows of {}; mark them with an update instead",
+                        key.table()
+                    );
+                    return Err(Error::config(
+                        format!("source.{}.effect[{index}].states.attempt", source.id),
+                        problem,
+                    ));
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Returns what all sources do to each table.

@@ -18,9 +18,9 @@ use crate::store::{markers, read_state};
 
 /// The event that is already stored under a delivery's id.
 pub(super) struct ExistingEvent {
-    seq: i64,
+    pub(super) seq: i64,
     pub(super) event_type: String,
-    origin: EventOrigin,
+    pub(super) origin: EventOrigin,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
     /// `None` if the event was inserted by this batch.

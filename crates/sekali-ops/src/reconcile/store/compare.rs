@@ -7,8 +7,9 @@ use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::Admit;
 use sekali_engine::store::erasures::ErasureKey;
-use sekali_engine::store::markers::IS_WEBHOOK;
-use sekali_model::event::{Delivery, EntityKey, Receipt};
+use sekali_engine::store::markers::{self, IS_WEBHOOK};
+use sekali_model::event::{Delivery, EntityKey, Receipt, webhook_id};
+use sekali_model::facts::EventOrigin;
 use sekali_model::reason::Status;
 
 const STEP: &str = "compare listed events with the inbox";
@@ -20,6 +21,13 @@ pub(crate) struct EventKey {
     pub(crate) event_id: String,
 }
 
+/// A listed event that the inbox has.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredEvent {
+    pub(crate) status: Status,
+    pub(crate) origin: EventOrigin,
+}
+
 /// Reads the status of events. Each event has a list of keys that it may be stored under.
 pub(crate) struct FindStatuses {
     pub(crate) source: Arc<str>,
@@ -27,7 +35,7 @@ pub(crate) struct FindStatuses {
 }
 
 static STATUS: Select = Select::new(
-    "processing_status",
+    "processing_status, origin, signature_valid, payload_hash",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -35,7 +43,7 @@ static STATUS: Select = Select::new(
 
 impl Transaction for FindStatuses {
     /// One for each event. `None` if it is not stored.
-    type Output = Vec<Option<Status>>;
+    type Output = Vec<Option<StoredEvent>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -43,7 +51,8 @@ impl Transaction for FindStatuses {
         let mut sought = Vec::new();
         for (event, keys) in self.events.iter().enumerate() {
             for EventKey { scope, event_id } in keys {
-                sought.push((event, scope, event_id.clone()));
+                sought
+                    .extend([event_id.clone(), webhook_id(event_id)].map(|id| (event, scope, id)));
                 sought.extend(
                     erasure
                         .as_ref()
@@ -57,13 +66,23 @@ impl Transaction for FindStatuses {
         }
         let found = conn
             .select_all(&STATUS, &rows, |index, row| {
-                Ok((index, row.get("processing_status")?))
+                let status: Option<Status> = row.get("processing_status")?;
+                let origin = markers::origin(
+                    row.get("origin")?,
+                    row.get("signature_valid")?,
+                    &row.get::<Vec<u8>>("payload_hash")?,
+                );
+                Ok((index, status.map(|status| StoredEvent { status, origin })))
             })
             .await
             .step(STEP)?;
-        let mut statuses = vec![None; self.events.len()];
-        for (row, status) in found {
-            statuses[sought[row].0] = status;
+        let mut statuses: Self::Output = vec![None; self.events.len()];
+        for (row, stored) in found {
+            // A discarded event may have been replaced by its webhook.
+            let known = &mut statuses[sought[row].0];
+            if known.is_none_or(|known| known.status == Status::Discarded) {
+                *known = stored;
+            }
         }
         Ok(statuses)
     }
@@ -123,6 +142,40 @@ impl Transaction for HasTenants {
             .fetch_one(ANY, &[Value::Text(&self.0)], |_| Ok(()))
             .await;
         Ok(found.step(STEP)?.is_some())
+    }
+}
+
+/// Lists the tenants of a source's events. The empty one counts only if a usable webhook had it.
+pub(crate) struct ListTenants(pub(crate) Arc<str>);
+
+impl Transaction for ListTenants {
+    type Output = Vec<String>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        // One step through the unique key for each tenant, instead of a scan of all events.
+        const NEXT: &str =
+            "select scope from webhook_inbox where source = ? and scope > ? order by scope limit 1";
+        let own = format!(
+            "select scope from webhook_inbox where source = ? and scope = '' and event_type <> 'unknown' and {IS_WEBHOOK} limit 1"
+        );
+        let source = Value::Text(&self.0);
+        let mut tenants = Vec::from_iter(
+            conn.query_value::<String>(&own, &[source])
+                .await
+                .step(STEP)?,
+        );
+        loop {
+            let last = tenants.last().map_or("", String::as_str);
+            match conn
+                .query_value(NEXT, &[source, Value::Text(last)])
+                .await
+                .step(STEP)?
+            {
+                Some(tenant) => tenants.push(tenant),
+                None => return Ok(tenants),
+            }
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The lease only saves requests. If two runs overlap, admission still stores each event once.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,13 +45,22 @@ pub(crate) struct LeaseRun {
 
 /// The result of asking for the lease.
 pub(crate) enum RunStart {
-    Leased {
-        now_ms: i64,
-        /// The end of the last scheduled run's window.
-        checked_until: Option<i64>,
-    },
+    Leased(Leased),
     /// Ask again after this time.
     Wait(Duration),
+}
+
+/// What a run starts with.
+#[derive(Default)]
+pub(crate) struct Leased {
+    pub(crate) now_ms: i64,
+    /// The end of the last scheduled run's window.
+    pub(crate) checked_until: Option<i64>,
+    /// When the newest pruned event was received.
+    pub(crate) pruned_until: Option<i64>,
+    /// What the last command and the last scheduled run have left, as JSON.
+    pub(crate) manual_rest: Option<String>,
+    pub(crate) scheduled_rest: Option<String>,
 }
 
 static NEW_SOURCE: Insert = Insert::new(
@@ -67,7 +77,8 @@ impl Transaction for LeaseRun {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<RunStart> {
-        const STATE: &str = "select lease_until, scheduled_at, checked_until from webhook_reconciliations where source = ?";
+        const STATE: &str = "select lease_until, scheduled_at, checked_until, pruned_until, manual_rest, scheduled_rest \
+            from webhook_reconciliations where source = ?";
         const TAKE: &str =
             "update webhook_reconciliations set lease_until = ?, lease_token = ? where source = ?";
         let source = Value::Text(&self.lease.source);
@@ -78,12 +89,18 @@ impl Transaction for LeaseRun {
             .await
             .step(STEP)?;
         let now_ms = conn.now_ms().await.step(STEP)?;
-        let (lease_until, scheduled_at, checked_until): (i64, i64, Option<i64>) = conn
+        let (lease_until, scheduled_at, leased): (i64, i64, Leased) = conn
             .query_one(STATE, &[source], |row| {
                 Ok((
                     row.get("lease_until")?,
                     row.get("scheduled_at")?,
-                    row.get("checked_until")?,
+                    Leased {
+                        now_ms,
+                        checked_until: row.get("checked_until")?,
+                        pruned_until: row.get("pruned_until")?,
+                        manual_rest: row.get("manual_rest")?,
+                        scheduled_rest: row.get("scheduled_rest")?,
+                    },
                 ))
             })
             .await
@@ -102,10 +119,7 @@ impl Transaction for LeaseRun {
         )
         .await
         .step(STEP)?;
-        Ok(RunStart::Leased {
-            now_ms,
-            checked_until,
-        })
+        Ok(RunStart::Leased(leased))
     }
 }
 
@@ -133,6 +147,8 @@ pub(crate) struct FinishRun {
     /// The time from which the next scheduled run continues. `None` after a manual run.
     pub(crate) checked_until: Option<i64>,
     pub(crate) problem: Option<String>,
+    /// What the run has left, as JSON.
+    pub(crate) rest: Option<String>,
 }
 
 impl Transaction for FinishRun {
@@ -140,15 +156,23 @@ impl Transaction for FinishRun {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const SCHEDULE: &str = "update webhook_reconciliations set scheduled_at = ?, checked_until = ?, problem = ? \
+        const SCHEDULE: &str = "update webhook_reconciliations set scheduled_at = ?, checked_until = ?, problem = ?, scheduled_rest = ? \
             where source = ? and lease_token = ?";
+        const MANUAL: &str = "update webhook_reconciliations set manual_rest = ? where source = ? and lease_token = ?";
         const RELEASE: &str = "update webhook_reconciliations set lease_until = 0, lease_token = null where source = ? and lease_token = ?";
         if let Some(until) = self.checked_until {
             let now = conn.now_ms().await.step(STEP)?;
-            let values =
-                self.lease
-                    .after(&[now.into(), until.into(), self.problem.as_deref().into()]);
+            let values = self.lease.after(&[
+                now.into(),
+                until.into(),
+                self.problem.as_deref().into(),
+                self.rest.as_deref().into(),
+            ]);
             conn.execute(SCHEDULE, &values).await.step(STEP)?;
+        } else {
+            conn.execute(MANUAL, &self.lease.after(&[self.rest.as_deref().into()]))
+                .await
+                .step(STEP)?;
         }
         conn.execute(RELEASE, &self.lease.after(&[]))
             .await
@@ -160,8 +184,8 @@ impl Transaction for FinishRun {
 /// Replaces the missing events of a window, and forgets those that have left the provider's log.
 pub(crate) struct SaveMissing {
     pub(crate) source: Arc<str>,
-    pub(crate) since_ms: i64,
-    pub(crate) until_ms: i64,
+    /// The window, unless the events are only added.
+    pub(crate) replaces: Option<RangeInclusive<i64>>,
     pub(crate) log_start_ms: i64,
     /// Without a schedule, the problem of an earlier one is cleared.
     pub(crate) has_schedule: bool,
@@ -188,10 +212,14 @@ impl Transaction for SaveMissing {
         const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
         const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
         let source = Value::Text(&self.source);
+        let (since_ms, until_ms) = self
+            .replaces
+            .clone()
+            .map_or((1, 0), RangeInclusive::into_inner);
         let window = [
             source,
-            self.since_ms.into(),
-            self.until_ms.into(),
+            since_ms.into(),
+            until_ms.into(),
             self.log_start_ms.into(),
         ];
         conn.execute(CLEAR, &window).await.step(STEP)?;

@@ -7,7 +7,9 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use sekali_db::Store;
 use sekali_db::error::{Error, if_granted};
+use sekali_engine::admit::readmit::Readmitted;
 use sekali_engine::store::{EventFilter, Redrive};
+use sekali_model::reason::Status;
 use sekali_ops::actions;
 use sekali_ops::bulk::{self, BulkResult, Selection, expect_unfinished};
 use sekali_ops::corrections::Erase;
@@ -19,6 +21,7 @@ use serde_json::json;
 use super::EventArgs;
 use super::filter::FilterArgs;
 use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::config::Config;
 use crate::run;
 
 #[derive(Debug, Args)]
@@ -32,6 +35,9 @@ pub(crate) struct RedriveArgs {
     /// Only count the events that would be retried
     #[arg(long)]
     dry_run: bool,
+    /// Retry the dead letters that were unusable when they arrived. They are read again under the current configuration
+    #[arg(long, conflicts_with = "ids")]
+    unusable: bool,
     /// Retry all dead letters. At a terminal, this is required if there are no ids and no filter
     #[arg(long, conflicts_with = "ids")]
     all: bool,
@@ -42,12 +48,21 @@ pub(crate) struct RedriveArgs {
 
 impl RedriveArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let store =
-            run::open_store(&self.config.load_for_source(self.filter.source.as_deref())?).await?;
-        if self.ids.is_empty() {
+        let config = self.config.load_for_source(self.filter.source.as_deref())?;
+        let store = run::open_store(&config).await?;
+        if self.unusable {
+            let filter = EventFilter {
+                status: Some(Status::DeadLetter),
+                ..self.filter.to_filter()?
+            };
+            let count = self
+                .readmit(&config, &store, bulk::unusable(&store, filter).await?)
+                .await?;
+            return self.print(count, 0);
+        } else if self.ids.is_empty() {
             return self.redrive_many(&store).await;
         }
-        let mut seqs = Vec::new();
+        let (mut seqs, mut unusable) = (Vec::new(), Vec::new());
         for id in &self.ids {
             let history = store
                 .read(ShowEvent {
@@ -55,9 +70,13 @@ impl RedriveArgs {
                     source: self.filter.source.clone(),
                 })
                 .await?;
-            seqs.push(history.event.seq);
+            if bulk::is_unusable(&history.event) {
+                unusable.push(history.event.seq);
+            } else {
+                seqs.push(history.event.seq);
+            }
         }
-        let count = if self.dry_run {
+        let count = if self.dry_run || seqs.is_empty() {
             seqs.len()
         } else {
             let numbers: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
@@ -70,7 +89,49 @@ impl RedriveArgs {
                 .commit(&store, "event.redrive", &numbers.join(", "), change)
                 .await?
         };
-        self.print(count, 0)
+        match self.readmit(&config, &store, unusable).await {
+            Ok(readmitted) => self.print(count + readmitted, 0),
+            Err(error) if count > 0 => {
+                output::note(&format!("{error:#}"));
+                self.print(count, 0)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Reads events again and queues them. Returns how many are queued, and fails if all are still unusable.
+    async fn readmit(
+        &self,
+        config: &Config,
+        store: &Store,
+        seqs: Vec<i64>,
+    ) -> anyhow::Result<usize> {
+        if seqs.is_empty() || self.dry_run {
+            return Ok(seqs.len());
+        }
+        let (sources, mut queued, mut refusals) =
+            (config.sources_without_secrets()?, 0, Vec::new());
+        for seq in &seqs {
+            match actions::readmit_event(store, &audit::actor(), &sources, *seq).await {
+                Ok(Readmitted::Queued) => queued += 1,
+                Ok(Readmitted::Duplicate(other)) => output::note(&format!(
+                    "#{seq} is a duplicate of #{other}, and was discarded"
+                )),
+                Err(error @ Error::Conflict { .. }) => refusals.push(error),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        let (count, Some(first)) = (refusals.len(), refusals.into_iter().next()) else {
+            return Ok(queued);
+        };
+        if count == seqs.len() {
+            return Err(first.into());
+        }
+        output::note(&format!(
+            "{} of them remain dead letters; for example, {first}",
+            count
+        ));
+        Ok(queued)
     }
 
     async fn redrive_many(self, store: &Store) -> anyhow::Result<u8> {

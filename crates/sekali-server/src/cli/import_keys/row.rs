@@ -12,6 +12,20 @@ use serde::de::IgnoredAny;
 
 const ID: &[&str] = &["event_id", "idempotency_key"];
 const TENANT: &[&str] = &["tenant", "tenant_id", "scope"];
+const STATUS: &[&str] = &["status", "state"];
+const TYPE: &[&str] = &["event_type"];
+const CODE: &[&str] = &["response_code", "response_status"];
+const BODY: &[&str] = &["response_body"];
+const CONTENT_TYPE: &[&str] = &["content_type"];
+/// A row is unfinished if any of these is false or null.
+const FLAGS: &[&str] = &[
+    "processed",
+    "processed_at",
+    "completed_at",
+    "success",
+    "succeeded",
+    "is_processed",
+];
 const COMPLETED: &[&str] = &[
     "completed",
     "complete",
@@ -68,6 +82,32 @@ impl HandlerRow {
         Ok(row)
     }
 
+    /// Splits the names of its columns into those that are read and the others.
+    pub(super) fn columns(&self) -> (Vec<String>, Vec<String>) {
+        let first = |names: &[&'static str]| {
+            names
+                .iter()
+                .copied()
+                .find(|name| self.values.contains_key(*name))
+        };
+        let chosen: Vec<&str> = [ID, TENANT, STATUS, TYPE, CODE, BODY, CONTENT_TYPE]
+            .into_iter()
+            .filter_map(first)
+            .collect();
+        let mut names: Vec<String> = self.values.keys().cloned().collect();
+        names.sort();
+        names
+            .into_iter()
+            .partition(|name| chosen.contains(&&**name) || FLAGS.contains(&&**name))
+    }
+
+    /// Returns whether any column says how the handler fared.
+    pub(super) fn has_outcome_column(&self) -> bool {
+        [STATUS, FLAGS, CODE]
+            .iter()
+            .any(|names| self.column(names).is_some())
+    }
+
     pub(super) fn has_tenant_column(&self) -> bool {
         self.column(TENANT).is_some()
     }
@@ -77,6 +117,7 @@ impl HandlerRow {
         &self,
         completed: &[String],
         default_tenant: Option<&str>,
+        types: &super::types::KnownTypes,
     ) -> Result<Completion, String> {
         if !self.is_completed(completed)? {
             return Ok(Completion::Unfinished);
@@ -101,7 +142,11 @@ impl HandlerRow {
             .or(default_tenant)
             .unwrap_or_default()
             .to_owned();
-        key.event_type = self.text(&["event_type"])?.map(str::to_owned);
+        key.event_type = self
+            .text(TYPE)?
+            .filter(|name| !name.is_empty())
+            .map(|name| types.translate(name))
+            .transpose()?;
         Ok(Completion::Done(key))
     }
 
@@ -112,14 +157,13 @@ impl HandlerRow {
                 None | Some(b"" | b"0" | b"f" | b"false" | b"\0")
             )
         };
-        if ["processed", "processed_at", "completed_at"]
+        if FLAGS
             .iter()
             .filter_map(|name| self.values.get(*name))
             .any(is_false)
         {
             return Ok(false);
         }
-        const STATUS: &[&str] = &["status", "state"];
         if self.column(STATUS).is_none() {
             return Ok(true);
         }
@@ -138,8 +182,8 @@ impl HandlerRow {
     }
 
     fn answer(&self) -> Result<Option<StoredAnswer>, String> {
-        let code = self.text(&["response_code", "response_status"])?;
-        let body = self.column(&["response_body"]).cloned().flatten();
+        let code = self.text(CODE)?;
+        let body = self.column(BODY).cloned().flatten();
         if code.is_none() && body.is_none() {
             return Ok(None);
         }
@@ -150,7 +194,7 @@ impl HandlerRow {
             .filter(|code| (200..600).contains(code))
             .ok_or("response_code is not an HTTP status")?;
         let body = body.unwrap_or_default();
-        let content_type = match self.text(&["content_type"])? {
+        let content_type = match self.text(CONTENT_TYPE)? {
             Some(stored) => stored,
             None if serde_json::from_slice::<IgnoredAny>(&body).is_ok() => "application/json",
             None => "text/plain",

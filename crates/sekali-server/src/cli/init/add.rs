@@ -60,7 +60,7 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
             )
         }
         (None, Some(preset)) => {
-            let mut source = file::source(preset, &file::secret_name(preset.name));
+            let mut source = file::source(&init, preset, &file::secret_name(preset.name));
             if config.edition < Edition::Second {
                 source += &format!("revision = {}\n", Revision::NEWEST as u8);
             }
@@ -90,7 +90,11 @@ pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
     output::note(&format!(
         "{} was changed\n\n{}next: sekali check --strict{}",
         path.display(),
-        plan.summary(sample.as_ref()),
+        plan.summary(sample.as_ref())
+            + &init
+                .environment
+                .unwrap_or_default()
+                .summary(preset.filter(|_| index.is_none())),
         trial::next_step(&init, path, &plan)
             .await
             .unwrap_or_default()

@@ -20,6 +20,10 @@ pub(super) struct MappedColumn {
     pub(super) from: String,
     /// Where older versions of the API have the value.
     pub(super) formerly: Option<String>,
+    /// Where some events have a newer value.
+    pub(super) replaced_by: Option<String>,
+    /// Whether the value is an amount in minor units.
+    pub(super) is_minor: bool,
     /// Where the value is after edits, if `from` does not follow them.
     pub(super) current: Option<String>,
     pub(super) lookup: Option<Lookup>,
@@ -58,6 +62,11 @@ pub(super) struct RowMap {
 }
 
 impl RowMap {
+    /// Returns how many columns are matched to the object's fields.
+    pub(super) fn fit(&self) -> usize {
+        self.columns.len() + usize::from(self.key.is_some())
+    }
+
     /// Returns whether it has a key and something to write.
     pub(super) fn is_complete(&self) -> bool {
         self.key.is_some() && !self.columns.is_empty()
@@ -70,6 +79,8 @@ impl MappedColumn {
             column: column.to_owned(),
             from: path.to_owned(),
             formerly: None,
+            replaced_by: None,
+            is_minor: false,
             current: None,
             lookup: None,
             minor_units: None,
@@ -110,6 +121,8 @@ pub(super) struct Matcher<'a> {
     pub(super) provider: &'a str,
     /// Whether the effects go into an existing file that lacks `edition = 2`.
     pub(super) is_first_edition: bool,
+    /// Whether the table's name says that its rows are the shop's orders, and not the provider's own.
+    pub(super) holds_orders: bool,
     pub(super) object: &'a Object,
     pub(super) table: &'a Table,
 }
@@ -128,15 +141,7 @@ impl Matcher<'_> {
             None => self.key(),
         };
         let mut map = RowMap {
-            key: key.map(|key| {
-                // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
-                let other = self.field(key).filter(|(strength, field)| {
-                    normalize(&key.name) != "id"
-                        && (field.name != self.object.id
-                            || (is_chosen && *strength == MatchStrength::Name))
-                });
-                MappedColumn::new(&key.name, other.map_or(ENTITY_ID, |(_, field)| &field.path))
-            }),
+            key: key.map(|key| self.map_key(key, is_chosen)),
             is_mirror: key.is_some_and(|key| key.is_primary),
             ..RowMap::default()
         };
@@ -155,10 +160,66 @@ impl Matcher<'_> {
         Ok(map)
     }
 
+    fn map_key(&self, key: &TableColumn, is_chosen: bool) -> MappedColumn {
+        let object = self.object;
+        // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
+        let other = self.field(key).filter(|(strength, field)| {
+            // A column `id` is the table's key for the entity, unless another column has that.
+            let is_own_id = normalize(&key.name) == "id"
+                && !self
+                    .table
+                    .columns
+                    .iter()
+                    .any(|column| self.names_id(column).is_some() && column.name != key.name);
+            !is_own_id
+                && (field.name != object.id
+                    || (is_chosen && *strength == MatchStrength::Name && object.key.is_none()))
+        });
+        let order_id = self.order_id().filter(|_| self.names_order(key));
+        let from = order_id
+            .or(other.map(|(_, field)| &*field.path))
+            .or(object.key.as_deref())
+            .unwrap_or(ENTITY_ID);
+        MappedColumn {
+            is_computed: from.starts_with('.'),
+            ..MappedColumn::new(&key.name, from)
+        }
+    }
+
+    /// Returns where a payment names its order, if the order is not the entity.
+    fn order_id(&self) -> Option<&str> {
+        self.object.states.as_ref()?.order_id.as_deref()
+    }
+
+    /// Returns whether a column holds the id of a payment's order.
+    fn names_order(&self, column: &TableColumn) -> bool {
+        let (name, field) = (normalize(&column.name), self.field(column));
+        let is_of_orders = name == "id" && self.holds_orders;
+        self.order_id().is_some_and(|path| match field {
+            Some((_, field)) if name != "id" => field.path == path,
+            _ => {
+                is_of_orders
+                    || ["orderid", "ordernumber", "ordercode", "orderreference"].contains(&&*name)
+            }
+        })
+    }
+
+    /// Returns how clearly a column's name says that it holds the entity id.
+    fn names_id(&self, column: &TableColumn) -> Option<MatchStrength> {
+        match self.field(column) {
+            Some((strength, field)) => (field.name == self.object.id).then_some(strength),
+            None => ["externalid", "providerid"]
+                .contains(&&*normalize(&column.name))
+                .then_some(MatchStrength::Alias),
+        }
+    }
+
     fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
         let object = self.object;
         MappedColumn {
             formerly: object.related(&object.formerly, field),
+            replaced_by: object.replaced_by.get(&field.name).cloned(),
+            is_minor: object.is_minor(field),
             current: object.related(&object.current, field),
             needs_time_as_text: self.is_first_edition
                 && matches!(self.database, Database::Sqlite(_))
@@ -168,6 +229,13 @@ impl Matcher<'_> {
                 ),
             ..MappedColumn::new(&column.name, &field.path)
         }
+    }
+
+    fn is_in_unique(&self, column: &TableColumn) -> bool {
+        self.table
+            .unique
+            .iter()
+            .any(|index| index.columns.contains(&column.name))
     }
 
     fn starting_value(&self, column: &TableColumn) -> Option<&'static str> {
@@ -283,18 +351,22 @@ impl Matcher<'_> {
                 return None;
             }
             let name = normalize(&column.name);
-            let names_id = match self.field(column) {
-                Some((strength, field)) => (field.name == self.object.id).then_some(strength),
-                None => ["externalid", "providerid"]
-                    .contains(&&*name)
-                    .then_some(MatchStrength::Alias),
-            };
-            let rank = match names_id {
+            let field = self.field(column).map(|(_, field)| &*field.path);
+            let attempt = self
+                .object
+                .states
+                .as_ref()
+                .and_then(|states| states.attempt.as_deref());
+            let rank = match self.names_id(column) {
                 Some(MatchStrength::ProviderPrefix) => 0,
                 Some(_) if name != "id" && is_unique(column) => 1,
+                // An upsert needs a unique index. If the entity's column has none, the rows may be its payment attempts, or its orders.
+                None if is_unique(column) && field.is_some() && field == attempt => 2,
+                None if is_unique(column) && field.is_some() && self.names_order(column) => 3,
                 // Prefer `external_id` to the primary key, which the application then generates itself.
-                Some(_) if !column.is_primary => 2,
-                _ if column.is_primary && is_unique(column) && column.default.is_none() => 3,
+                Some(_) if !column.is_primary => 4,
+                _ if column.is_primary && is_unique(column) && column.default.is_none() => 5,
+                _ if is_unique(column) && self.names_order(column) => 6,
                 _ => return None,
             };
             Some((rank, column))
@@ -322,9 +394,26 @@ impl Matcher<'_> {
             column.column_type,
             ColumnType::Boolean | ColumnType::Flag(_)
         );
-        if let Some(filter) = self.object.flags.get(&column.name).filter(|_| is_flag) {
+        let is_it = |(name, _): &(&String, _)| normalize(name) == normalize(&column.name);
+        let computed = self
+            .object
+            .computed
+            .iter()
+            .find(is_it)
+            .map(|(_, filter)| filter)
+            .filter(|_| !is_flag && !column.column_type.is_numeric());
+        if let Some(filter) = self
+            .object
+            .flags
+            .get(&column.name)
+            .filter(|_| is_flag)
+            .or(computed)
+        {
+            let is_text =
+                self.starting_value(column) == Some("literal:") && !self.is_in_unique(column);
             return Ok(MappedColumn {
                 is_computed: true,
+                if_null: is_text.then_some(""),
                 ..MappedColumn::new(&column.name, filter)
             });
         }
@@ -343,23 +432,25 @@ impl Matcher<'_> {
         if has_better_column {
             return Err("another column is a better match for this field");
         }
-        let is_unique = self
-            .table
-            .unique
-            .iter()
-            .any(|index| index.columns.contains(&column.name));
+        let minor_units =
+            if self.object.is_minor(field) && column.has_decimals() {
+                Some(self.object.currency_of(field).ok_or(
+                    "it is sent in minor units such as cents, and its currency is unknown",
+                )?)
+            } else {
+                None
+            };
         let is_occasional = self.object.occasional.contains(&field.name);
-        let if_null = match self.starting_value(column).filter(|_| !is_unique) {
+        let if_null = match self
+            .starting_value(column)
+            .filter(|_| !self.is_in_unique(column))
+        {
             Some("literal:") => Some(""),
             Some("literal:0") if is_occasional => Some("0"),
             _ => None,
         };
         Ok(MappedColumn {
-            minor_units: self
-                .object
-                .currency_of(field)
-                .filter(|_| column.has_decimals())
-                .cloned(),
+            minor_units,
             if_null,
             is_occasional,
             ..self.plain(column, field)

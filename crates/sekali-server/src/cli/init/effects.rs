@@ -7,7 +7,7 @@ use sekali_verify::Missing;
 use super::children::ListMap;
 use super::columns::{ENTITY_ID, Lookup, MappedColumn, RowMap};
 use super::object::Object;
-use super::quoted;
+use super::{quoted, states};
 
 /// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.
 pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
@@ -20,11 +20,15 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     } else {
         path
     };
+    let has_order = object.has_order || object.states.is_some();
     let head = |kind: &str, when: &[String]| {
-        head(kind, table, when, object) + &format!("key = {{ {key} = {} }}\n", quoted(path))
+        head(kind, table, when, has_order) + &format!("key = {{ {key} = {} }}\n", source(path))
     };
-    let mut text = head("upsert", &object.changed) + &columns(map, object.missing);
-    if !object.ended.is_empty() {
+    let mut text = head("upsert", &object.changed)
+        + &states::rule(object, path)
+        + &columns(map, object.missing);
+    // The end of one payment attempt is not the end of its order.
+    if !object.ended.is_empty() && states::attempt(object, path).is_none() {
         let delete = head("delete", &object.ended);
         if map.is_mirror {
             let _ = write!(text, "\n{delete}");
@@ -43,7 +47,7 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
             commented(&text)
         );
     }
-    let order = if object.has_order {
+    let order = if has_order {
         "An older event never overwrites a newer one"
     } else {
         "These events have no order, so the last one to arrive wins"
@@ -62,7 +66,7 @@ pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
     let mut text = format!(
         "\n# Keeps one row of {table} for each element. Rows that leave the list are deleted.\n"
     );
-    text += &head("upsert", table, &object.changed, object);
+    text += &head("upsert", table, &object.changed, object.has_order);
     let _ = writeln!(
         text,
         "each = {}\nparent.{} = {}",
@@ -76,7 +80,7 @@ pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
     text + &columns(map, object.missing)
 }
 
-fn head(kind: &str, table: &str, when: &[String], object: &Object) -> String {
+fn head(kind: &str, table: &str, when: &[String], has_order: bool) -> String {
     let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
     if !when.is_empty() {
         let _ = writeln!(
@@ -85,7 +89,7 @@ fn head(kind: &str, table: &str, when: &[String], object: &Object) -> String {
             list(when)
         );
     }
-    if !object.has_order {
+    if !has_order {
         text.push_str("order = \"none\"\n");
     }
     text
@@ -116,16 +120,32 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain(if_null.as_deref())
         .chain(mapped.needs_time_as_text.then_some("unix_time = \"text\""))
         .collect();
-    let from = match &mapped.formerly {
-        Some(former) => list(&[mapped.from.clone(), former.clone()]),
-        None => quoted(&mapped.from),
-    };
-    if mapped.is_computed {
-        format!("{{ jq = {from} }}")
-    } else if keys.is_empty() {
-        from
+    let paths: Vec<String> = mapped
+        .replaced_by
+        .iter()
+        .chain([&mapped.from])
+        .chain(&mapped.formerly)
+        .cloned()
+        .collect();
+    let from = if let [one] = &paths[..] {
+        quoted(one)
     } else {
-        format!("{{ from = {from}, {} }}", keys.join(", "))
+        list(&paths)
+    };
+    match (mapped.is_computed, &*keys.join(", ")) {
+        (true, "") => format!("{{ jq = {from} }}"),
+        (true, keys) => format!("{{ jq = {from}, {keys} }}"),
+        (false, "") => from,
+        (false, keys) => format!("{{ from = {from}, {keys} }}"),
+    }
+}
+
+/// Writes a value source, or a jq filter if it starts with a dot.
+pub(super) fn source(text: &str) -> String {
+    if text.starts_with('.') {
+        format!("{{ jq = {} }}", quoted(text))
+    } else {
+        quoted(text)
     }
 }
 
@@ -146,7 +166,15 @@ fn columns(map: &RowMap, missing: Missing) -> String {
                 "# This is the value as first ordered. After edits and refunds, it is in {current}."
             );
         }
-        let _ = writeln!(text, "{} = {}", mapped.column, value(mapped, &missing));
+        if mapped.is_minor && mapped.minor_units.is_none() {
+            text.push_str("# In minor units, such as cents.\n");
+        }
+        let _ = writeln!(
+            text,
+            "{} = {}",
+            mapped.column,
+            value(mapped, if mapped.is_computed { "" } else { &missing })
+        );
     }
     if !map.starting.is_empty() {
         text.push_str("# Required, and no field is known for them. A new row starts with these values, and after that they are yours.\n");
@@ -165,7 +193,7 @@ fn columns(map: &RowMap, missing: Missing) -> String {
     text
 }
 
-fn list(texts: &[String]) -> String {
+pub(super) fn list(texts: &[String]) -> String {
     format!(
         "[{}]",
         texts

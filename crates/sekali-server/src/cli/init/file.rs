@@ -72,7 +72,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     let secret = secret_name(id);
     config += &preset.map_or_else(
         || custom_source(id, &secret),
-        |preset| source(preset, &secret),
+        |preset| source(init, preset, &secret),
     );
     config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
     if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
@@ -89,7 +89,8 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         summary: plan
             .as_ref()
             .map(|plan| plan.summary(sample.as_ref()))
-            .unwrap_or_default(),
+            .unwrap_or_default()
+            + &init.environment.unwrap_or_default().summary(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
         handlers: init.app.map(|framework| framework.handlers(id)),
         plan,
@@ -115,7 +116,7 @@ pub(super) fn secret_name(id: &str) -> String {
     format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"))
 }
 
-pub(super) fn source(preset: &Preset, secret: &str) -> String {
+pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
     let name = preset.name;
     let mut text = format!(
         "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\n",
@@ -134,6 +135,7 @@ pub(super) fn source(preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
+    text += &init.environment.unwrap_or_default().key(preset);
     text += &personal_fields(preset);
     // Written as a comment, because an explicit setting would override later fixes to the preset.
     let ids: Vec<_> = preset

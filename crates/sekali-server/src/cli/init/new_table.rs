@@ -59,14 +59,25 @@ impl NewTable {
         own.eq(table.columns.iter().map(|column| &*column.name))
     }
 
-    pub(super) fn map(&self) -> RowMap {
+    pub(super) fn map(&self, object: &Object) -> RowMap {
         RowMap {
-            key: Some(MappedColumn::new("id", ENTITY_ID)),
+            // Applications have no id in it yet, so it may be the entity's, unless events of other entities write its rows too.
+            key: Some(MappedColumn::new(
+                "id",
+                object
+                    .key
+                    .as_deref()
+                    .filter(|key| object.entity_template.is_none() && !key.starts_with('.'))
+                    .unwrap_or(ENTITY_ID),
+            )),
             is_mirror: true,
             columns: self
                 .0
                 .iter()
-                .map(|column| MappedColumn::new(&column.name, &column.path))
+                .map(|column| MappedColumn {
+                    is_minor: object.is_minor(column),
+                    ..MappedColumn::new(&column.name, &column.path)
+                })
                 .collect(),
             ..RowMap::default()
         }

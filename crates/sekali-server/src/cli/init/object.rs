@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use sekali_engine::sources::effect::matches_pattern;
 use sekali_verify::{
-    FieldKind, Missing, PayloadObject, Preset, ValueSource, ValueSources, singular,
+    FieldKind, Missing, PayloadObject, PayloadStates, Preset, Revision, ValueSource, ValueSources,
+    singular,
 };
 
 use super::columns::ENTITY_ID;
@@ -45,51 +46,113 @@ pub(super) struct Object {
     /// Whether its events have a version or a time to order them by.
     pub(super) has_order: bool,
     pub(super) missing: Missing,
-    /// The names of the fields that are in minor units, and the value source of their currency.
-    pub(super) minor_units: Option<(Vec<String>, String)>,
+    /// The names of the fields that are in minor units.
+    pub(super) minor_units: Vec<String>,
+    /// The value source of the currency of those that name none beside or above them.
+    pub(super) currencies: BTreeMap<String, String>,
+    /// For the element of a list, the currency of the object that has the list.
+    pub(super) outer_currency: Option<String>,
+    /// The jq filter for each text column that no field fills.
+    pub(super) computed: BTreeMap<String, String>,
+    /// Where events have the id that applications store, if that is not the entity id.
+    pub(super) key: Option<String>,
+    /// How the entity id is made, if it is more than the field `id`.
+    pub(super) entity_template: Option<String>,
+    /// The value source that is read before a field.
+    pub(super) replaced_by: BTreeMap<String, String>,
+    pub(super) states: Option<PayloadStates>,
     /// Whether it is part of another object, which is the entity of its events.
     pub(super) is_part: bool,
 }
 
 impl Object {
-    /// Finds a preset's object by the name of its table. If the preset does not describe it, it has no fields.
-    pub(super) fn from_preset(preset: &Preset, table: &str) -> Self {
+    /// Lists the preset's objects that a table with this name may hold, the likeliest first. If the preset describes none, the one object has no fields.
+    pub(super) fn candidates(preset: &Preset, table: &str) -> Vec<Self> {
         let (objects, names) = (preset.payloads().objects, things_in(table));
         let find = |name: &String| {
             let matches_name = |known: &String| {
                 [normalize(known), normalize(preset.name) + &normalize(known)]
                     .contains(&normalize(name))
             };
-            let mut by_alias = objects
+            let mut found: Vec<_> = objects
                 .iter()
-                .filter(|(_, object)| object.names.iter().any(matches_name));
+                .filter(|(known, object)| {
+                    matches_name(known) || object.names.iter().any(matches_name)
+                })
+                .collect();
+            found.sort_by_key(|(known, object)| {
+                (
+                    !matches_name(known),
+                    object.names.iter().position(matches_name),
+                )
+            });
+            (!found.is_empty()).then_some(found)
+        };
+        // Fall back to the object that every event contains.
+        let described = names.iter().find_map(find).unwrap_or_else(|| {
             objects
                 .iter()
-                .find(|(known, _)| matches_name(known))
-                .or_else(|| by_alias.next())
-        };
-        let name = &names[0];
-        let described = names
-            .iter()
-            .find_map(find)
-            // Fall back to the object that every event contains.
-            .or_else(|| objects.iter().find(|(_, object)| object.changed.is_empty()));
-        let object = described.map_or_else(
-            || Self::undescribed(preset, name),
-            |(name, object)| Self::described(name, object),
-        );
+                .filter(|(_, object)| object.changed.is_empty())
+                .take(1)
+                .collect()
+        });
+        if described.is_empty() {
+            return vec![Self::undescribed(preset, &names[0]).of_preset(preset)];
+        }
+        described
+            .into_iter()
+            .map(|(name, object)| Self::described(name, object).of_preset(preset))
+            .collect()
+    }
+
+    /// Adds what holds for all objects of a preset.
+    fn of_preset(self, preset: &Preset) -> Self {
         let has_order_fields = preset
             .map
             .version
             .iter()
             .chain(&preset.map.occurred_at)
             .any(|paths| !paths.0.is_empty());
-        let currency = object.field("currency").map(|field| field.path.clone());
+        let payloads = preset.payloads();
         Self {
-            minor_units: currency.map(|currency| (preset.payloads().minor_units, currency)),
-            missing: preset.payloads().missing,
-            has_order: has_order_fields && !object.is_part,
-            ..object
+            minor_units: payloads.minor_units,
+            currencies: payloads.currencies,
+            missing: payloads.missing,
+            has_order: has_order_fields && !self.is_part,
+            entity_template: self.entity_template(preset),
+            ..self
+        }
+    }
+
+    /// Finds the joined entity id that has the field `id` in it, such as a message's id with its recipient.
+    fn entity_template(&self, preset: &Preset) -> Option<String> {
+        let id = format!("{{{}}}", self.field(&self.id)?.path);
+        let is_about =
+            |pattern: &String| self.changed.iter().any(|own| matches_pattern(pattern, own));
+        let rules = preset.rules().rules.iter().filter(|rule| {
+            rule.revision <= Revision::NEWEST
+                && (rule.types.is_empty() || rule.types.iter().any(is_about))
+        });
+        let places = rules
+            .rev()
+            .filter_map(|rule| rule.entity_id.as_ref())
+            .chain(&preset.map.entity_id);
+        let mut texts = places.flat_map(|places| &places.0).map(ToString::to_string);
+        texts
+            .find(|text| text.contains(&id) || *text == id[1..id.len() - 1])
+            .filter(|text| text.contains(&id))
+    }
+
+    /// Returns what a key's value source reads. For the entity id, that is its field or how it is made.
+    pub(super) fn path_of<'p>(&'p self, from: &'p str) -> &'p str {
+        let field = || self.field(&self.id).map(|field| &*field.path);
+        if from == ENTITY_ID {
+            self.entity_template
+                .as_deref()
+                .or_else(field)
+                .unwrap_or(from)
+        } else {
+            from
         }
     }
 
@@ -130,6 +193,12 @@ impl Object {
             Self {
                 occasional: self.occasional.iter().filter_map(within).collect(),
                 flags: BTreeMap::new(),
+                computed: BTreeMap::new(),
+                replaced_by: BTreeMap::new(),
+                key: None,
+                entity_template: None,
+                states: None,
+                outer_currency: self.currency_above(list),
                 formerly: of_element(&self.formerly),
                 current: of_element(&self.current),
                 name: singular(name),
@@ -138,7 +207,12 @@ impl Object {
                 aliases: aliases.collect(),
                 fields,
                 is_part: true,
-                ..self.clone()
+                changed: self.changed.clone(),
+                ended: self.ended.clone(),
+                has_order: self.has_order,
+                missing: self.missing,
+                minor_units: self.minor_units.clone(),
+                currencies: self.currencies.clone(),
             }
         };
         lists
@@ -162,14 +236,34 @@ impl Object {
             .find(is_id)
     }
 
-    /// Returns the value source of a field's currency, if the field is an amount in minor units.
-    pub(super) fn currency_of(&self, field: &Field) -> Option<&String> {
-        let (amounts, currency) = self.minor_units.as_ref()?;
-        let name = field.name.rsplit('/').next()?;
-        amounts
+    /// Returns whether a field is an amount in minor units.
+    pub(super) fn is_minor(&self, field: &Field) -> bool {
+        self.minor_units
             .iter()
-            .any(|amount| amount == name)
-            .then_some(currency)
+            .any(|amount| Some(&**amount) == field.name.rsplit('/').next())
+    }
+
+    /// Returns the value source of an amount's currency.
+    pub(super) fn currency_of(&self, field: &Field) -> Option<String> {
+        self.currencies
+            .get(field.name.rsplit('/').next()?)
+            .cloned()
+            .or_else(|| self.currency_above(&field.name))
+    }
+
+    /// Finds the currency that is nearest to a field: beside it, or else above it.
+    fn currency_above(&self, name: &str) -> Option<String> {
+        let parents = name
+            .rmatch_indices('/')
+            .map(|(end, _)| &name[..=end])
+            .chain([""]);
+        let mut names = parents.flat_map(|parent| {
+            ["currency", "currency_code", "preferred_currency_code"]
+                .map(|last| format!("{parent}{last}"))
+        });
+        names
+            .find_map(|name| Some(self.field(&name)?.path.clone()))
+            .or_else(|| self.outer_currency.clone())
     }
 
     /// Returns the value source of the field that `pairs` relates to this one.
@@ -205,6 +299,10 @@ impl Object {
             aliases: object.aliases.clone(),
             occasional: object.occasional.clone(),
             flags: object.flags.clone(),
+            computed: object.computed.clone(),
+            key: object.key.clone(),
+            replaced_by: object.replaced_by.clone(),
+            states: object.states.clone(),
             formerly: object.formerly.clone(),
             current: object.current.clone(),
             changed: object.changed.clone(),
@@ -235,9 +333,10 @@ impl Object {
 
     /// Finds a field by name, ignoring aliases.
     pub(super) fn field(&self, name: &str) -> Option<&Field> {
+        let name = normalize(name);
         self.fields
             .iter()
-            .find(|field| normalize(&field.name) == normalize(name))
+            .find(|field| normalize(&field.name) == name)
     }
 
     /// Finds a field by an alias.

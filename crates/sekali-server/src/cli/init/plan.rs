@@ -1,5 +1,6 @@
 //! How events will write a table, worked out from the database, a preset and a sample.
 
+use std::cmp::Reverse;
 use std::fmt::Write as _;
 
 use anyhow::Context as _;
@@ -11,12 +12,13 @@ use sekali_verify::Preset;
 use super::Init;
 use super::catalogue::Catalogue;
 use super::children::{ListMap, map_list};
-use super::columns::{ENTITY_ID, MappedColumn, Matcher, RowMap};
+use super::columns::{MappedColumn, Matcher, RowMap};
 use super::effects::{effects, list_effect};
-use super::names::things_in;
+use super::names::{holds, things_in};
 use super::new_table::NewTable;
 use super::object::Object;
 use super::sample::SamplePayload;
+use super::states;
 use crate::config::Config;
 
 pub(super) struct InitPlan {
@@ -28,6 +30,8 @@ pub(super) struct InitPlan {
     lists: Vec<ListMap>,
     /// The tables that it looks rows up in, and that no effect writes.
     pub(super) unwritten: Vec<String>,
+    /// The other objects that the table may hold, each with its event types.
+    rivals: Vec<String>,
     /// The statement that creates the table, if it does not exist.
     pub(super) schema: Option<String>,
     /// An existing table with a similar name, suggested if the table is missing.
@@ -50,7 +54,8 @@ impl InitPlan {
         check_name(name).map_err(anyhow::Error::msg)?;
         let catalogue = &Catalogue::read(config, name).await?;
         let table = catalogue.get(name);
-        let object = find_object(init, name, table, preset, sample)?;
+        let mut others = find_objects(init, name, table, preset, sample)?;
+        let object = others.remove(0);
         let proposed = if sample.is_some() && table.is_none() {
             NewTable::by_field(&object)
         } else {
@@ -58,7 +63,8 @@ impl InitPlan {
         };
         let mut plan = Self {
             table: name.to_owned(),
-            map: Some(proposed.map()),
+            map: Some(proposed.map(&object)),
+            rivals: others.iter().map(describe_rival).collect(),
             schema: table
                 .is_none()
                 .then_some(proposed.sql(&config.database()?, name)),
@@ -89,8 +95,25 @@ impl InitPlan {
             },
             provider: init.source_id(),
             is_first_edition: init.add && config.edition < Edition::Second,
-            object: &plan.object,
+            holds_orders: holds(name, "order") && plan.object.name != "order",
+            object: &plan.object.clone(),
             table,
+        };
+        // Of the objects that go by this name, take the one that has most of the table's columns.
+        let fit = |object: &Object| {
+            Matcher { object, ..matcher }
+                .map(init.key.as_deref())
+                .map_or(0, |map| map.fit())
+        };
+        others.insert(0, plan.object);
+        let best = (0..others.len())
+            .min_by_key(|index| Reverse(fit(&others[*index])))
+            .unwrap_or(0);
+        plan.object = others.remove(best);
+        plan.rivals = others.iter().map(describe_rival).collect();
+        let matcher = Matcher {
+            object: &plan.object,
+            ..matcher
         };
         if let Some((object, list)) = as_list(init, matcher, name, preset, sample) {
             (plan.object, plan.map, plan.lists) = (object, None, vec![list]);
@@ -165,12 +188,36 @@ impl InitPlan {
             }
             Some(map) => {
                 text += &self.describe_object();
+                if !self.rivals.is_empty() {
+                    let _ = writeln!(
+                        text,
+                        "{table} could also hold {}; choose with --object",
+                        self.rivals.join(", or ")
+                    );
+                }
                 let _ = writeln!(
                     text,
                     "each event overwrites these columns of {table}; remove any that your application maintains:"
                 );
                 let read = |path: &str| sample.map(|sample| sample.value(path));
                 text += &self.describe(map, None, &read);
+                if let Some(attempt) = map
+                    .key
+                    .as_ref()
+                    .and_then(|key| states::attempt(object, &key.from))
+                {
+                    let _ = writeln!(
+                        text,
+                        "a row can have several payment attempts ({attempt}), and shows the best: paid, refunded, pending, failed"
+                    );
+                }
+                if object
+                    .states
+                    .as_ref()
+                    .is_some_and(|states| !states.paid.is_empty() && states.refunded.is_empty())
+                {
+                    text += "these events do not report refunds, so a refunded payment stays paid; if you refund, keep refunds in a table of their own\n";
+                }
                 if !map.is_mirror && !object.ended.is_empty() {
                     let _ = writeln!(
                         text,
@@ -225,19 +272,24 @@ impl InitPlan {
         parent: Option<&MappedColumn>,
         read: &dyn Fn(&str) -> Option<Option<&'s str>>,
     ) -> String {
-        let id = self
-            .object
-            .field(&self.object.id)
-            .map_or(ENTITY_ID, |field| &field.path);
         let mut text = String::new();
         for mapped in parent.into_iter().chain(&map.key).chain(&map.columns) {
-            let path = match &*mapped.from {
-                ENTITY_ID => id,
+            let path = match self.object.path_of(&mapped.from) {
                 "" => "the whole body",
                 path => path,
             };
-            let _ = write!(text, "  {:24} from {}", mapped.column, path.escape_debug());
-            let _ = match read(path) {
+            let before = mapped
+                .replaced_by
+                .as_ref()
+                .map(|path| format!("{path} or else "))
+                .unwrap_or_default();
+            let shown = if mapped.is_computed {
+                format!("the filter {path}")
+            } else {
+                path.escape_debug().to_string()
+            };
+            let _ = write!(text, "  {:24} from {before}{shown}", mapped.column);
+            let _ = match read(path).filter(|_| !mapped.is_computed && !path.contains('{')) {
                 Some(Some(value)) => write!(text, " = {value:?}"),
                 Some(None) => write!(text, ", for which the sample has no value"),
                 None => Ok(()),
@@ -256,6 +308,8 @@ impl InitPlan {
             }
             if mapped.minor_units.is_some() {
                 text.push_str(", converted from minor units such as cents");
+            } else if mapped.is_minor {
+                text.push_str(", kept in minor units such as cents");
             }
             text.push('\n');
         }
@@ -303,7 +357,9 @@ fn as_list(
     parents
         .filter(|parent| parent.name != name && init.key.is_none())
         .find_map(|parent| {
-            let object = find_object(init, parent.name, Some(parent.table), preset, sample).ok()?;
+            let object = find_objects(init, parent.name, Some(parent.table), preset, sample)
+                .ok()?
+                .remove(0);
             let list = map_list(
                 Matcher {
                     object: &object,
@@ -316,22 +372,37 @@ fn as_list(
         })
 }
 
-fn find_object(
+/// Names an object by its events.
+fn describe_rival(object: &Object) -> String {
+    format!(
+        "each {} in the events {}",
+        object.name,
+        object.changed.join(", ")
+    )
+}
+
+/// Lists the objects that a table may hold, the likeliest first. There is at least one.
+fn find_objects(
     init: &Init,
     table_name: &str,
     table: Option<&Table>,
     preset: Option<&Preset>,
     sample: Option<&SamplePayload>,
-) -> anyhow::Result<Object> {
+) -> anyhow::Result<Vec<Object>> {
     let given = init.object.as_deref().unwrap_or(table_name);
     let name = things_in(given).swap_remove(0);
     let Some(preset) = preset else {
         return sample
             .context("--table needs --preset or --sample")?
-            .object(&name, table, init.key.as_deref());
+            .object(&name, table, init.key.as_deref())
+            .map(|object| vec![object]);
     };
-    let mut object = Object::from_preset(preset, given);
-    if object.fields.is_empty() && sample.is_none() && table.is_some() && init.object.is_some() {
+    let mut objects = Object::candidates(preset, given);
+    if init.object.is_some() {
+        objects.truncate(1);
+    }
+    if objects[0].fields.is_empty() && sample.is_none() && table.is_some() && init.object.is_some()
+    {
         let known: Vec<_> = preset.payloads().objects.into_keys().collect();
         anyhow::bail!(
             "the preset {} describes no object {name}, only {known:?}; --sample event.json works for any",
@@ -339,7 +410,14 @@ fn find_object(
         );
     }
     if let Some(sample) = sample {
-        sample.complete(&mut object, preset)?;
+        // The sample shows which of them is meant.
+        objects.sort_by_key(|object| {
+            object
+                .field(&object.id)
+                .is_none_or(|id| sample.value(&id.path).is_none())
+        });
+        objects.truncate(1);
+        sample.complete(&mut objects[0], preset)?;
     }
-    Ok(object)
+    Ok(objects)
 }

@@ -1,6 +1,7 @@
 //! Reads a sample event and infers which fields hold the ids, the type and the time.
 
 use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -15,6 +16,8 @@ use super::quoted;
 /// Every member of a JSON document, at any depth. Only the first element of each array is included.
 pub(super) struct SamplePayload {
     members: Vec<SampleMember>,
+    /// The index of each member that has a scalar value, by its parent and its normalized name.
+    scalars: HashMap<(String, String), usize>,
 }
 
 struct SampleMember {
@@ -46,6 +49,7 @@ impl SamplePayload {
         );
         let mut sample = Self {
             members: Vec::new(),
+            scalars: HashMap::new(),
         };
         sample.collect(&json, "/");
         Ok(sample)
@@ -66,6 +70,11 @@ impl SamplePayload {
             .filter(|(name, _)| !name.contains(['{', '*']))
         {
             let pointer = format!("{parent}{}", name.replace('~', "~0").replace('/', "~1"));
+            if !matches!(json, Json::Null | Json::Array(_) | Json::Object(_)) {
+                self.scalars
+                    .entry((parent.to_owned(), normalize(name)))
+                    .or_insert(self.members.len());
+            }
             self.members.push(SampleMember {
                 parent: parent.to_owned(),
                 pointer: pointer.clone(),
@@ -89,14 +98,42 @@ impl SamplePayload {
 
     /// Finds the first of `names` that has a scalar value in the object at `parent`.
     fn find(&self, parent: &str, names: &[&str]) -> Option<&SampleMember> {
-        names.iter().find_map(|name| {
-            self.members.iter().find(|member| {
-                let is_scalar = member.value.is_some() && member.kind != Some(FieldKind::Json);
-                is_scalar
-                    && member.parent == parent
-                    && normalize(&member.pointer[parent.len()..]) == normalize(name)
-            })
-        })
+        let index = names
+            .iter()
+            .find_map(|name| self.scalars.get(&(parent.to_owned(), normalize(name))))?;
+        self.members.get(*index)
+    }
+
+    /// Lists the objects that are not inside of a list, the top first.
+    fn objects(&self) -> impl Iterator<Item = &str> {
+        let mut seen = HashSet::new();
+        let parents = self.members.iter().map(|member| &*member.parent);
+        parents.filter(move |parent| !parent.contains("/0/") && seen.insert(*parent))
+    }
+
+    /// Finds the first of `names` at the top, or else in an object whose name says that it describes the event.
+    ///
+    /// Elsewhere, an `id`, a `type` or a time belongs to some object of the provider's.
+    fn find_in_envelope(&self, names: &[&str], has_top: bool) -> Option<&SampleMember> {
+        const ENVELOPES: [&str; 7] = [
+            "event",
+            "meta",
+            "metadata",
+            "header",
+            "headers",
+            "envelope",
+            "notification",
+        ];
+        let is_envelope = |at: &&str| {
+            at.split('/')
+                .filter(|step| !step.is_empty())
+                .all(|step| ENVELOPES.contains(&&*normalize(step)))
+        };
+        let mut envelopes = self
+            .objects()
+            .filter(is_envelope)
+            .filter(|at| has_top || *at != "/");
+        envelopes.find_map(|at| self.find(at, names))
     }
 
     fn fields(&self, at: &str) -> impl Iterator<Item = Field> {
@@ -135,11 +172,16 @@ impl SamplePayload {
             preset.title,
             object.name
         );
-        for field in fields {
-            if object.field(&field.name).is_none() {
-                object.fields.push(field);
-            }
-        }
+        let mut known: HashSet<String> = object
+            .fields
+            .iter()
+            .map(|field| normalize(&field.name))
+            .collect();
+        object.fields.extend(
+            fields
+                .into_iter()
+                .filter(|field| known.insert(normalize(&field.name))),
+        );
         Ok(())
     }
 
@@ -176,12 +218,9 @@ impl SamplePayload {
                 Reverse(id.parent.len()),
             )
         };
-        let outside_lists = self
-            .members
-            .iter()
-            .filter(|member| !member.parent.contains("/0/"));
-        let Some(id) = outside_lists
-            .filter_map(|member| self.find(&member.parent, &ids))
+        let Some(id) = self
+            .objects()
+            .filter_map(|parent| self.find(parent, &ids))
             .max_by_key(likelihood)
         else {
             anyhow::bail!(
@@ -216,17 +255,36 @@ impl SamplePayload {
     }
 
     fn event_type(&self) -> Option<&SampleMember> {
-        self.find("/", &["event_type", "event_name", "event", "type", "topic"])
+        self.find_in_envelope(
+            &[
+                "event_type",
+                "event_name",
+                "event",
+                "type",
+                "topic",
+                "notification_type",
+            ],
+            true,
+        )
     }
 
     /// Finds the event's time. A top-level creation time counts only if the object is nested in an envelope.
     fn time(&self, at: &str) -> Option<&SampleMember> {
         [
-            self.find("/", &["occurred_at", "event_time"]),
+            self.find_in_envelope(
+                &[
+                    "occurred_at",
+                    "event_time",
+                    "event_timestamp",
+                    "event_timestamp_ms",
+                    "event_time_ms",
+                ],
+                true,
+            ),
             self.find(at, &["updated_at", "updated", "modified_at"]),
-            self.find("/", &["created_at", "created"])
-                .filter(|_| at != "/"),
-            self.find("/", &["timestamp"]),
+            self.find_in_envelope(&["created_at", "created"], true)
+                .filter(|member| member.parent != at),
+            self.find_in_envelope(&["timestamp", "timestamp_ms", "time"], true),
         ]
         .into_iter()
         .flatten()
@@ -237,9 +295,13 @@ impl SamplePayload {
     pub(super) fn map(&self, object: &Object) -> String {
         const BY_BODY: &str = "# The sample has no event id, so equal bodies count as one event. If a header has the id, \
             write \"header:NAME\".\nevent_id = \"hash:body\"\n";
-        let envelope_id = || self.find("/", &["id"]).filter(|_| object.at != "/");
+        let entity_id = format!("{}{}", object.at, object.id);
+        let envelope_id = || {
+            self.find_in_envelope(&["id"], object.at != "/")
+                .filter(|id| id.pointer != entity_id)
+        };
         let mut text = match self
-            .find("/", &["event_id", "idempotency_key"])
+            .find_in_envelope(&["event_id", "idempotency_key"], true)
             .or_else(envelope_id)
         {
             Some(id) => format!("\n[source.map]\nevent_id = {}\n", quoted(&id.pointer)),
@@ -251,7 +313,7 @@ impl SamplePayload {
                 "event_type",
                 self.event_type().map(|member| &*member.pointer),
             ),
-            ("entity_id", Some(&*format!("{}{}", object.at, object.id))),
+            ("entity_id", Some(&*entity_id)),
             ("occurred_at", time.map(|member| &*member.pointer)),
             ("time_unit", time.and_then(unix_unit)),
         ] {

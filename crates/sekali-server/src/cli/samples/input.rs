@@ -14,7 +14,7 @@ use crate::cli::output;
 /// The size limit for an event from a pipe or device, which may never end. Ten times GitHub's maximum payload.
 const MAX_EVENT_BYTES: u64 = 256 << 20;
 
-/// A file or standard input that holds a single event, or one event per line.
+/// A file or standard input that holds a single event, or one event per line. Indented JSON may take several lines.
 pub(in crate::cli) struct EventInput {
     reader: BufReader<File>,
     name: String,
@@ -37,7 +37,7 @@ impl EventInput {
             (path.display().to_string(), File::open(path))
         };
         let file = file.with_context(|| format!("could not read {name}"))?;
-        let extension = path.extension().unwrap_or_default();
+        let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
         let mut input = Self {
             is_file: file.metadata()?.is_file(),
             reader: BufReader::new(file),
@@ -138,6 +138,17 @@ impl EventInput {
             } else {
                 reader.read_to_end(&mut body)?
             };
+            if self.has_lines && opens_indented(&body) {
+                let (first, mut nesting, mut start) = (self.line, Nesting::default(), 0);
+                while nesting.is_open_after(&body[start..]) && reader.limit() > 0 {
+                    start = body.len();
+                    ensure!(
+                        reader.read_until(b'\n', &mut body)? > 0,
+                        "the JSON that starts in line {first} does not end"
+                    );
+                    self.line += 1;
+                }
+            }
             ensure!(
                 reader.limit() > 0,
                 "an event does not end within {} MiB",
@@ -156,5 +167,36 @@ impl EventInput {
             }
         }
         Ok(None)
+    }
+}
+
+/// Returns whether a line starts a JSON value that goes on in the next. A line that was merely cut short ends in another way.
+fn opens_indented(line: &[u8]) -> bool {
+    let line = line.trim_ascii();
+    matches!(
+        (line.first(), line.last()),
+        (Some(b'{' | b'['), Some(b'{' | b'[' | b','))
+    )
+}
+
+/// Counts the open brackets of JSON that is read line by line.
+#[derive(Default)]
+struct Nesting {
+    depth: usize,
+}
+
+impl Nesting {
+    fn is_open_after(&mut self, line: &[u8]) -> bool {
+        let (mut bytes, mut is_in_string) = (line.iter(), false);
+        while let Some(byte) = bytes.next() {
+            match byte {
+                b'"' => is_in_string = !is_in_string,
+                b'\\' => drop(bytes.next()),
+                b'{' | b'[' if !is_in_string => self.depth += 1,
+                b'}' | b']' if !is_in_string => self.depth = self.depth.saturating_sub(1),
+                _ => {}
+            }
+        }
+        self.depth > 0
     }
 }

@@ -3,6 +3,8 @@
 //! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON, and `[[scenario]]` tables. An event
 //! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
 //! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
+//!
+//! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -14,13 +16,57 @@ use serde::Deserialize;
 use super::Sample;
 
 macro_rules! files {
-    ($($name:literal),+) => {
+    ($($name:literal),+ $(,)?) => {
         &[$(($name, include_str!(concat!("scenarios/", $name, ".toml")))),+]
     };
 }
 
 static FILES: &[(&str, &str)] = files![
-    "clerk", "github", "midtrans", "paddle", "shopify", "stripe", "xendit"
+    "acuity",
+    "adyen",
+    "airwallex",
+    "app-store",
+    "auth0",
+    "box",
+    "cal-com",
+    "cashfree",
+    "chargebee",
+    "checkout-com",
+    "clerk",
+    "coinbase-commerce",
+    "confluence",
+    "crossref",
+    "doku",
+    "duitku",
+    "dwolla",
+    "faspay",
+    "flip",
+    "flutterwave",
+    "github",
+    "gocardless",
+    "google-play",
+    "gumroad",
+    "klarna",
+    "lemon-squeezy",
+    "mercado-pago",
+    "midtrans",
+    "modern-treasury",
+    "mux",
+    "paddle",
+    "paymob",
+    "paymongo",
+    "paypal",
+    "paystack",
+    "persona",
+    "polar",
+    "razorpay",
+    "revenuecat",
+    "salesforce",
+    "shopify",
+    "square",
+    "stripe",
+    "tripay",
+    "xendit",
 ];
 
 #[derive(Deserialize)]
@@ -29,8 +75,11 @@ struct ScenarioFile {
     /// The headers of every event.
     #[serde(default)]
     headers: HashMap<String, String>,
+    #[serde(default)]
     objects: BTreeMap<String, String>,
+    #[serde(default)]
     scenario: Vec<Scenario>,
+    payments: Option<super::payments::Payments>,
 }
 
 /// The events of one story, in the order in which they happened.
@@ -40,18 +89,18 @@ pub(in crate::cli) struct Scenario {
     pub(in crate::cli) name: String,
     pub(in crate::cli) about: String,
     /// The objects for whose tables `init` suggests it.
-    tests: Vec<String>,
-    event: Vec<ScenarioEvent>,
+    pub(super) tests: Vec<String>,
+    pub(super) event: Vec<ScenarioEvent>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ScenarioEvent {
+pub(super) struct ScenarioEvent {
     /// As written, the name of an object. Once the file is read, its JSON.
-    like: Option<String>,
+    pub(super) like: Option<String>,
     #[serde(default)]
-    headers: HashMap<String, String>,
-    body: String,
+    pub(super) headers: HashMap<String, String>,
+    pub(super) body: String,
 }
 
 /// Lists the scenarios of a preset.
@@ -61,6 +110,11 @@ pub(in crate::cli) fn of(preset: &Preset) -> Vec<Scenario> {
     };
     let mut file: ScenarioFile = toml::from_str(text)
         .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
+    file.scenario.extend(
+        file.payments
+            .iter()
+            .flat_map(super::payments::Payments::scenarios),
+    );
     for event in file
         .scenario
         .iter_mut()
@@ -101,12 +155,20 @@ pub(super) fn offer(preset: Option<&Preset>) -> String {
 impl Scenario {
     pub(super) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
         let sample = |(number, event): (usize, &ScenarioEvent)| {
-            let mut body = Json::parse(event.like.as_deref().unwrap_or("{}").as_bytes())?;
-            merge(&mut body, Json::parse(event.body.as_bytes())?);
+            let body = match &event.like {
+                Some(like) => {
+                    let mut body = Json::parse(like.as_bytes())?;
+                    merge(&mut body, Json::parse(event.body.as_bytes())?);
+                    body.to_string()
+                }
+                // It may be a form.
+                None => Json::parse(event.body.as_bytes())
+                    .map_or_else(|_| event.body.clone(), |json| json.to_string()),
+            };
             Ok(Sample {
                 place: format!("event {number}"),
                 headers: HeaderMap::try_from(&event.headers)?,
-                body: body.to_string().into(),
+                body: body.into(),
             })
         };
         (1..).zip(&self.event).map(sample).collect()
@@ -147,7 +209,15 @@ mod tests {
             for scenario in of(preset) {
                 let samples = scenario.samples().unwrap();
                 for object in &scenario.tests {
-                    let described = &preset.payloads().objects[object];
+                    let payloads = preset.payloads();
+                    // The events of a payment have only the fields that decide its state. `sekali test` runs them.
+                    let Some(described) = payloads
+                        .objects
+                        .get(object)
+                        .filter(|object| object.states.is_none() && object.at.starts_with('/'))
+                    else {
+                        continue;
+                    };
                     let fits = |body: &Json<'_>| {
                         let value = |field: &str| {
                             let path = format!("{}{field}", described.at);

@@ -12,7 +12,12 @@ on_each_store! {
 }
 
 /// Runs `init` and serves what it wrote. Returns what it printed, too.
-fn init(store: &TestStore, source: &str, arguments: &str, sample: &Value) -> (Server, String) {
+pub(super) fn init(
+    store: &TestStore,
+    source: &str,
+    arguments: &str,
+    sample: &Value,
+) -> (Server, String) {
     let start = Start::new("").file("event.json", sample.to_string());
     let line = format!("init new.toml --store {} {arguments}", store.url);
     let printed = start.succeeds(&line.split(' ').collect::<Vec<_>>());
@@ -43,7 +48,7 @@ fn apply(store: &TestStore, preset: &str, table: &str, events: &[Value]) {
     }
 }
 
-fn stripe(number: i64, kind: &str, object: &Value) -> Value {
+pub(super) fn stripe(number: i64, kind: &str, object: &Value) -> Value {
     json!({ "id": format!("evt_{number}"), "type": kind, "created": 1_767_225_600 + number, "data": { "object": object } })
 }
 

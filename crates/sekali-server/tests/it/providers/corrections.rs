@@ -93,8 +93,13 @@ const KEEP_ALL: &str = "[retention]\npayloads = 'forever'\naudit = 'forever'\nke
 
 #[test]
 fn every_preset_with_rules_has_a_recording() {
+    // The release has no `paystack`, and its files have no revision 3.
     let lacks = |fixture: &Fixture| {
-        !fixture.preset().rules().rules.is_empty()
+        let rules = &fixture.preset().rules().rules;
+        fixture.name != "paystack"
+            && rules
+                .iter()
+                .any(|rule| rule.revision < sekali_verify::Revision::Third)
             && !fs::exists(recording(fixture, "sql")).unwrap()
     };
     assert_eq!(

@@ -66,7 +66,7 @@ fn no_field_is_lost_without_a_reason() {
             ]);
             let written = folder.read(&file);
             assert!(written.starts_with("edition = 2\n"));
-            config += &fixture.source(name, Some(2));
+            config += &fixture.source(name, Some(3));
             config += &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..]
                 .replace('\n', "\n ");
         }

@@ -72,7 +72,8 @@ fn events_signed_by_send_get_the_answer_that_the_provider_expects() {
             "select count(*) from webhook_inbox where source = ?",
             &[&preset.name],
         );
-        let minted = ["orcid", "dropbox", "microsoft-graph", "websub"].contains(&preset.name);
+        let minted =
+            ["acuity", "orcid", "dropbox", "microsoft-graph", "websub"].contains(&preset.name);
         assert!(
             count == 1 || minted && count == 2,
             "{} stored {count}",

@@ -100,7 +100,10 @@ const BODIES: &[(&str, &str)] = &[
 ];
 
 /// Providers whose bodies are not JSON. Their tables record what happened, and when.
-const WITHOUT_JSON: [&str; 6] = [
+const WITHOUT_JSON: [&str; 9] = [
+    "acuity",
+    "crossref",
+    "salesforce",
     "braintree",
     "duitku",
     "gumroad",
@@ -127,7 +130,8 @@ fn init(start: &Start, preset: &Preset) -> (String, String) {
     let ran = start.command(&arguments).output().unwrap();
     let said = String::from_utf8_lossy(&ran.stderr);
     assert!(ran.status.success(), "{name}: {said}");
-    let written = start.read(&file);
+    // Some vectors are test events.
+    let written = start.read(&file).replace("environment = \"live\"", "");
     let (_, source) = written.split_once("\n[[source]]\n").unwrap();
     let source = format!("\n[[source]]\n{source}");
     let settings = settings(preset).into_iter();

@@ -46,7 +46,12 @@ fn start_holds_even_if_an_earlier_event_is_stored() {
 
 #[test]
 fn redacted_and_oversize_payloads_are_never_resent() {
-    let (api, server) = serve(&GITLAB, RECORD);
+    let reads_email =
+        format!("{RECORD}parameters.email = {{ from = '/user/email', optional = true }}").replace(
+            "values (:id)",
+            "select :id where coalesce(:email, 1) is not null",
+        );
+    let (api, server) = serve(&GITLAB, &reads_email);
     set_key(&server, WRITE_KEY);
     let mut events = [1, 2, 3].map(|number| api.event(number));
     events[0].body["user"] = json!({ "email": "ada@example.com" });
@@ -105,6 +110,7 @@ columns = { event_id = 'event:id' }
     };
     api.account().record(lost);
     api.send(&later);
+    api.account().record(later);
     assert_eq!(latest(), ["evt_2"]);
     assert_eq!(missing(&server, &["--fill"]), "evt_1 overtaken");
     assert_eq!(latest(), ["evt_2"]);
@@ -113,4 +119,16 @@ columns = { event_id = 'event:id' }
         "evt_1 reconciled"
     );
     assert_eq!(latest(), ["evt_1"]);
+}
+
+#[test]
+fn redaction_matters_only_if_an_effect_reads_the_field() {
+    let message = "[[source.effect]]\nkind = 'message'\nto = 'lines'\n[[destination]]\nid = 'lines'\nkind = 'file'\npath = 'out.jsonl'";
+    for (effect, state) in [(RECORD, "evt_1 reconciled"), (message, "evt_1 redacted")] {
+        let (api, server) = serve(&GITLAB, &format!("reconcile.resend = false\n{effect}"));
+        let mut event = api.event(1);
+        event.body["user"] = json!({ "email": "ada@example.com" });
+        api.account().record(event);
+        assert_eq!(missing(&server, &["--fill"]), state);
+    }
 }

@@ -50,9 +50,19 @@ fn a_lone_surrogate_in_the_entity_id_is_refused() {
 }
 
 #[test]
-fn a_lone_surrogate_in_a_column_is_refused_on_receipt() {
+fn text_that_no_column_can_hold_costs_only_the_effect() {
     let server = Server::start(ORDERS);
-    let reply = hook("e", body("o-1", "status", "\\ud800")).send(&server);
-    assert_eq!(reply.says(), "400 rejected_malformed field_invalid");
-    assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
+    for (id, text) in [("e1", "\\ud800"), ("e2", "a\\u0000b")] {
+        let body = body(id, "status", text);
+        assert_eq!(hook(id, &body).send(&server).says(), "202 accepted");
+        server.wait_applied();
+        assert_eq!(server.status(id), "dead_letter");
+        assert_stored_unchanged(&server, id, &body);
+        let error = server.column(
+            "select error_message from webhook_inbox where event_id = ?",
+            &[&id],
+        );
+        assert!(error[0].contains("status"), "{error:?}");
+    }
+    assert_eq!(server.count("select count(*) from orders", &[]), 0);
 }

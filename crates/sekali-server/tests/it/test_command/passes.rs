@@ -168,7 +168,13 @@ fn what_init_writes_passes_every_scenario() {
                 .unwrap();
         let scenarios = described[0]["scenarios"].as_array().unwrap();
         assert!(!scenarios.is_empty());
-        for scenario in scenarios {
+        // `onboarding::payments` plays the others.
+        let is_own = |scenario: &&serde_json::Value| {
+            !["two-attempts", "two-payments", "refund"]
+                .iter()
+                .any(|name| scenario["name"] == *name)
+        };
+        for scenario in scenarios.iter().filter(is_own) {
             assert_has(
                 &commands,
                 &format!("--scenario {}\n", scenario["name"].as_str().unwrap()),

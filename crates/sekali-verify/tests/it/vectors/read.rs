@@ -22,7 +22,14 @@ pub(super) struct Event {
 pub(super) fn events(case: &Case<'_>, body: &Bytes) -> Result<Vec<Event>, &'static str> {
     let request = case.request();
     let decode = case.preset.map.decode();
-    let opening = decode.open(&request);
+    let payloads = case
+        .preset
+        .schemes
+        .iter()
+        .filter_map(|scheme| scheme.signed_payload());
+    let opening = payloads.fold(decode.open(&request), |opening, payload| {
+        opening.with_claims(&payload)
+    });
     let json = opening.json().ok();
     let found: Option<Vec<Element>> = match &json {
         Some(_) if !case.preset.batch.is_empty() && all_hold(&case.preset.batch_when, &request) => {

@@ -1,0 +1,57 @@
+//! Redrives dead letters that admission made. A plain redrive cannot help them, because they lack an id, an entity or a time.
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+
+use super::identify::{Reread, reread};
+use crate::sources::source::Sources;
+use crate::store::read_event;
+pub use crate::store::readmit::Readmitted;
+use crate::store::readmit::{as_delivery, origin_if_dead, replace, split};
+
+/// Reads a dead letter again under the current configuration, and queues it. Fails with a conflict if it is still unusable.
+#[derive(Clone, Debug)]
+pub struct Readmit {
+    /// The configured sources.
+    pub sources: Sources,
+    /// The event's sequence number.
+    pub seq: i64,
+    /// Who requested this and why. Shown in the event's history.
+    pub note: String,
+}
+
+impl Transaction for Readmit {
+    type Output = Readmitted;
+    const STEP: &'static str = "read a dead letter again";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Readmitted> {
+        conn.wake_nodes().await?;
+        let (now, stored) = (
+            conn.now_ms().await.step(Self::STEP)?,
+            read_event(conn, self.seq).await?,
+        );
+        let refused = |why: &str| Error::Conflict {
+            problem: format!("{} cannot be applied: {why}", stored.position.event_id),
+        };
+        let origin = origin_if_dead(conn, self.seq)
+            .await?
+            .ok_or_else(|| refused("it is not a dead letter"))?;
+        let source = self
+            .sources
+            .get(&stored.source)
+            .ok_or_else(|| refused("its source is no longer configured"))?;
+        let delivery = |event| as_delivery(&source.sender, event, now);
+        match reread(source, &stored, origin, now).map_err(|why| refused(&why))? {
+            Reread::One(event) => replace(conn, &stored, delivery(*event), &self.note, now).await,
+            Reread::Several(events) => {
+                split(
+                    conn,
+                    &stored,
+                    events.into_iter().map(delivery).collect(),
+                    now,
+                )
+                .await
+            }
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The `states` of an upsert or update, as written in the config file. The rule itself is [`sekali_model::order::states`].
+
+use std::sync::Arc;
+
+use sekali_model::error::Failure;
+use sekali_model::order::shared::Origin;
+use sekali_model::order::states::{Merit, Report, States};
+use serde::Deserialize;
+
+use super::value::Reader;
+use super::{ValueDefinition, digest};
+
+/// A longer text is no state, and is not stored with the row's origins.
+const MAX_STATE_BYTES: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct StatesDefinition {
+    /// Where an event has its state.
+    state: ValueDefinition,
+    /// Where it has the id of its payment attempt, if a row can have several.
+    attempt: Option<ValueDefinition>,
+    order: Vec<String>,
+    #[serde(default)]
+    paid: Vec<String>,
+    #[serde(default)]
+    refunded: Vec<String>,
+    #[serde(default)]
+    failed: Vec<String>,
+}
+
+/// The validated `states` of an effect.
+#[derive(Clone, Debug)]
+pub struct StateRule {
+    state: ValueDefinition,
+    attempt: Option<ValueDefinition>,
+    /// The sender's states.
+    pub states: States,
+}
+
+/// What one event reports under a [`StateRule`].
+#[derive(Clone, Debug)]
+pub struct PlannedState {
+    attempt: String,
+    state: Option<(String, Merit)>,
+}
+
+impl StateRule {
+    pub(super) fn build(config: StatesDefinition) -> Result<Self, String> {
+        let StatesDefinition {
+            state,
+            attempt,
+            order,
+            paid,
+            refunded,
+            failed,
+        } = config;
+        let classes = || paid.iter().chain(&refunded).chain(&failed);
+        if order.is_empty() {
+            return Err("states.order is empty; list the states in the order in which they can follow each other".into());
+        } else if attempt.is_some() && paid.is_empty() {
+            return Err(
+                "states.attempt needs states.paid, which says which payment attempt the row shows"
+                    .into(),
+            );
+        } else if attempt.is_none() && classes().next().is_some() {
+            return Err(
+                "paid, refunded and failed compare payment attempts, so states.attempt is needed"
+                    .into(),
+            );
+        } else if attempt
+            .iter()
+            .chain([&state])
+            .any(|value| value.lookup.is_some() || value.minor_units.is_some())
+        {
+            return Err("states.state and states.attempt take no lookup and no minor_units".into());
+        } else if let Some(twice) =
+            classes().find(|name| classes().filter(|other| other == name).count() > 1)
+        {
+            return Err(format!(
+                "the state {twice} is listed twice in paid, refunded and failed"
+            ));
+        }
+        Ok(Self {
+            // An event may change other fields and leave the state out.
+            state: ValueDefinition {
+                optional: true,
+                ..state
+            },
+            attempt,
+            states: States {
+                order,
+                paid,
+                refunded,
+                failed,
+            },
+        })
+    }
+
+    /// Returns whether a row can have several payment attempts.
+    pub(crate) fn has_attempts(&self) -> bool {
+        self.attempt.is_some()
+    }
+
+    pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
+        self.attempt.iter().chain([&self.state])
+    }
+
+    pub(super) fn plan(&self, reader: &Reader<'_, '_>) -> Result<PlannedState, Failure> {
+        let state = reader.setting("states.state", &self.state)?.into_text();
+        let attempt = match &self.attempt {
+            Some(attempt) => {
+                let id = reader.setting("states.attempt", attempt)?.into_text();
+                digest([Some(&*reader.event.source), id.as_deref()])[..16].to_owned()
+            }
+            None => String::new(),
+        };
+        Ok(PlannedState {
+            attempt,
+            state: state
+                .filter(|state| state.len() <= MAX_STATE_BYTES)
+                .map(|state| {
+                    let merit = self.states.merit(&state);
+                    (state, merit)
+                }),
+        })
+    }
+}
+
+impl PlannedState {
+    /// Creates the report of the event `origin`, which gives a value to `columns`.
+    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool, columns: Vec<&str>) -> Report {
+        Report {
+            origin,
+            attempt: self.attempt.clone(),
+            state: self.state.clone(),
+            is_timed,
+            columns: columns.into_iter().map(str::to_owned).collect(),
+        }
+    }
+}

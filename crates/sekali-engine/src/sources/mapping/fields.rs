@@ -1,0 +1,167 @@
+//! Reads the fields that identify and order an event, and notes those that cannot be read.
+
+use sekali_model::event::Provenance;
+use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
+use sekali_model::reason::Reason;
+use sekali_verify::ValueSource;
+
+use super::{Lookup, Mapping, Matched};
+
+/// The fields read from an event, before admission decides whether it is usable.
+pub(crate) struct MappedFields<'a> {
+    pub(crate) entity_type: Option<String>,
+    pub(crate) entity_id: Option<String>,
+    pub(crate) event_type: Option<String>,
+    pub(crate) scope: Option<String>,
+    pub(crate) version: Option<i64>,
+    pub(crate) occurred_at: Option<i64>,
+    /// Whether the event may lack both version and time.
+    pub(crate) is_untimed: bool,
+    pub(crate) provenance: Provenance,
+    pub(crate) lookup: Lookup<'a>,
+    /// Whether a string in the body has a NUL.
+    pub(crate) has_nul: bool,
+    /// Whether the sender may send this body without it being JSON.
+    pub(crate) may_be_opaque: bool,
+    /// What cannot be read, in the order in which fields are read.
+    pub(crate) faults: Vec<Fault>,
+}
+
+/// The body, or a key of `map`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MappedKey {
+    Body,
+    Scope,
+    EventType,
+    EntityType,
+    EntityId,
+    Version,
+    OccurredAt,
+    /// One of the keys that are only stored for the audit trail, by its name.
+    Provenance(&'static str),
+}
+
+/// Why one field is unusable.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Fault {
+    pub(crate) key: MappedKey,
+    pub(crate) reason: Reason,
+}
+
+impl MappedKey {
+    pub(crate) fn fault(self, reason: Reason) -> Fault {
+        Fault { key: self, reason }
+    }
+}
+
+impl MappedFields<'_> {
+    /// Returns the type under which the event is stored.
+    pub(crate) fn type_name(&self) -> &str {
+        self.event_type.as_deref().unwrap_or("unknown")
+    }
+}
+
+impl Mapping {
+    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> MappedFields<'a> {
+        let (lookup, mut faults) = (rules.reading(lookup), Vec::new());
+        let mut text = |key, max| {
+            noted(
+                lookup.text(self.places(key, rules).1, max),
+                key,
+                &mut faults,
+            )
+        };
+        let [scope, event_type, entity_type, entity_id] = [
+            MappedKey::Scope,
+            MappedKey::EventType,
+            MappedKey::EntityType,
+            MappedKey::EntityId,
+        ]
+        .map(|key| text(key, MAX_KEY_BYTES));
+        let mut text = |name, places: &[ValueSource], max| {
+            noted(
+                lookup.text(places, max),
+                MappedKey::Provenance(name),
+                &mut faults,
+            )
+        };
+        let provenance = Provenance {
+            source_url: text("source_url", &self.source_url, MAX_URL_BYTES),
+            content_hash: text("content_hash", &self.content_hash, MAX_TEXT_BYTES),
+            producer: text("producer", &self.producer, MAX_TEXT_BYTES),
+            delivered_at: text("delivered_at", &self.delivered_at, MAX_TEXT_BYTES),
+        };
+        let version = noted(
+            lookup.version(self.places(MappedKey::Version, rules).1),
+            MappedKey::Version,
+            &mut faults,
+        );
+        let occurred_at = noted(
+            lookup.time(self.places(MappedKey::OccurredAt, rules).1),
+            MappedKey::OccurredAt,
+            &mut faults,
+        );
+        MappedFields {
+            entity_type,
+            entity_id,
+            event_type,
+            scope,
+            version,
+            occurred_at,
+            provenance,
+            lookup,
+            has_nul: false,
+            may_be_opaque: false,
+            is_untimed: rules.iter().any(|rule| rule.untimed),
+            faults,
+        }
+    }
+
+    /// Returns the name of a key, and where an event has its value.
+    pub(crate) fn places<'r>(
+        &'r self,
+        key: MappedKey,
+        rules: &Matched<'r>,
+    ) -> (&'static str, &'r [ValueSource]) {
+        match key {
+            MappedKey::Body => ("", &[]),
+            MappedKey::Provenance(name) => (name, &[]),
+            MappedKey::Scope => ("scope", &self.scope),
+            MappedKey::EventType => (
+                "event_type",
+                rules.places(|rule| &rule.event_type, &self.event_type),
+            ),
+            MappedKey::EntityType => (
+                "entity_type",
+                rules.places(|rule| &rule.entity_type, &self.entity_type),
+            ),
+            MappedKey::EntityId => (
+                "entity_id",
+                rules.places(|rule| &rule.entity_id, &self.entity_id),
+            ),
+            MappedKey::Version => ("version", rules.places(|rule| &rule.version, &self.version)),
+            MappedKey::OccurredAt => (
+                "occurred_at",
+                rules.places(|rule| &rule.occurred_at, &self.occurred_at),
+            ),
+        }
+    }
+
+    /// Names the field that made an event a dead letter. It quotes no value.
+    pub(crate) fn explain(&self, fault: Fault, rules: &Matched<'_>) -> String {
+        let ((name, places), sentence) = (self.places(fault.key, rules), fault.reason.sentence());
+        let places: Vec<String> = places.iter().map(ToString::to_string).collect();
+        match (name, places.is_empty()) {
+            ("", _) => sentence.to_owned(),
+            (_, true) => format!("map.{name}: {sentence}"),
+            (_, false) => format!("map.{name}: {sentence} (read from {})", places.join(" or ")),
+        }
+    }
+}
+
+fn noted<T>(read: Result<Option<T>, Reason>, key: MappedKey, faults: &mut Vec<Fault>) -> Option<T> {
+    read.unwrap_or_else(|reason| {
+        faults.push(key.fault(reason));
+        None
+    })
+}

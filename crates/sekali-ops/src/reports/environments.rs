@@ -1,0 +1,125 @@
+//! Finds out which of a provider's environments a source's events come from. Marks are not stored, so this reads bodies.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::find_event;
+use sekali_model::reason::Status;
+use sekali_verify::Environment;
+
+const STEP: &str = "read the environments of events";
+
+/// How many of a source's newest events [`recent_environments`] reads.
+const MAX_RECENT: i64 = 5000;
+/// How many events one transaction reads.
+const CHUNK: usize = 50;
+
+/// Counts the newest events of a source by their marks.
+pub async fn recent_environments(
+    store: &Store,
+    source: &Arc<Source>,
+) -> Result<BTreeMap<Environment, usize>> {
+    let mut counts = BTreeMap::new();
+    if source.mapping.environment_mark.is_none() {
+        return Ok(counts);
+    }
+    for seqs in store
+        .read(ReadRecent(source.id.clone()))
+        .await?
+        .chunks(CHUNK)
+    {
+        for environment in store.read(ReadMarks(source.clone(), seqs.to_vec())).await? {
+            *counts.entry(environment).or_default() += 1;
+        }
+    }
+    Ok(counts)
+}
+
+struct ReadRecent(Arc<str>);
+
+impl Transaction for ReadRecent {
+    type Output = Vec<i64>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        const RECENT: &str =
+            "select seq from webhook_inbox where source = ? order by seq desc limit ?";
+        conn.query_column(RECENT, &[Value::Text(&self.0), MAX_RECENT.into()])
+            .await
+            .step(STEP)
+    }
+}
+
+struct ReadMarks(Arc<Source>, Vec<i64>);
+
+impl Transaction for ReadMarks {
+    type Output = Vec<Environment>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Environment>> {
+        let mut marks = Vec::new();
+        for seq in &self.1 {
+            marks.extend(
+                find_event(conn, *seq)
+                    .await?
+                    .and_then(|event| self.0.environment_of(&event)),
+            );
+        }
+        Ok(marks)
+    }
+}
+
+/// A source that has run nothing, because all of its events are of the other environment.
+pub(crate) struct AllExcluded {
+    pub(crate) environment: Environment,
+    /// How many events were looked at.
+    pub(crate) count: usize,
+    pub(crate) latest_at: i64,
+}
+
+/// Reads whether a source ignores all of its events for their environment. A source that works costs one short query.
+pub(crate) struct FindAllExcluded(pub(crate) Arc<Source>);
+
+impl Transaction for FindAllExcluded {
+    type Output = Option<AllExcluded>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        // The order is that of the unique key, so the query reads no more rows than it returns.
+        const SOME: &str = "select seq, processing_status, received_at from webhook_inbox where source = ? order by scope, event_id limit 50";
+        let source = &self.0;
+        let values = [Value::Text(&source.id)];
+        let rows = conn.query(SOME, &values, |row| {
+            Ok((
+                row.get("seq")?,
+                row.get("processing_status")?,
+                row.get("received_at")?,
+            ))
+        });
+        let mut rows: Vec<(i64, Option<Status>, i64)> = rows.await.step(STEP)?;
+        rows.retain(|(_, status, _)| !status.is_some_and(Status::is_pending));
+        if rows
+            .iter()
+            .any(|(_, status, _)| *status != Some(Status::IgnoredUnmatched))
+        {
+            return Ok(None);
+        }
+        let marks = ReadMarks(source.clone(), rows.iter().map(|(seq, ..)| *seq).collect())
+            .run(conn)
+            .await?;
+        let is_excluded = !marks
+            .iter()
+            .any(|mark| Some(*mark) == source.only_environment());
+        Ok(marks
+            .first()
+            .filter(|_| is_excluded)
+            .map(|environment| AllExcluded {
+                environment: *environment,
+                count: marks.len(),
+                latest_at: rows.iter().map(|(.., at)| *at).max().unwrap_or_default(),
+            }))
+    }
+}

@@ -1,0 +1,260 @@
+//! What `init` writes is right for money: attempts, units and test events.
+
+use sekali_verify::{PayloadObject, Preset};
+use serde_json::{Value, json};
+
+use super::init::{init, stripe};
+use super::send;
+use crate::support::{Start, TestStore, assert_has, at_once, eventually, on_each_store};
+use crate::test_command::Ended;
+
+on_each_store! {
+    minor_units_are_converted_only_for_decimal_columns;
+    test_events_are_stored_and_run_nothing;
+}
+
+/// Defines a column for each of an object's fields, other than ids.
+fn columns_of(object: &PayloadObject) -> String {
+    let names = object
+        .fields()
+        .filter(|(name, _)| *name != object.id)
+        .map(|(name, _)| name.replace(|character: char| !character.is_alphanumeric(), "_"));
+    names
+        .filter(|name| !name.to_lowercase().ends_with("id"))
+        .map(|name| format!(", \"{name}\" text"))
+        .collect()
+}
+
+/// Adds columns that show which payment attempt a row has, and its state.
+fn showing_the_attempt(written: &str) -> String {
+    let value = |key: &str| {
+        written
+            .lines()
+            .find_map(|line| line.strip_prefix(&format!("states.{key} = ")))
+            .expect(written)
+    };
+    let columns = format!(
+        "[source.effect.columns]\nshown_state = {}\nshown_attempt = {}\n",
+        value("state"),
+        value("attempt")
+    );
+    match written.split_once("[source.effect.columns]\n") {
+        Some((before, after)) => format!("{before}{columns}{after}"),
+        None => format!("{written}{columns}"),
+    }
+}
+
+/// Runs a preset's payment scenarios on a shop's own table of orders. Returns how many there are.
+fn play_payments(preset: &Preset, key: &str) -> usize {
+    let folder = Start::new("");
+    let described = folder.succeeds(&["providers", preset.name]);
+    let has = |name: &str| described.contains(&format!("- scenario `{name}`"));
+    let objects = preset.payloads().objects;
+    let mut with_attempts = objects
+        .iter()
+        .filter_map(|(name, object)| {
+            Some((
+                name,
+                object
+                    .states
+                    .as_ref()
+                    .filter(|states| states.attempt.is_some())?,
+            ))
+        })
+        .peekable();
+    assert_eq!(
+        with_attempts.peek().is_some(),
+        has("two-attempts"),
+        "{}",
+        preset.name
+    );
+    let mut played = 0;
+    for (object, states) in with_attempts {
+        let store = TestStore::sqlite();
+        store.run(&format!(
+            "create table orders ({key} text primary key, shown_state text, shown_attempt text{})",
+            columns_of(&objects[object])
+        ));
+        let file = format!("{object}.toml");
+        let printed = folder.succeeds(&[
+            "init",
+            &file,
+            "--preset",
+            preset.name,
+            "--store",
+            &store.url,
+            "--table",
+            "orders",
+            "--object",
+            object,
+        ]);
+        let written = folder.read(&file);
+        // To some providers, an `order_id` is the id of their own object.
+        if key == "order_id" && !written.contains("states.attempt") {
+            return 0;
+        }
+        let has_refunds = !states.refunded.is_empty();
+        assert_eq!(
+            printed.contains("a refunded payment stays paid"),
+            !has_refunds
+        );
+        let after_refund = if has_refunds {
+            &states.refunded
+        } else {
+            &states.paid
+        };
+        std::fs::write(
+            folder.folder.path().join(&file),
+            showing_the_attempt(&written),
+        )
+        .unwrap();
+        for (scenario, expected) in [
+            ("two-attempts", &states.paid),
+            ("two-payments", &states.paid),
+            ("refund", after_refund),
+        ] {
+            if !has(scenario) {
+                continue;
+            }
+            let line = format!(
+                "test --config {file} --database {} --scenario {scenario} --shuffles 6 --json",
+                store.url
+            );
+            let ended = Ended::of(&folder, &Vec::from_iter(line.split(' ')));
+            // The scenarios are about one of a provider's objects.
+            if scenario == "two-attempts" && ended.text.contains("no effect matches") {
+                break;
+            }
+            let rows = ended.expect(0, &[]).json()["rows"]["orders"].take();
+            let text = |column: &str| rows[0][column].as_str().unwrap_or_default();
+            let is_expected = expected.iter().any(|pattern| {
+                sekali_engine::sources::effect::matches_pattern(pattern, text("shown_state"))
+            });
+            // If no refund is reported, two payments are equally good.
+            let is_first = text("shown_attempt").ends_with('1')
+                || (scenario == "two-payments" && !has_refunds);
+            assert!(
+                is_expected && is_first && rows[1].is_null(),
+                "{} {object} {scenario}: {rows}",
+                preset.name
+            );
+            played += 1;
+        }
+    }
+    assert!(played >= 2 || !has("two-attempts"), "{}", preset.name);
+    played
+}
+
+#[test]
+fn paid_stays_paid_for_every_provider() {
+    let presets: Vec<&Preset> = Preset::all().collect();
+    let played = at_once(4, |part| {
+        presets
+            .iter()
+            .skip(part)
+            .step_by(4)
+            .map(|preset| {
+                play_payments(preset, "order_id") + play_payments(preset, "order_reference")
+            })
+            .sum::<usize>()
+    });
+    assert!(played.iter().sum::<usize>() >= 130, "{played:?}");
+}
+
+fn payment(number: i64, amount: i64, currency: &str, is_live: bool) -> String {
+    let object = json!({ "id": format!("pi_{number}"), "object": "payment_intent", "status": "succeeded", "amount": amount, "amount_received": amount, "currency": currency });
+    let mut event = stripe(number, "payment_intent.succeeded", &object);
+    event["livemode"] = json!(is_live);
+    event.to_string()
+}
+
+const PAYMENTS: &str = "create table payments (id varchar(9) primary key, amount decimal(12,2), amount_received bigint)";
+
+fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
+    store.run(PAYMENTS);
+    let (server, printed) = init(
+        store,
+        "stripe",
+        "--preset stripe --table payments",
+        &Value::Null,
+    );
+    assert_has(&printed, "/amount, converted from minor units");
+    assert_has(&printed, "/amount_received, kept in minor units");
+    send(&server, "stripe", payment(1, 1999, "usd", true), &[]);
+    send(&server, "stripe", payment(2, 1999, "jpy", true), &[]);
+    store.wait_applied();
+    for (id, amount) in [("pi_1", "19.99"), ("pi_2", "1999")] {
+        assert_eq!(
+            store.query(&format!(
+                "select id from payments where amount = {amount} and amount_received = 1999"
+            )),
+            id
+        );
+    }
+}
+
+fn test_events_are_stored_and_run_nothing(store: &TestStore) {
+    store.run(PAYMENTS);
+    let (server, printed) = init(
+        store,
+        "stripe",
+        "--preset stripe --table payments",
+        &Value::Null,
+    );
+    assert_has(&printed, "environment = \"live\"");
+    let ids = || {
+        store.wait_applied();
+        store.query("select id from payments order by id")
+    };
+    let status = || Ended::of(&server.start, &["status", "--json"]).text;
+    let said = send(&server, "stripe", payment(1, 5, "usd", false), &[]);
+    assert_has(&said, "warning: ");
+    assert_has(&said, "accepted");
+    assert_eq!(ids(), "");
+    assert_has(
+        &server.start.succeeds(&["events", "show", "evt_1"]),
+        "environment",
+    );
+    eventually("the developer is told", || {
+        server.log().contains("event.other_environment") && status().contains("wrong_environment")
+    });
+
+    send(&server, "stripe", payment(2, 5, "usd", true), &[]);
+    assert_eq!(ids(), "pi_2");
+    assert!(!status().contains("wrong_environment"));
+    let replay = ["events", "replay", "evt_1", "--force", "--because", "test"];
+    server.start.succeeds(&replay);
+    server.start.succeeds(&["rebuild", "payments"]);
+    assert_eq!(ids(), "pi_2");
+
+    let config = server
+        .start
+        .read("sekali.toml")
+        .replace("\nenvironment = \"live\"", "\n");
+    std::fs::write(server.folder().join("sekali.toml"), config).unwrap();
+    server.reload();
+    server.start.succeeds(&replay);
+    assert_eq!(ids(), "pi_1\npi_2");
+    assert_has(
+        &Ended::of(&server.start, &["doctor"]).text,
+        "both live and test",
+    );
+}
+
+#[test]
+fn a_test_event_is_not_forwarded() {
+    // Nothing listens there, so a forward would fail.
+    let forward = "environment = 'live'\nmode = 'sync'\nforward = { url = 'http://127.0.0.1:1/', secret = 'env:FORWARD' }";
+    let server = super::with_preset("stripe", forward)
+        .env(
+            "FORWARD",
+            "whsec_ZmFrZS1zZWNyZXQtZm9yLXRlc3RzLW9ubHktMDAwMDE=",
+        )
+        .serve();
+    send(&server, "stripe", payment(1, 5, "usd", false), &[]);
+    send(&server, "stripe", payment(2, 5, "usd", true), &[]);
+    assert_eq!(
+        [server.status("evt_1"), server.status("evt_2")],
+        ["ignored_unmatched", "failed"]
+    );
+}
