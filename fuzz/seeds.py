@@ -4,6 +4,7 @@
 
 The vectors' secrets are none of the fuzzer's, and where a key is fetched it is another one: no seed is signed."""
 
+import base64
 import json
 import pathlib
 import re
@@ -84,6 +85,9 @@ def main():
     for name in PRESETS:
         requests(name, [vector for vector in vectors if vector["provider"] == name])
         declarations(name, (VERIFY / f"src/presets/{name}.toml").read_text())
+    for vector in json.loads((VERIFY / "testdata/senders.json").read_text()):
+        if vector["provider"] == "app-store" and "signedPayload" in vector["body"]:
+            chain(vector["id"], json.loads(vector["body"])["signedPayload"])
     for name, text in JSON.items():
         write("json", name, text)
     for index, text in enumerate(PLACES):
@@ -117,6 +121,12 @@ def document(params):
     keys = (params.get("jwks") or {}).get("keys", [])
     keys = [{"kid": key["kid"], **(EC if key["kty"] == "EC" else RSA)} for key in keys]
     return b"\n\0\n" + json.dumps({"keys": keys}).encode() if keys else b""
+
+
+def chain(name: str, token: str) -> None:
+    header, claims = (base64.urlsafe_b64decode(part + "==") for part in token.split(".")[:2])
+    certificates = [base64.b64decode(text) for text in json.loads(header)["x5c"]]
+    write("chain", name, b"\n\0\n".join([*certificates, claims]))
 
 
 def declarations(name, text):

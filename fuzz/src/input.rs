@@ -108,7 +108,8 @@ impl Input {
     }
 }
 
-fn split_at<'d>(data: &'d [u8], separator: &[u8]) -> (&'d [u8], &'d [u8]) {
+/// Splits at the first separator. Without one, the second part is empty.
+pub fn split_at<'d>(data: &'d [u8], separator: &[u8]) -> (&'d [u8], &'d [u8]) {
     let found = data
         .windows(separator.len())
         .position(|part| part == separator);

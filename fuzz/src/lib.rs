@@ -10,6 +10,6 @@ mod reading;
 mod source;
 
 pub use elements::{Found, expected};
-pub use input::{Documents, Input, NOW_MS};
+pub use input::{Documents, Input, NOW_MS, split_at};
 pub use reading::read;
 pub use source::{Source, WINDOW, is_unproven, secrets};
