@@ -146,7 +146,7 @@ fn card(visitor: &Visitor, group: &FailureGroup, which: &FailuresQuery, now_ms: 
                 (form_for_events(visitor, &retryable))
             }
             @if let Some(note) = overtaken_note(overtaken) { p.about { (note) } }
-            @if unusable > 0 { p.about { (unusable) " cannot be retried: unusable on arrival, or the body is no longer stored." } }
+            @if unusable > 0 { p.about { (unusable) " cannot be retried here: the body is no longer stored, or it was unusable on arrival. Correct the source, then retry such an event on its own page." } }
         }
     }
 }

@@ -259,6 +259,65 @@ fn an_overtaken_event_is_skipped_with_the_grants_on_mariadb() {
     skips_an_overtaken_event(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
+/// An unusable event gets its entity only with the optional grants, and the keeper records which keys it prunes.
+fn redrives_and_prunes_keys(db: &RoleDatabase) {
+    let edited = |url: &str, retention: &str, entity: &str| {
+        let start = configured(url, retention);
+        let config = start.read("sekali.toml").replacen(
+            "id = \"orders\"\n",
+            "id = \"orders\"\nunusable = 'store'\ntolerance = '2s'\n",
+            1,
+        );
+        let config = config
+            .replace(DROPBOX, "")
+            .replacen("\"/entity_id\"", entity, 1);
+        start.file("sekali.toml", config)
+    };
+    let server = edited(&db.receiver, "", "'/wrong'").serve();
+    assert_eq!(hook("e", order("o", 1, "paid")).send(&server).status, 202);
+    let corrected = edited(&db.receiver, "", "'/entity_id'");
+    assert_has(
+        &corrected.fails(&["events", "redrive", "e"]),
+        "database-roles.md",
+    );
+    let columns = "scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, type_rank";
+    for grant in [
+        &format!("update ({columns}) on webhook_inbox"),
+        "delete on webhook_positions",
+    ] {
+        db.owned(&format!("grant {grant} to {}", db.receiver_name()));
+    }
+    drop(server);
+    corrected.succeeds(&["events", "redrive", "e"]);
+    let _server = corrected.serve();
+    db.wait_applied();
+    assert_eq!(db.owned("select status from orders"), "paid");
+
+    let keeper = edited(
+        &db.keeper,
+        "payloads = '0s'\naudit = '0s'\nkeys = '4s'",
+        "'/entity_id'",
+    );
+    eventually("the key is pruned", || {
+        keeper.succeeds(&["prune"]);
+        db.owned("select count(*) from webhook_inbox") == "0"
+    });
+    assert_eq!(
+        db.owned("select source from webhook_reconciliations where pruned_until > 0"),
+        "orders"
+    );
+}
+
+#[test]
+fn unusable_events_and_pruned_keys_work_with_the_grants_on_postgres() {
+    redrives_and_prunes_keys(&RoleDatabase::postgres());
+}
+
+#[test]
+fn unusable_events_and_pruned_keys_work_with_the_grants_on_mariadb() {
+    redrives_and_prunes_keys(&RoleDatabase::mysql(Flavor::MariaDb));
+}
+
 /// Revokes the grants that 0.1.1 lacks.
 fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
     let start = configured(&db.receiver, "");

@@ -208,13 +208,15 @@ mod tests {
             let preset = Preset::find(name).unwrap();
             for scenario in of(preset) {
                 let samples = scenario.samples().unwrap();
+                let is_derived =
+                    ["two-attempts", "two-payments", "refund"].contains(&&*scenario.name);
                 for object in &scenario.tests {
                     let payloads = preset.payloads();
-                    // The events of a payment have only the fields that decide its state. `sekali test` runs them.
+                    // The derived scenarios have only the fields that decide a payment's state.
                     let Some(described) = payloads
                         .objects
                         .get(object)
-                        .filter(|object| object.states.is_none() && object.at.starts_with('/'))
+                        .filter(|object| !is_derived && object.at.starts_with('/'))
                     else {
                         continue;
                     };
