@@ -87,7 +87,7 @@ grant select, delete,
 grant select, delete on webhook_row_keys to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
-grant select, insert, update (source, pruned_until) on webhook_reconciliations to sekali_keeper@'%';
+grant select, insert, update (source, api_host, pruned_until) on webhook_reconciliations to sekali_keeper@'%';
 -- Erasing an entity replaces its id everywhere.
 grant select, insert on webhook_erasure_key to sekali_keeper@'%';
 grant select, insert, update on webhook_erasures to sekali_keeper@'%';
