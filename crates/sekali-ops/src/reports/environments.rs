@@ -110,16 +110,23 @@ impl Transaction for FindAllExcluded {
         let marks = ReadMarks(source.clone(), rows.iter().map(|(seq, ..)| *seq).collect())
             .run(conn)
             .await?;
-        let is_excluded = !marks
-            .iter()
-            .any(|mark| Some(*mark) == source.only_environment());
-        Ok(marks
-            .first()
-            .filter(|_| is_excluded)
-            .map(|environment| AllExcluded {
-                environment: *environment,
-                count: marks.len(),
-                latest_at: rows.iter().map(|(.., at)| *at).max().unwrap_or_default(),
-            }))
+        let is_own = |mark: &Environment| Some(*mark) == source.only_environment();
+        if marks.is_empty() || marks.iter().any(is_own) || has_run_any(conn, source).await? {
+            return Ok(None);
+        }
+        Ok(marks.first().map(|environment| AllExcluded {
+            environment: *environment,
+            count: marks.len(),
+            latest_at: rows.iter().map(|(.., at)| *at).max().unwrap_or_default(),
+        }))
     }
+}
+
+/// Looks at many more events, without their bodies. Otherwise a live source that gets mostly test events would look idle.
+async fn has_run_any(conn: &mut Conn<'_>, source: &Source) -> Result<bool> {
+    const RUN: &str = "select count(*) from (select processing_status from webhook_inbox where source = ? order by scope, event_id limit ?) e \
+        where processing_status not in ('ignored_unmatched', 'received', 'processing')";
+    let values = [Value::Text(&source.id), MAX_RECENT.into()];
+    let count: Option<i64> = conn.query_value(RUN, &values).await.step(STEP)?;
+    Ok(count.is_some_and(|count| count > 0))
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::init::{init, stripe};
 use super::send;
-use crate::support::{Start, TestStore, assert_has, at_once, eventually, on_each_store};
+use crate::support::{Server, Start, TestStore, assert_has, at_once, eventually, on_each_store};
 use crate::test_command::Ended;
 
 on_each_store! {
@@ -168,16 +168,18 @@ fn payment(number: i64, amount: i64, currency: &str, is_live: bool) -> String {
     event.to_string()
 }
 
-const PAYMENTS: &str = "create table payments (id varchar(9) primary key, amount decimal(12,2), amount_received bigint)";
-
-fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
-    store.run(PAYMENTS);
-    let (server, printed) = init(
+fn init_payments(store: &TestStore) -> (Server, String) {
+    store.run("create table payments (id varchar(9) primary key, amount decimal(12,2), amount_received bigint)");
+    init(
         store,
         "stripe",
         "--preset stripe --table payments",
         &Value::Null,
-    );
+    )
+}
+
+fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
+    let (server, printed) = init_payments(store);
     assert_has(&printed, "/amount, converted from minor units");
     assert_has(&printed, "/amount_received, kept in minor units");
     send(&server, "stripe", payment(1, 1999, "usd", true), &[]);
@@ -194,13 +196,7 @@ fn minor_units_are_converted_only_for_decimal_columns(store: &TestStore) {
 }
 
 fn test_events_are_stored_and_run_nothing(store: &TestStore) {
-    store.run(PAYMENTS);
-    let (server, printed) = init(
-        store,
-        "stripe",
-        "--preset stripe --table payments",
-        &Value::Null,
-    );
+    let (server, printed) = init_payments(store);
     assert_has(&printed, "environment = \"live\"");
     let ids = || {
         store.wait_applied();
@@ -219,6 +215,19 @@ fn test_events_are_stored_and_run_nothing(store: &TestStore) {
         server.log().contains("event.other_environment") && status().contains("wrong_environment")
     });
 
+    // Many test events sort before the live one.
+    let tests: Vec<_> = (100..160)
+        .map(|number| payment(number, 5, "usd", false))
+        .collect();
+    std::fs::write(server.folder().join("tests.jsonl"), tests.join("\n")).unwrap();
+    server.start.succeeds(&[
+        "send",
+        "-c",
+        "send.toml",
+        "--source",
+        "stripe",
+        "tests.jsonl",
+    ]);
     send(&server, "stripe", payment(2, 5, "usd", true), &[]);
     assert_eq!(ids(), "pi_2");
     assert!(!status().contains("wrong_environment"));

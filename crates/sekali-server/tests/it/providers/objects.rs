@@ -1,7 +1,7 @@
 //! Each main object of the most used providers, sent into a table with all its fields, by the effects that `init` writes.
 
 use rusqlite::Connection;
-use sekali_verify::{FieldKind, PayloadObject};
+use sekali_verify::{FieldKind, PayloadObject, Payloads};
 
 use super::fixture::{Fixture, Object};
 use crate::support::{Server, Start};
@@ -10,10 +10,18 @@ fn column(field: &str) -> String {
     field.replace(|character: char| !character.is_ascii_alphanumeric(), "_")
 }
 
-fn create_table(name: &str, object: &PayloadObject) -> String {
+/// Amounts in minor units get decimal columns, so each needs its currency.
+fn create_table(name: &str, object: &PayloadObject, minor_units: &[String]) -> String {
     let define = |(field, kind): (&str, FieldKind)| {
         let kind = match kind {
             _ if field == object.id => "text primary key",
+            _ if minor_units
+                .iter()
+                .any(|name| field.rsplit('/').next() == Some(name))
+                && kind != FieldKind::Json =>
+            {
+                "decimal(12,2)"
+            }
             FieldKind::Integer => "bigint",
             FieldKind::Decimal => "numeric",
             FieldKind::Boolean => "boolean",
@@ -36,7 +44,11 @@ fn no_field_is_lost_without_a_reason() {
     assert!(fixtures.len() >= 30, "{}", fixtures.len());
     let mut wrong = Vec::new();
     for fixture in fixtures {
-        let described = fixture.preset().payloads().objects;
+        let Payloads {
+            objects: described,
+            minor_units,
+            ..
+        } = fixture.preset().payloads();
         assert!(
             described.keys().eq(fixture.objects.keys()),
             "{}",
@@ -44,7 +56,7 @@ fn no_field_is_lost_without_a_reason() {
         );
         let schema: String = described
             .iter()
-            .map(|(name, object)| create_table(name, object))
+            .map(|(name, object)| create_table(name, object, &minor_units))
             .collect();
         let folder = Start::new("");
         Connection::open(folder.folder.path().join("sekali.db"))
@@ -66,6 +78,15 @@ fn no_field_is_lost_without_a_reason() {
             ]);
             let written = folder.read(&file);
             assert!(written.starts_with("edition = 2\n"));
+            let amounts = create_table(name, &described[name], &minor_units)
+                .matches("decimal(12,2)")
+                .count();
+            if written.matches("minor_units = ").count() != amounts {
+                wrong.push(format!(
+                    "{} {name}: not all {amounts} amounts are converted",
+                    fixture.name
+                ));
+            }
             config += &fixture.source(name, Some(3));
             config += &written[written.find("\n[[source.effect]]").unwrap_or(written.len())..]
                 .replace('\n', "\n ");
