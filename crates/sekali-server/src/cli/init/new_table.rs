@@ -76,6 +76,7 @@ impl NewTable {
                 .iter()
                 .map(|column| MappedColumn {
                     is_minor: object.is_minor(column),
+                    replaced_by: object.replaced_by.get(&column.name).cloned(),
                     ..MappedColumn::new(&column.name, &column.path)
                 })
                 .collect(),

@@ -28,6 +28,23 @@ fn preset_rows(preset: &str, table: &str, events: &[&str]) -> String {
     rows(preset, &format!("--preset {preset}"), table, events).0
 }
 
+/// Like [`preset_rows`], with `sekali test`, for a provider whose signature only it can make.
+fn tested_rows(preset: &str, table: &str, events: [Value; 2]) -> Value {
+    let (store, name) = (TestStore::sqlite(), table.split(' ').next().unwrap());
+    store.run(&format!("create table {table}"));
+    let start = Start::new("").file("events.jsonl", format!("{}\n{}", events[0], events[1]));
+    let run = |line: String| start.succeeds(&Vec::from_iter(line.split(' ')));
+    run(format!(
+        "init new.toml --preset {preset} --store {} --table {name}",
+        store.url
+    ));
+    let tested = run(format!(
+        "test --config new.toml --database {} events.jsonl --json",
+        store.url
+    ));
+    serde_json::from_str::<Value>(&tested).unwrap()["rows"][name].take()
+}
+
 #[test]
 fn an_email_has_the_id_that_the_api_returned() {
     let event = r#"{"type":"email.delivered","created_at":"2026-01-01T00:00:01.000Z","data":{"email_id":"em-1","to":["a@example.com"],"subject":"Hi"}}"#;
@@ -40,30 +57,34 @@ fn an_email_has_the_id_that_the_api_returned() {
         "em-1|Hi"
     );
 
-    // Only SendGrid can sign.
-    let store = TestStore::sqlite();
-    store.run("create table emails (message_id text primary key, status text)");
     let event = |number: u8, name: &str| json!([{ "sg_event_id": number, "sg_message_id": "abc.filter-1.0", "event": name, "email": "a@example.com", "timestamp": 1_767_225_600 }]);
-    let start = Start::new("").file(
-        "events.jsonl",
-        format!("{}\n{}", event(1, "delivered"), event(2, "processed")),
+    let rows = tested_rows(
+        "sendgrid",
+        "emails (message_id text primary key, status text)",
+        [event(1, "delivered"), event(2, "processed")],
     );
-    start.succeeds(&[
-        "init", "new.toml", "--preset", "sendgrid", "--store", &store.url, "--table", "emails",
-    ]);
-    let tested = start.succeeds(&[
-        "test",
-        "--config",
-        "new.toml",
-        "--database",
-        &store.url,
-        "events.jsonl",
-        "--json",
-    ]);
     assert_eq!(
-        serde_json::from_str::<Value>(&tested).unwrap()["rows"]["emails"],
+        rows,
         json!([{ "message_id": "abc", "status": "delivered" }])
     );
+}
+
+#[test]
+fn the_refund_of_an_earlier_period_does_not_end_a_subscription() {
+    let event = |number: u8, name: &str, product: &str, expires: i64| {
+        let data = json!({
+            "signedTransactionInfo": { "originalTransactionId": "1", "productId": product, "expiresDate": expires },
+            "signedRenewalInfo": { "productId": "yearly", "renewalDate": 1_800_000_000_000_i64 },
+        });
+        json!({ "notificationUUID": number, "notificationType": name, "signedDate": 1_767_225_600_000 + i64::from(number), "data": data })
+    };
+    let events = [
+        event(1, "DID_RENEW", "yearly", 1_800_000_000_000),
+        event(2, "REFUND", "weekly", 1_700_000_000_000),
+    ];
+    let table = "subscriptions (original_transaction_id text primary key, product_id text, expires_at bigint)";
+    let row = json!({ "original_transaction_id": "1", "product_id": "yearly", "expires_at": "1800000000000" });
+    assert_eq!(tested_rows("app-store", table, events), json!([row]));
 }
 
 #[test]
