@@ -361,6 +361,20 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
         .map(drop)
 }
 
+/// Reads whether the database role may record which keys it prunes.
+pub struct MayRecordPruning;
+
+impl Transaction for MayRecordPruning {
+    type Output = bool;
+    const STEP: &'static str = Prune::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        conn.may("insert", "webhook_reconciliations")
+            .await
+            .step(Self::STEP)
+    }
+}
+
 static ARRIVALS: Select = Select::new("source, received_at", "webhook_inbox", "seq = {0}", ID);
 static NEW_SOURCE: Insert = Insert::new(
     "webhook_reconciliations",
@@ -371,12 +385,7 @@ static NEW_SOURCE: Insert = Insert::new(
 /// Records up to when each source's keys are pruned. Otherwise their events would look lost to `reconcile` once the retention is raised.
 async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     const RAISE: &str = "update webhook_reconciliations set pruned_until = ? where source = ? and coalesce(pruned_until, 0) < ?";
-    if ids.is_empty()
-        || !conn
-            .may("insert", "webhook_reconciliations")
-            .await
-            .step(Prune::STEP)?
-    {
+    if ids.is_empty() || !MayRecordPruning.run(conn).await? {
         return Ok(());
     }
     let rows: Rows<'_> = ids.iter().copied().collect();

@@ -222,7 +222,7 @@ impl Reconciler {
     }
 }
 
-/// Encodes what a run has left. After a failure the next run starts anew, since the provider's cursor may have expired.
+/// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
 fn rest_of(result: &Result<(Report, Option<Rest>)>) -> Option<String> {
     result.as_ref().ok()?.1.as_ref()?.encode()
 }

@@ -142,7 +142,7 @@ pub struct Log {
     pub placeholder: Option<Pointer>,
     /// A flag that is true if the item repeats an earlier delivery.
     pub redelivery: Option<Pointer>,
-    /// The version of the API in which a payload is rendered, in that payload.
+    /// The payload's field that names its API version.
     pub api_version: Option<Pointer>,
 }
 

@@ -341,7 +341,7 @@ fn map_fields<'l>(
     if let Some(verdict) = if_complete(&found) {
         return (found, Ok(verdict));
     }
-    // An event that the source's revision cannot map has no key to protect, so a later revision may.
+    // If the source's revision cannot map an event, no user depends on its key. So a later revision may map it.
     for revision in [Revision::Second, Revision::Third] {
         if revision > mapping.rules.revision {
             let rescued = MappedFields {

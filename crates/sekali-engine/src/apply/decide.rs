@@ -120,7 +120,7 @@ impl<'a> Decision<'a> {
     pub(super) fn precedes_by_state(&mut self, later: &Origin) {
         self.reason = Some(Reason::EarlierInSequence);
         self.note(format!(
-            "the state of the event {} follows this one's",
+            "the event {} has a later state",
             later.position.event_id
         ));
     }

@@ -97,8 +97,13 @@ impl Redrive {
             Some(Status::Discarded) if found.reason != Some(Reason::DiscardedByOperator) => {
                 format!("{id} was replaced by its webhook")
             }
+            Some(Status::Discarded) if found.attempts == 0 => {
+                format!(
+                    "{id} was unusable when it arrived and has been discarded, so it can never be applied"
+                )
+            }
             // It became a dead letter at admission, so it must be read again first.
-            Some(Status::DeadLetter | Status::Discarded) if found.attempts == 0 => {
+            Some(Status::DeadLetter) if found.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived: {why} Correct the source, then redrive it by its id or with --unusable"
                 )

@@ -29,7 +29,7 @@ pub(super) struct LogEntry {
     pub(super) json: Box<RawValue>,
 }
 
-/// A log may filter a page after it has cut it. But this many empty pages in a row will not end.
+/// A provider may filter after paging, so some pages are empty. More than this many in a row means that the log never ends.
 const MAX_EMPTY_PAGES: u32 = 100;
 
 /// The page that a reader will ask for next.

@@ -33,6 +33,12 @@ impl PruneArgs {
         let store = run::open_store(&config).await?;
         audit::record(&store, "store.prune", "data past its retention period").await;
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
+        if pruned.keys > 0 && !store.write(sekali_ops::prune::MayRecordPruning).await? {
+            output::note(
+                "warning: this database role may not record which keys it prunes, so `sekali reconcile` could apply their events again if you \
+                 raise retention.keys; run this release's grants",
+            );
+        }
         if self.json {
             output::json(&pruned)?;
             return Ok(DONE);

@@ -289,7 +289,7 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
     }
     drop(server);
     corrected.succeeds(&["events", "redrive", "e"]);
-    let _server = corrected.serve();
+    let server = corrected.serve();
     db.wait_applied();
     assert_eq!(db.owned("select status from orders"), "paid");
 
@@ -306,6 +306,17 @@ fn redrives_and_prunes_keys(db: &RoleDatabase) {
         db.owned("select source from webhook_reconciliations where pruned_until > 0"),
         "orders"
     );
+
+    // The grants of 0.1.1 still prune, with a warning.
+    let name = db.receiver_name().replace("_receiver", "_keeper");
+    db.owned(&format!(
+        "revoke insert on webhook_reconciliations from {name}"
+    ));
+    assert_eq!(hook("f", order("o", 2, "void")).send(&server).status, 202);
+    eventually("the keeper warns", || {
+        keeper.succeeds(&["prune"]).contains("may not record")
+    });
+    assert_eq!(db.owned("select count(*) from webhook_inbox"), "0");
 }
 
 #[test]

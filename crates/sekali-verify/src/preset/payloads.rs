@@ -98,7 +98,7 @@ pub struct Payloads {
     /// The names of the fields that are amounts in minor units, at any depth. Their currency is the nearest field
     /// named `currency` or `currency_code`, beside them or above them.
     pub minor_units: Vec<String>,
-    /// The value source of the currency of an amount in minor units that does not follow that rule, by its name.
+    /// Maps the name of an amount to the value source of its currency, if that is elsewhere.
     pub currencies: BTreeMap<String, String>,
     /// The paths of the fields that are known to name or reach a person, written as `admin.private` takes them.
     pub personal: Vec<String>,

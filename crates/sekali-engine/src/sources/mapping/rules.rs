@@ -113,7 +113,7 @@ impl Rules {
             .any(|rule| rule.version.is_some() || rule.occurred_at.is_some())
     }
 
-    /// Returns the revision that a stored event is read with. The first has no entities of its own that later ones would keep.
+    /// Returns the revision that a stored event is read with. A source on revision 1 also tracks the entities of revision 2, so that it can switch.
     pub(crate) fn stored_revision(&self) -> Revision {
         self.revision.max(Revision::Second)
     }

@@ -86,7 +86,7 @@ impl Mapping {
         })
     }
 
-    /// Gives an event that is read again those of its stored values that came from parts of the request that are gone.
+    /// Keeps the stored values that cannot be read again, because they came from the URL, the batch or a credential header.
     pub(crate) fn keep_lost(
         &self,
         found: &mut MappedFields<'_>,

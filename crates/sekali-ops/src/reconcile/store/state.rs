@@ -58,7 +58,7 @@ pub(crate) struct Leased {
     pub(crate) checked_until: Option<i64>,
     /// When the newest pruned event was received.
     pub(crate) pruned_until: Option<i64>,
-    /// What the last command and the last scheduled run have left, as JSON.
+    /// Where the next command and the next scheduled run continue, as JSON.
     pub(crate) manual_rest: Option<String>,
     pub(crate) scheduled_rest: Option<String>,
 }
@@ -147,7 +147,7 @@ pub(crate) struct FinishRun {
     /// The time from which the next scheduled run continues. `None` after a manual run.
     pub(crate) checked_until: Option<i64>,
     pub(crate) problem: Option<String>,
-    /// What the run has left, as JSON.
+    /// Where the next run continues, as JSON.
     pub(crate) rest: Option<String>,
 }
 

@@ -45,8 +45,6 @@ impl Choice {
             Self::Test => "run, and live ones do not; write \"live\" before you go live",
             Self::Any => "run like live ones",
         };
-        format!(
-            "environment = \"{self}\": events in test mode, as {place} marks them, {effect}\n\n"
-        )
+        format!("environment = \"{self}\": test events (marked in {place}) {effect}\n\n")
     }
 }

@@ -61,7 +61,7 @@ impl NewTable {
 
     pub(super) fn map(&self, object: &Object) -> RowMap {
         RowMap {
-            // Applications have no id in it yet, so it may be the entity's, unless events of other entities write its rows too.
+            // No application stores ids in a new table yet, so its key is the entity id, unless several entities write one row.
             key: Some(MappedColumn::new(
                 "id",
                 object

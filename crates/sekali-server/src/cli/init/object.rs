@@ -50,6 +50,8 @@ pub(super) struct Object {
     pub(super) minor_units: Vec<String>,
     /// The value source of the currency of those that name none beside or above them.
     pub(super) currencies: BTreeMap<String, String>,
+    /// Whether the preset knows in which currencies its provider differs from ISO 4217.
+    pub(super) knows_currencies: bool,
     /// For the element of a list, the currency of the object that has the list.
     pub(super) outer_currency: Option<String>,
     /// The jq filter for each text column that no field fills.
@@ -115,6 +117,7 @@ impl Object {
             .any(|paths| !paths.0.is_empty());
         let payloads = preset.payloads();
         Self {
+            knows_currencies: !payloads.currency_exponents.is_empty(),
             minor_units: payloads.minor_units,
             currencies: payloads.currencies,
             missing: payloads.missing,
@@ -211,6 +214,7 @@ impl Object {
                 ended: self.ended.clone(),
                 has_order: self.has_order,
                 missing: self.missing,
+                knows_currencies: self.knows_currencies,
                 minor_units: self.minor_units.clone(),
                 currencies: self.currencies.clone(),
             }

@@ -218,6 +218,14 @@ impl InitPlan {
                 {
                     text += "these events do not report refunds, so a refunded payment stays paid; if you refund, keep refunds in a table of their own\n";
                 }
+                if !object.knows_currencies
+                    && map
+                        .columns
+                        .iter()
+                        .any(|mapped| mapped.minor_units.is_some())
+                {
+                    text += "amounts follow ISO 4217, so JPY is not divided; that is unconfirmed for this provider, so check your first amount in such a currency\n";
+                }
                 if !map.is_mirror && !object.ended.is_empty() {
                     let _ = writeln!(
                         text,

@@ -73,7 +73,7 @@ fn an_email_has_the_id_that_the_api_returned() {
 fn the_refund_of_an_earlier_period_does_not_end_a_subscription() {
     let event = |number: u8, name: &str, product: &str, expires: i64| {
         let data = json!({
-            "signedTransactionInfo": { "originalTransactionId": "1", "productId": product, "expiresDate": expires },
+            "signedTransactionInfo": { "originalTransactionId": "1", "transactionId": product, "productId": product, "expiresDate": expires },
             "signedRenewalInfo": { "productId": "yearly", "renewalDate": 1_800_000_000_000_i64 },
         });
         json!({ "notificationUUID": number, "notificationType": name, "signedDate": 1_767_225_600_000 + i64::from(number), "data": data })
@@ -82,9 +82,14 @@ fn the_refund_of_an_earlier_period_does_not_end_a_subscription() {
         event(1, "DID_RENEW", "yearly", 1_800_000_000_000),
         event(2, "REFUND", "weekly", 1_700_000_000_000),
     ];
-    let table = "subscriptions (original_transaction_id text primary key, product_id text, expires_at bigint)";
+    let table = "subscriptions (original_transaction_id text primary key, product_id text, expires_at bigint, transaction_id text)";
     let row = json!({ "original_transaction_id": "1", "product_id": "yearly", "expires_at": "1800000000000" });
-    assert_eq!(tested_rows("app-store", table, events), json!([row]));
+    let mut shown = tested_rows("app-store", table, events)[0].take();
+    shown
+        .as_object_mut()
+        .unwrap()
+        .retain(|_, value| !value.is_null());
+    assert_eq!(shown, row);
 }
 
 #[test]

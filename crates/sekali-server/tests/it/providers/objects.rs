@@ -66,7 +66,7 @@ fn no_field_is_lost_without_a_reason() {
         let mut config = String::new();
         for name in described.keys() {
             let file = format!("{name}.toml");
-            folder.succeeds(&[
+            let printed = folder.succeeds(&[
                 "init",
                 &file,
                 "--preset",
@@ -81,6 +81,9 @@ fn no_field_is_lost_without_a_reason() {
             let amounts = create_table(name, &described[name], &minor_units)
                 .matches("decimal(12,2)")
                 .count();
+            let is_unconfirmed =
+                amounts > 0 && fixture.preset().payloads().currency_exponents.is_empty();
+            assert_eq!(printed.contains("ISO 4217"), is_unconfirmed, "{printed}");
             if written.matches("minor_units = ").count() != amounts {
                 wrong.push(format!(
                     "{} {name}: not all {amounts} amounts are converted",
