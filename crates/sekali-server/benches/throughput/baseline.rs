@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use crate::contender::Figures;
 use crate::error::Result;
+use crate::event::Ids;
 use crate::load::Load;
 use crate::product::{Mode, Product};
 use crate::report::{self, Row};
-use crate::request::Ids;
 use crate::servers::{BenchDatabase, Servers, Store};
 use crate::{ceiling, quiet};
 

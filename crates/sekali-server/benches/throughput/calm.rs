@@ -1,18 +1,19 @@
-//! Measures processor time and disk writes per event at 1, 10 and 200 deliveries a second, and the cost of idling.
+//! Measures processor time and disk writes per event at 10 and 200 deliveries a second, and the cost of idling.
 
-use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use crate::contender::{Contender, ContenderKind};
+use crate::disk::bytes_written;
 use crate::error::Result;
+use crate::harness::Harness;
 use crate::load::Load;
 use crate::peer::Kind;
 use crate::product::Mode;
+use crate::quiet;
 use crate::report::{Spread, heading, mark};
 use crate::servers::{Servers, Store};
-use crate::{check, quiet};
 
-const RATES: [usize; 3] = [1, 10, 200];
+const RATES: [usize; 2] = [10, 200];
 /// Sent at full speed first, so that code is compiled and statements are prepared.
 const WARM_UP_EVENTS: usize = 3000;
 const SEKALI: ContenderKind = ContenderKind::Product(Mode::Apply);
@@ -21,41 +22,32 @@ struct Entrant {
     name: &'static str,
     who: ContenderKind,
     store: Store,
-    /// Whether it is compared with the entrant above it.
-    follows_peer: bool,
+    /// The index of the handwritten handler that it is compared with.
+    peer: Option<usize>,
 }
 
-const ENTRANTS: [Entrant; 5] = [
+const fn entrant(
+    name: &'static str,
+    who: ContenderKind,
+    store: Store,
+    peer: Option<usize>,
+) -> Entrant {
     Entrant {
-        name: "Express + Redis + PostgreSQL",
-        who: ContenderKind::Peer(Kind::ExpressApply),
-        store: Store::Postgres,
-        follows_peer: false,
-    },
-    Entrant {
-        name: "Sekali on PostgreSQL",
-        who: SEKALI,
-        store: Store::Postgres,
-        follows_peer: true,
-    },
-    Entrant {
-        name: "PHP + MariaDB",
-        who: ContenderKind::Peer(Kind::Php),
-        store: Store::MariaDb,
-        follows_peer: false,
-    },
-    Entrant {
-        name: "Sekali on MariaDB",
-        who: SEKALI,
-        store: Store::MariaDb,
-        follows_peer: true,
-    },
-    Entrant {
-        name: "Sekali on SQLite",
-        who: SEKALI,
-        store: Store::Sqlite,
-        follows_peer: false,
-    },
+        name,
+        who,
+        store,
+        peer,
+    }
+}
+
+#[rustfmt::skip]
+const ENTRANTS: [Entrant; 6] = [
+    entrant("Express + Redis + PostgreSQL", ContenderKind::Peer(Kind::ExpressApply), Store::Postgres, None),
+    entrant("upsert on PostgreSQL", SEKALI, Store::Postgres, Some(0)),
+    entrant("handlers on PostgreSQL", ContenderKind::Handlers, Store::Postgres, Some(0)),
+    entrant("PHP + MariaDB", ContenderKind::Peer(Kind::Php), Store::MariaDb, None),
+    entrant("upsert on MariaDB", SEKALI, Store::MariaDb, Some(3)),
+    entrant("upsert on SQLite", SEKALI, Store::Sqlite, None),
 ];
 
 /// The cost of one event in one round.
@@ -67,28 +59,25 @@ struct Sample {
     is_disturbed: bool,
 }
 
-/// Measures every entrant at every rate for `span`, in turn, and returns the section.
-pub(crate) async fn measure(rounds: usize, span: Duration, patience: Duration) -> Result<String> {
-    let mut servers = Servers::default();
-    for entrant in &ENTRANTS {
-        let db = servers.create_database(entrant.store)?;
-        check::check(entrant.who, &db, &mut servers).await?;
-        db.remove();
-    }
+/// Measures every entrant at every rate, in turn, and returns the section.
+pub(crate) async fn measure(harness: &mut Harness<'_>) -> Result<String> {
+    let settings = harness.settings;
     let mut samples = ENTRANTS.map(|_| Vec::new());
-    for round in 1..=rounds {
-        for (entrant, samples) in ENTRANTS.iter().zip(&mut samples) {
+    for round in 1..=settings.rounds {
+        let all = ENTRANTS.iter().zip(&mut samples);
+        for (entrant, samples) in all.filter(|(entrant, _)| settings.includes(entrant.name)) {
+            harness.check(entrant.who, entrant.store).await?;
             eprintln!("calm: round {round}: {}", entrant.name);
-            let db = servers.create_database(entrant.store)?;
-            quiet::wait(patience).await;
-            let contender = Contender::start(entrant.who, &db, &mut servers).await?;
+            let db = harness.servers.create_database(entrant.store)?;
+            quiet::wait(settings.patience).await;
+            let contender = Contender::start(entrant.who, &db, &mut harness.servers).await?;
             let mut sent = Load::new(contender.address(), WARM_UP_EVENTS)
                 .run()
                 .await?
                 .events;
             contender.count(sent, Some(sent)).await?;
             for rate in RATES.into_iter().rev() {
-                let events = rate * usize::try_from(span.as_secs())?;
+                let events = rate * usize::try_from(settings.within.as_secs())?;
                 samples.push(sample(&contender, rate, sent, events).await?);
                 sent += events;
                 contender.count(sent, Some(sent)).await?;
@@ -97,7 +86,10 @@ pub(crate) async fn measure(rounds: usize, span: Duration, patience: Duration) -
             db.remove();
         }
     }
-    Ok(table(&samples) + &idle(&mut servers).await?)
+    if settings.only.is_some() {
+        return Ok(table(&samples));
+    }
+    Ok(table(&samples) + &idle(&mut harness.servers).await?)
 }
 
 async fn sample(contender: &Contender, rate: usize, first: usize, events: usize) -> Result<Sample> {
@@ -135,46 +127,30 @@ async fn idle(servers: &mut Servers) -> Result<String> {
     ))
 }
 
-/// Flushes the page cache, and returns what the disks under the databases have written. `/proc/PID/io` counts too much.
-fn bytes_written() -> Result<f64> {
-    rustix::fs::sync();
-    let devices = [
-        std::env::temp_dir().metadata()?.dev(),
-        std::fs::metadata(env!("CARGO_TARGET_TMPDIR"))?.dev(),
-    ];
-    std::fs::read_to_string("/proc/diskstats")?
-        .lines()
-        .filter_map(|line| {
-            let fields: Vec<&str> = line.split_ascii_whitespace().collect();
-            let device = rustix::fs::makedev(fields.first()?.parse().ok()?, fields.get(1)?.parse().ok()?);
-            let sectors: f64 = fields.get(9)?.parse().ok()?;
-            devices.contains(&(device as u64)).then_some(sectors * 512.0)
-        })
-        .reduce(|sum, bytes| sum + bytes)
-        .ok_or_else(|| "/proc/diskstats does not list the disk of the databases; set TMPDIR to a folder on a plain disk".into())
-}
-
 fn table(samples: &[Vec<Sample>]) -> String {
     let mut text = heading("One event at a calm load", "calm")
         + "| a second | who | processor ms | of it the receiver | ÷ the peer | KB to disk |\n\
         | --- | --- | --- | --- | --- | --- |\n";
     for rate in RATES {
-        let mut above = f64::NAN;
-        for (entrant, samples) in ENTRANTS.iter().zip(samples) {
-            let rounds = || samples.iter().filter(|sample| sample.rate == rate);
-            let total = Spread::of(rounds().map(|sample| sample.total_ms));
+        let total = |index: usize| {
+            let rounds = samples[index].iter().filter(|sample| sample.rate == rate);
+            (!samples[index].is_empty()).then(|| Spread::of(rounds.map(|sample| sample.total_ms)))
+        };
+        for (index, entrant) in ENTRANTS.iter().enumerate() {
+            let Some(own) = total(index) else { continue };
+            let rounds = || samples[index].iter().filter(|sample| sample.rate == rate);
             let kilobytes = Spread::of(rounds().map(|sample| sample.kilobytes)).median;
-            let ratio = total.median / std::mem::replace(&mut above, total.median);
-            let ratio = if entrant.follows_peer {
-                format!("{ratio:.2}")
-            } else {
-                String::new()
-            };
+            let ratio = entrant
+                .peer
+                .and_then(total)
+                .map_or_else(String::new, |peer| {
+                    format!("{:.2}", own.median / peer.median)
+                });
             text += &format!(
-                "| {rate} | {}{} | {} | {:.1} | {ratio} | {kilobytes:.0} |\n",
+                "| {rate} | {}{} | {} | {:.2} | {ratio} | {kilobytes:.0} |\n",
                 entrant.name,
                 mark(rounds().any(|sample| sample.is_disturbed)),
-                total.text(1),
+                own.text(2),
                 Spread::of(rounds().map(|sample| sample.receiver_ms)).median,
             );
         }

@@ -4,9 +4,10 @@ use sekali_model::clock::Clock;
 
 use crate::contender::{Contender, ContenderKind};
 use crate::error::Result;
+use crate::event::{ENTITIES, Event, Ids, Shape};
 use crate::peer::Kind;
 use crate::product::Mode;
-use crate::request::{Connection, ENTITIES, Event, Ids, Signer};
+use crate::request::{Connection, Signer};
 use crate::servers::{BenchDatabase, Servers};
 
 /// Events that are sent twice at once.
@@ -22,14 +23,14 @@ pub(crate) async fn check(
 ) -> Result<()> {
     let contender = Contender::start(who, db, servers).await?;
     let mut sender = Sender {
-        signer: Signer::new()?,
+        signer: Signer::new(who.shape())?,
         connection: Connection::open(contender.address()).await?,
         request: Vec::new(),
-        has_orders: who.takes_orders(),
+        shape: who.shape(),
     };
     let new = match who {
         ContenderKind::Peer(kind) if kind.applies() => 200,
-        ContenderKind::Product(Mode::Answer) => 200,
+        ContenderKind::Product(Mode::Answer) | ContenderKind::Forward => 200,
         _ => 202,
     };
     for status in [new, 200] {
@@ -57,7 +58,7 @@ pub(crate) async fn check(
             who,
             "the second concurrent duplicate",
             answered[1],
-            &[200, new, 429],
+            &[200, new, 409, 429],
         )?;
     }
     let late = sender.send(50, -600_000).await?;
@@ -91,6 +92,7 @@ fn state(who: ContenderKind, events: usize) -> Option<(&'static str, usize)> {
         }
         // Two events of an entity may run in either order.
         ContenderKind::Handlers
+        | ContenderKind::Forward
         | ContenderKind::Peer(Kind::ExpressQueue | Kind::ExpressHandlers) => Some((
             "select current_source_version from documents where entity_id = 'doc_000001'",
             newest,
@@ -123,15 +125,12 @@ struct Sender {
     signer: Signer,
     connection: Connection,
     request: Vec<u8>,
-    has_orders: bool,
+    shape: Shape,
 }
 
 impl Sender {
     fn write(&mut self, number: usize, later_ms: i64) {
-        let mut event = Event::new(number, Ids::Rising);
-        if self.has_orders {
-            event.make_order(number);
-        }
+        let event = Event::new(number, Ids::Rising, self.shape);
         let now = Clock::System.now_ms() + later_ms;
         self.signer.write(&mut self.request, &event, now);
     }

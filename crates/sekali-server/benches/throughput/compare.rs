@@ -16,7 +16,7 @@ const TRIES: usize = 2;
 
 /// Runs a comparison.
 pub(crate) struct Comparison<'s> {
-    harness: Harness<'s>,
+    pub(crate) harness: Harness<'s>,
     /// The full inbox, and the number of the next event that is sent to it.
     full: Option<(BenchDatabase, usize)>,
 }
@@ -89,6 +89,7 @@ impl<'s> Comparison<'s> {
         let contender = Contender::start(case.who, &db, &mut self.harness.servers).await?;
         let traffic = Traffic {
             ids: case.ids,
+            shape: case.who.shape(),
             duplicates: case.duplicates,
             within: self.harness.settings.within,
             first,

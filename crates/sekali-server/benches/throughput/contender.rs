@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use crate::error::Result;
+use crate::event::{Ids, Shape};
 use crate::latencies::Latencies;
 use crate::load::{Load, LoadResult};
 use crate::peer::{Kind, Peer};
+use crate::processes::Processes;
 use crate::product::{Mode, Product};
 use crate::quiet::{Usage, UsageDelta};
-use crate::request::Ids;
 use crate::servers::{BenchDatabase, Servers};
 use crate::session::Session;
 
@@ -23,14 +24,17 @@ pub(crate) enum ContenderKind {
     Peer(Kind),
     /// Sekali, with handlers in Express behind it.
     Handlers,
+    /// The same, but the sender waits for the handlers.
+    Forward,
 }
 
 impl ContenderKind {
-    pub(crate) fn takes_orders(self) -> bool {
-        matches!(
-            self,
-            Self::Product(Mode::Orders) | Self::Peer(Kind::ExpressOrders)
-        )
+    /// Returns the shape of its usual events.
+    pub(crate) fn shape(self) -> Shape {
+        match self {
+            Self::Product(Mode::Orders) | Self::Peer(Kind::ExpressOrders) => Shape::Order,
+            _ => Shape::Document,
+        }
     }
 }
 
@@ -45,6 +49,7 @@ pub(crate) enum Contender {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Traffic {
     pub(crate) ids: Ids,
+    pub(crate) shape: Shape,
     /// The percentage of deliveries that repeat an earlier event.
     pub(crate) duplicates: usize,
     /// How long to send.
@@ -58,8 +63,6 @@ pub(crate) struct Traffic {
 pub(crate) struct Figures {
     /// Deliveries per second. The time includes applying, if the contender applies events.
     pub(crate) rate: f64,
-    /// Deliveries per second while they are being sent.
-    pub(crate) answer_rate: f64,
     /// Whether answers were timed. A case that only sends messages has no answers.
     pub(crate) has_latencies: bool,
     pub(crate) p50: f64,
@@ -81,7 +84,6 @@ impl Figures {
         let within = |share: f64| latencies.quantile(share).as_secs_f64() * 1e3;
         Self {
             rate: deliveries as f64 / used.took,
-            answer_rate: deliveries as f64 / used.took,
             has_latencies: latencies.len() > 0,
             p50: within(0.5),
             p99: within(0.99),
@@ -108,9 +110,13 @@ impl Contender {
         Ok(match who {
             ContenderKind::Product(mode) => Self::Product(Product::start(mode, db.clone(), 0)?),
             ContenderKind::Peer(kind) => Self::Peer(Peer::start(kind, db.clone(), servers).await?),
-            ContenderKind::Handlers => {
+            ContenderKind::Handlers | ContenderKind::Forward => {
                 let application = Peer::start(Kind::ExpressHandlers, db.clone(), servers).await?;
-                let mode = Mode::Handlers(application.address.port());
+                let port = application.address.port();
+                let mode = match who {
+                    ContenderKind::Forward => Mode::Forward(port),
+                    _ => Mode::Handlers(port),
+                };
                 Self::Handlers(Product::start(mode, db.clone(), 0)?, application)
             }
         })
@@ -158,13 +164,12 @@ impl Contender {
         }
     }
 
-    fn kind(&self) -> ContenderKind {
-        match self {
-            Self::Product(product) | Self::Handlers(product, _) => {
-                ContenderKind::Product(product.mode)
-            }
-            Self::Peer(peer) => ContenderKind::Peer(peer.kind),
-        }
+    /// Returns the most memory that the receiver has had.
+    pub(crate) fn peak_bytes(&self) -> u64 {
+        Processes::now().peak_bytes(match self {
+            Self::Product(product) | Self::Handlers(product, _) => product.pid(),
+            Self::Peer(peer) => peer.pid(),
+        })
     }
 
     fn sources(&self) -> usize {
@@ -191,28 +196,22 @@ impl Contender {
     /// Sends in bursts and waits after each until everything is applied, which bounds the backlog.
     pub(crate) async fn run(&self, traffic: Traffic) -> Result<(Figures, LoadResult)> {
         let (started, before) = (Instant::now(), self.usage());
-        let (mut done, mut sending) = (LoadResult::default(), Duration::ZERO);
+        let mut done = LoadResult::default();
         while let Some(rest) = traffic.within.checked_sub(started.elapsed()) {
             let load = Load {
                 within: Some(rest.min(BURST)),
                 ids: traffic.ids,
                 sources: 0..self.sources(),
                 duplicates: traffic.duplicates,
-                is_partial: self.kind() == ContenderKind::Product(Mode::ApplyPartial),
-                has_orders: self.kind().takes_orders(),
+                shape: traffic.shape,
                 first: traffic.first + done.deliveries(),
                 ..Load::new(self.address(), usize::MAX)
             };
-            let burst = Instant::now();
             done.join(&load.run().await?);
-            sending += burst.elapsed();
             self.wait_until_done().await?;
         }
         let used = before.until(&self.usage());
-        let figures = Figures {
-            answer_rate: done.deliveries() as f64 / sending.as_secs_f64(),
-            ..Figures::new(&used, done.deliveries(), &done.latencies)
-        };
+        let figures = Figures::new(&used, done.deliveries(), &done.latencies);
         Ok((figures, done))
     }
 }

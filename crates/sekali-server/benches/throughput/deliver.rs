@@ -18,13 +18,13 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::contender::Figures;
 use crate::error::Result;
+use crate::event::{Event, Ids, Shape};
 use crate::harness::Harness;
 use crate::latencies::Latencies;
 use crate::load::Load;
 use crate::product::{Destination, Mode, Product};
 use crate::quiet;
 use crate::report::{Fact, Row, Section};
-use crate::request::{Event, Ids};
 use crate::servers::Store;
 
 /// Events per second in the latency measurement.
@@ -216,7 +216,7 @@ impl Queue {
     /// Publishes as many messages as the relay, of the same size, and waits for each batch's confirmation.
     async fn publish(&self, what: Publish) -> Result<Row> {
         let properties = what.properties()?;
-        let body = Event::new(0, Ids::Rising).body().to_vec();
+        let body = Event::new(0, Ids::Rising, Shape::Document).body.to_vec();
         let (first, began) = (self.confirmed.load(Ordering::Relaxed), Instant::now());
         let usage = quiet::Usage::now(std::process::id(), &[]);
         for number in 1..=MESSAGES as u64 {

@@ -19,6 +19,15 @@ pub(crate) struct Settings {
     pub(crate) keys: u64,
     /// Events admitted before the workers start.
     pub(crate) backlog: usize,
+    /// If set, `real` and `calm` measure only the cases whose name has one of these texts, which `|` separates.
+    pub(crate) only: Option<String>,
+}
+
+impl Settings {
+    pub(crate) fn includes(&self, case: &str) -> bool {
+        let matches = |only: &String| only.split('|').any(|text| case.contains(text));
+        self.only.as_ref().is_none_or(matches)
+    }
 }
 
 pub(crate) struct Harness<'s> {

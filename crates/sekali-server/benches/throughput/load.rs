@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use sekali_model::clock::Clock;
 
 use crate::error::Result;
+use crate::event::{Event, Ids, Shape, source};
 use crate::latencies::Latencies;
-use crate::request::{Connection, Event, Ids, Signer};
+use crate::request::{Connection, Signer};
 
 const CONNECTIONS: usize = 64;
 /// The requests between an event and its duplicate, so that the original has been answered by then.
@@ -32,10 +33,7 @@ pub(crate) struct Load {
     pub(crate) sources: Range<usize>,
     /// The percentage of requests that repeat an earlier event.
     pub(crate) duplicates: usize,
-    /// Whether each event lacks a field.
-    pub(crate) is_partial: bool,
-    /// Whether each event has a customer and items.
-    pub(crate) has_orders: bool,
+    pub(crate) shape: Shape,
     /// `None` sends as fast as possible.
     pub(crate) per_second: Option<f64>,
     /// The number of the first event.
@@ -74,8 +72,7 @@ impl Load {
             ids: Ids::Rising,
             sources: 0..1,
             duplicates: 0,
-            is_partial: false,
-            has_orders: false,
+            shape: Shape::Document,
             per_second: None,
             first: 0,
         }
@@ -105,7 +102,7 @@ impl Load {
 
     async fn sender(self, next: &AtomicUsize, started: Instant) -> Result<Latencies> {
         let mut connection = Connection::open(self.address).await?;
-        let signer = Signer::new()?;
+        let signer = Signer::new(self.shape)?;
         let (mut latencies, mut request) = (Latencies::default(), Vec::with_capacity(2048));
         loop {
             let is_late = self
@@ -126,13 +123,9 @@ impl Load {
                 tokio::time::sleep_until(from.into()).await;
             }
             let number = self.number(index);
-            let source = self.sources.start + number % self.sources.len();
-            let mut event = Event::new(number, self.ids).to(source);
-            if self.is_partial {
-                event.drop_random_field();
-            }
-            if self.has_orders {
-                event.make_order(number);
+            let mut event = Event::new(number, self.ids, self.shape);
+            if self.shape.preset().is_none() {
+                event.source = source(self.sources.start + number % self.sources.len());
             }
             signer.write(&mut request, &event, Clock::System.now_ms());
             let status = connection.exchange(&request).await?;

@@ -6,10 +6,12 @@
 //! durability. Each measurement waits up to `--patience` seconds for a quiet machine, and is marked if other processes
 //! disturbed it. The peers need the packages that `bench/run` installs.
 //!
+//! The variable `SEKALI` names another binary to measure, such as that of the last commit.
+//!
 //! ```text
 //! cargo bench -p sekali-server --bench throughput -- [--requests N] [--rounds N] [--keys N] [--million] [--store NAME]
 //! cargo bench -p sekali-server --bench throughput -- --peer NAME [--seconds N] [--rounds N]
-//! bench/run [--seconds N] [--rounds N] [--minutes N] [--keys N] [--backlog N] [--patience N] [--write] [PART…]
+//! bench/run [--seconds N] [--rounds N] [--minutes N] [--keys N] [--backlog N] [--patience N] [--only TEXT] [--write] [PART…]
 //! ```
 
 #![expect(clippy::print_stdout, reason = "a program that prints figures")]
@@ -25,7 +27,9 @@ mod check;
 mod compare;
 mod contender;
 mod deliver;
+mod disk;
 mod error;
+mod event;
 mod fill;
 mod harness;
 mod latencies;
@@ -37,19 +41,21 @@ mod peer;
 mod processes;
 mod product;
 mod quiet;
+mod real;
 mod report;
 mod request;
 mod servers;
 mod session;
 mod slow;
 mod sustained;
+mod template;
 mod testing;
 
 use compare::Comparison;
 use contender::{Contender, ContenderKind, Traffic};
 use error::Result;
+use event::Ids;
 use harness::Settings;
-use request::Ids;
 use servers::{Servers, Store};
 
 /// The command-line arguments.
@@ -93,6 +99,7 @@ async fn run(args: &Args) -> Result<()> {
         minutes: args.number("--minutes", 10)?.max(1),
         keys: args.number("--keys", 10_000_000)?,
         backlog: args.number("--backlog", 1_000_000)?,
+        only: args.text("--only").map(str::to_owned),
     };
     if let Some(name) = args.text("--peer") {
         return peer(name, &settings).await;
@@ -135,6 +142,7 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
         let contender = Contender::start(who, &db, &mut servers).await?;
         let traffic = Traffic {
             ids: Ids::Rising,
+            shape: who.shape(),
             duplicates: 0,
             within: settings.within,
             first: 0,
@@ -156,25 +164,17 @@ async fn peer(name: &str, settings: &Settings) -> Result<()> {
 /// Runs the named parts. Prints each finished section, and writes it to `page` if given.
 async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Result<()> {
     let parts = parts::all();
-    let names: Vec<&str> = match names {
-        "all" => ["calm", "testing"]
-            .into_iter()
-            .chain(parts.iter().map(|part| part.name))
-            .collect(),
-        _ => names.split(',').collect(),
-    };
     let machine = machine::describe();
     println!("{machine}\n");
     if let Some(page) = page {
         report::write(page, "machine", &machine)?;
     }
     let mut comparison = Comparison::new(settings);
-    for name in names {
+    for name in names.split(',') {
         let section = match parts.iter().find(|part| part.name == name) {
             Some(part) => comparison.run(part).await?,
-            None if name == "calm" => {
-                calm::measure(settings.rounds, 2 * settings.within, settings.patience).await?
-            }
+            None if name == "real" => real::measure(&mut comparison.harness).await?,
+            None if name == "calm" => calm::measure(&mut comparison.harness).await?,
             None if name == "testing" => {
                 testing::measure(settings.rounds, settings.patience).await?
             }

@@ -1,8 +1,8 @@
 //! The types that describe a part of the comparison. The parts themselves are listed in `parts`.
 
 use crate::contender::ContenderKind;
+use crate::event::Ids;
 use crate::product::Mode;
-use crate::request::Ids;
 use crate::servers::Store;
 
 /// One comparison, whose cases run in turn.
@@ -42,24 +42,11 @@ pub(crate) struct Case {
 pub(crate) struct Ratio {
     pub(crate) of: usize,
     pub(crate) over: usize,
-    /// Whether it compares only how fast the sender is answered.
-    pub(crate) is_of_answers: bool,
 }
 
 impl Ratio {
     pub(crate) const fn new(of: usize, over: usize) -> Self {
-        Self {
-            of,
-            over,
-            is_of_answers: false,
-        }
-    }
-
-    pub(crate) const fn of_answers(self) -> Self {
-        Self {
-            is_of_answers: true,
-            ..self
-        }
+        Self { of, over }
     }
 }
 

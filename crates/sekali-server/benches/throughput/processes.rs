@@ -54,7 +54,16 @@ impl Processes {
 
     /// Returns the resident memory of a process and its descendants. Shared pages count once.
     pub(crate) fn resident_bytes(&self, id: u32) -> u64 {
-        self.below(id).filter_map(resident_bytes).sum()
+        self.below(id)
+            .filter_map(|id| memory(id, "smaps_rollup", "Pss:"))
+            .sum()
+    }
+
+    /// Returns the sum of the highest resident memory of a process and of each descendant.
+    pub(crate) fn peak_bytes(&self, id: u32) -> u64 {
+        self.below(id)
+            .filter_map(|id| memory(id, "status", "VmHWM:"))
+            .sum()
     }
 
     /// Returns the name of the process that used the most processor time since `before`.
@@ -123,9 +132,10 @@ fn nanos_of_threads(id: u32) -> u64 {
         .sum()
 }
 
-fn resident_bytes(id: u32) -> Option<u64> {
-    let text = std::fs::read_to_string(format!("/proc/{id}/smaps_rollup")).ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("Pss:"))?;
+/// Reads a line of a file in `/proc/ID`, as bytes.
+fn memory(id: u32, file: &str, label: &str) -> Option<u64> {
+    let text = std::fs::read_to_string(format!("/proc/{id}/{file}")).ok()?;
+    let line = text.lines().find_map(|line| line.strip_prefix(label))?;
     let kilobytes: u64 = line.trim().trim_end_matches(" kB").parse().ok()?;
     Some(kilobytes * 1024)
 }

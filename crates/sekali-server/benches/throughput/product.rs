@@ -10,9 +10,10 @@ use rusqlite::Connection;
 use tempfile::TempDir;
 
 use crate::error::Result;
+use crate::event::source;
 use crate::fill;
 use crate::quiet::Usage;
-use crate::request::{SECRET, source};
+use crate::request::SECRET;
 use crate::servers::BenchDatabase;
 use crate::session::Session;
 
@@ -23,8 +24,10 @@ pub(crate) enum Mode {
     Admit,
     /// Stores and applies them.
     Apply,
-    /// Like `Apply`, but each event lacks a random field, whose column keeps its value.
-    ApplyPartial,
+    /// Like `Apply`, with a source for each of three presets beside it.
+    Presets,
+    /// The same without `store.compression`.
+    PresetsUncompressed,
     /// Like `Apply`, with fifty sources.
     ApplyMany,
     /// Applies orders, each with a lookup of its customer and five rows for its items.
@@ -35,6 +38,8 @@ pub(crate) enum Mode {
     Deliver(Destination),
     /// Sends them to the handlers of an application at this port.
     Handlers(u16),
+    /// Forwards them to those handlers before it answers.
+    Forward(u16),
 }
 
 /// A destination, with its port on localhost.
@@ -48,9 +53,7 @@ pub(crate) enum Destination {
 impl Destination {
     fn config(self) -> String {
         let there = match self {
-            Self::App(port) => format!(
-                "kind = \"app\"\nurl = \"http://127.0.0.1:{port}/hooks/research\"\nsecret = \"env:RESEARCH_WEBHOOK_SECRET\""
-            ),
+            Self::App(port) => format!("kind = \"app\"\n{}", application(port)),
             Self::Http(port) => format!(
                 "kind = \"http\"\nurl = \"http://127.0.0.1:{port}/events\"\nsecret = \"env:APPLICATION_SECRET\""
             ),
@@ -62,6 +65,13 @@ impl Destination {
             "\n[[source.effect]]\nkind = \"message\"\nto = \"there\"\n\n[[destination]]\nid = \"there\"\n{there}\n"
         )
     }
+}
+
+/// Returns the keys that name the handlers at a port.
+fn application(port: u16) -> String {
+    format!(
+        "url = \"http://127.0.0.1:{port}/hooks/research\"\nsecret = \"env:RESEARCH_WEBHOOK_SECRET\""
+    )
 }
 
 impl Mode {
@@ -80,6 +90,8 @@ impl Mode {
 
 /// The secret that signs requests to the application.
 const APPLICATION_SECRET: &str = "whsec_bm90LWEtcmVhbC1zZWNyZXQtZm9yLXRlc3Rz";
+/// The console, alerts and log of a server in production.
+const OPERATED: &str = "[admin]\nlisten = \"127.0.0.1:0\"\n\n[alerts]\n\n[log]\nlevel = \"info\"\n";
 pub(crate) const WORKERS: usize = 2;
 
 /// A running server.
@@ -200,7 +212,15 @@ impl Product {
                 return Err(format!("{table} has {rows} new rows instead of {expected}").into());
             }
         }
-        Ok(())
+        let failed = "select count(*) from webhook_inbox where next_attempt_at is not null";
+        match session.number(failed)? {
+            0 => Ok(()),
+            failed => Err(format!("{failed} events have failed").into()),
+        }
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
     }
 
     /// Returns the processor usage so far.
@@ -236,7 +256,11 @@ fn folder(mode: Mode, db: &BenchDatabase) -> Result<TempDir> {
         Mode::Orders => bench("peers/orders.sql"),
         _ => example("schema.sql"),
     };
-    std::fs::copy(schema, folder.path().join("schema.sql"))?;
+    let mut schema = std::fs::read_to_string(schema)?;
+    if let Mode::Presets | Mode::PresetsUncompressed = mode {
+        schema.push_str(&std::fs::read_to_string(bench("real.sql"))?);
+    }
+    std::fs::write(folder.path().join("schema.sql"), schema)?;
     configure(&folder, mode, db)?;
     Ok(folder)
 }
@@ -257,6 +281,11 @@ fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
         BenchDatabase::File => "sqlite:research.db",
         BenchDatabase::Postgres(database) | BenchDatabase::MySql(database) => &database.url,
     };
+    // As `init` writes it.
+    let compression = match mode {
+        Mode::PresetsUncompressed => "",
+        _ => "compression = \"zstd\"",
+    };
     let mut config = std::fs::read_to_string(example("sekali.toml"))?
         .replace(
             "127.0.0.1:8686\"",
@@ -265,32 +294,29 @@ fn configure(folder: &TempDir, mode: Mode, db: &BenchDatabase) -> Result<()> {
         .replace("sqlite:research.db", url)
         .replace(
             "[store]",
-            &format!("[worker]\ncount = {workers}\n\n[log]\nlevel = \"info\"\n\n[store]"),
+            &format!("{OPERATED}\n[worker]\ncount = {workers}\n\n[store]\n{compression}"),
         );
     // The peers write one row, so the example's lists are left out.
     config.truncate(config.find("# A row for each author").ok_or("no lists")?);
-    if mode == Mode::Answer {
+    if let Mode::Answer | Mode::Forward(_) = mode {
         config = config.replacen("[[source]]", "[[source]]\nmode = \"sync\"", 1);
     }
-    if let Mode::Answer | Mode::Orders = mode {
-        config.truncate(config.find("[[source.effect]]").ok_or("no effect")?);
-        let effects = if mode == Mode::Answer {
-            "payments.toml"
-        } else {
-            "orders.toml"
-        };
-        config.push_str(&std::fs::read_to_string(bench(effects))?);
-    }
-    if let Mode::Handlers(port) = mode {
-        config.truncate(config.find("[[source.effect]]").ok_or("no effect")?);
-        config.push_str(&Destination::App(port).config());
-    }
-    if mode == Mode::ApplyPartial {
-        config = config.replace("missing = \"null\"", "missing = \"keep\"");
-    }
-    if let Mode::Deliver(to) = mode {
-        config.push_str(&to.config());
-    }
+    let (source_only, upsert) =
+        config.split_at(config.find("[[source.effect]]").ok_or("no effect")?);
+    let file = |name| std::fs::read_to_string(bench(name));
+    let effects = match mode {
+        Mode::Admit | Mode::Apply | Mode::ApplyMany => upsert.to_owned(),
+        Mode::Presets | Mode::PresetsUncompressed => upsert.to_owned() + &file("real.toml")?,
+        Mode::Orders => file("orders.toml")?,
+        Mode::Answer => file("payments.toml")?,
+        Mode::Deliver(to) => upsert.to_owned() + &to.config(),
+        Mode::Handlers(port) => Destination::App(port).config(),
+        Mode::Forward(port) => format!(
+            "[source.forward]\nformat = \"app\"\n{}\n",
+            application(port)
+        ),
+    };
+    let mut config = source_only.to_owned() + &effects;
     let start = config.find("[[source]]").ok_or("no source")?;
     let first = config[start..].to_owned();
     for number in 1..mode.sources() {
@@ -310,7 +336,9 @@ fn serve(folder: &TempDir) -> Result<(Child, SocketAddr)> {
 }
 
 fn sekali(folder: &TempDir, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_sekali"));
+    #[expect(clippy::disallowed_methods, reason = "the benchmark has no config")]
+    let other = std::env::var_os("SEKALI");
+    let mut command = Command::new(other.unwrap_or_else(|| env!("CARGO_BIN_EXE_sekali").into()));
     command
         .current_dir(folder.path())
         .env("RESEARCH_WEBHOOK_SECRET", SECRET)

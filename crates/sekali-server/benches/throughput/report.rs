@@ -51,31 +51,12 @@ impl Section {
         if self.rows.iter().any(Row::is_disturbed) || facts.any(|fact| fact.is_disturbed) {
             text.push_str("\n† Other processes disturbed this measurement.\n");
         }
-        let stolen = self
-            .rows
-            .iter()
-            .flat_map(|row| &row.rounds)
-            .map(|figures| figures.stolen)
-            .fold(0.0, f64::max);
-        if stolen > MAX_STOLEN {
-            let percent = stolen * 100.0;
-            text.push_str(&format!(
-                "\nThe machine's host took up to {percent:.0} % of the processors' time.\n"
-            ));
-        }
-        text
+        text + &stolen_note(self.rows.iter())
     }
 
     fn ratio(&self, ratio: &Ratio) -> String {
         let [of, over] = [ratio.of, ratio.over].map(|row| &self.rows[row]);
         let mark = mark(of.is_disturbed() || over.is_disturbed());
-        if ratio.is_of_answers {
-            let rate = Spread::ratio(of, over, |figures| figures.answer_rate).text(2);
-            return format!(
-                "| answers to the sender: {} ÷ {}{mark} | {rate} | – | – |\n",
-                of.name, over.name
-            );
-        }
         let rate = Spread::ratio(of, over, |figures| figures.rate);
         let cost = Spread::ratio(over, of, Figures::cost);
         let memory = Spread::ratio(over, of, |figures| figures.memory).median;
@@ -143,6 +124,19 @@ impl Fact {
     }
 }
 
+/// Returns a sentence about stolen processor time, if there was much.
+pub(crate) fn stolen_note<'r>(rows: impl Iterator<Item = &'r Row>) -> String {
+    let stolen = rows
+        .flat_map(|row| &row.rounds)
+        .map(|figures| figures.stolen)
+        .fold(0.0, f64::max);
+    if stolen <= MAX_STOLEN {
+        return String::new();
+    }
+    let percent = stolen * 100.0;
+    format!("\nThe machine's host took up to {percent:.0} % of the processors' time.\n")
+}
+
 /// Returns the suffix that marks a disturbed measurement.
 pub(crate) fn mark(is_disturbed: bool) -> &'static str {
     if is_disturbed { DISTURBED } else { "" }
@@ -169,7 +163,11 @@ pub(crate) fn write(page: &Path, name: &str, section: &str) -> Result<()> {
     let Some((before, Some((_, after)))) =
         split.map(|(before, rest)| (before, rest.split_once(&end)))
     else {
-        return Err(format!("{} has no markers for {name}", page.display()).into());
+        eprintln!(
+            "{name} is not written, because {} has no markers for it",
+            page.display()
+        );
+        return Ok(());
     };
     std::fs::write(
         page,
@@ -197,7 +195,7 @@ impl Spread {
     }
 
     /// Returns the ratio of the medians, with the minimum and maximum ratio per round.
-    fn ratio(of: &Row, over: &Row, value: impl Fn(&Figures) -> f64) -> Self {
+    pub(crate) fn ratio(of: &Row, over: &Row, value: impl Fn(&Figures) -> f64) -> Self {
         let rounds = of.rounds.iter().zip(&over.rounds);
         Self {
             median: of.spread(&value).median / over.spread(&value).median,

@@ -1,96 +1,13 @@
-//! Signed events of about 1 KB, and a minimal HTTP client. Requests are written as raw bytes to keep sending cheap.
+//! Signs events, and sends them with a minimal HTTP client. Requests are written as raw bytes to keep sending cheap.
 
-use sekali_verify::{Scheme, Secret, Settings, Verifier, Window};
+use sekali_verify::{Preset, Scheme, Secret, Settings, Verifier, Window};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::error::Result;
+use crate::event::{Event, Shape};
 
 pub(crate) const SECRET: &str = "bench-secret-for-loopback-only";
-/// The number of entities. Consecutive events are always about different ones.
-pub(crate) const ENTITIES: usize = 10_000;
-
-/// How event ids are generated.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ids {
-    Rising,
-    Random,
-}
-
-/// An event, determined entirely by its number.
-pub(crate) struct Event {
-    pub(crate) id: String,
-    source: String,
-    body: bytes::Bytes,
-}
-
-impl Event {
-    pub(crate) fn new(number: usize, ids: Ids) -> Self {
-        let id = match ids {
-            Ids::Rising => format!("evt_{number:020}"),
-            Ids::Random => {
-                let mut rng = fastrand::Rng::with_seed(number as u64);
-                format!("evt_{:016x}{:08x}", rng.u64(..), rng.u32(..))
-            }
-        };
-        let body = body(&id, number % ENTITIES, number);
-        Self {
-            id,
-            source: source(0),
-            body: body.into(),
-        }
-    }
-
-    pub(crate) fn body(&self) -> &[u8] {
-        &self.body
-    }
-
-    /// Removes a random field by renaming it, so that the body keeps its length.
-    pub(crate) fn drop_random_field(&mut self) {
-        const OPTIONAL: [&str; 5] = ["title", "summary", "authors", "citations", "published_at"];
-        let name = OPTIONAL[fastrand::usize(..OPTIONAL.len())];
-        self.body = String::from_utf8_lossy(&self.body)
-            .replacen(name, &name.to_uppercase(), 1)
-            .into();
-    }
-
-    /// Adds a customer and five items. From one version of an order to the next, every quantity changes and one item is replaced.
-    pub(crate) fn make_order(&mut self, number: usize) {
-        let (entity, round) = (number % ENTITIES, number / ENTITIES);
-        let item = |place: usize| {
-            let sku = if place == 4 { place + round } else { place };
-            format!(
-                r#"{{"sku":"sku-{sku}","quantity":{},"price":"19.90"}}"#,
-                round + 1
-            )
-        };
-        let items: Vec<String> = (0..5).map(item).collect();
-        let data = format!(
-            r#""data":{{"customer":"cus_{}","items":[{}],"#,
-            entity % 1000,
-            items.join(",")
-        );
-        self.body = String::from_utf8_lossy(&self.body)
-            .replacen(r#""data":{"#, &data, 1)
-            .into();
-    }
-
-    /// Addresses the event to another source.
-    pub(crate) fn to(self, number: usize) -> Self {
-        Self {
-            source: source(number),
-            ..self
-        }
-    }
-}
-
-/// Returns a source's name. Source 0 is the example's.
-pub(crate) fn source(number: usize) -> String {
-    match number {
-        0 => "research".to_owned(),
-        _ => format!("research-{number}"),
-    }
-}
 
 /// Signs events.
 pub(crate) struct Signer {
@@ -98,12 +15,15 @@ pub(crate) struct Signer {
 }
 
 impl Signer {
-    pub(crate) fn new() -> Result<Self> {
+    pub(crate) fn new(shape: Shape) -> Result<Self> {
         let window = Window {
             past_ms: 0,
             future_ms: 0,
         };
-        let schemes = [Scheme::standard()];
+        let schemes = match shape.preset().and_then(Preset::find) {
+            Some(preset) => preset.schemes.clone(),
+            None => vec![Scheme::standard()],
+        };
         let secrets = [Secret::new(SECRET)?];
         Ok(Self {
             verifier: Verifier::new(&schemes, &secrets, Settings::default(), window)?,
@@ -125,29 +45,14 @@ impl Signer {
             request.extend_from_slice(value.as_bytes());
             request.extend_from_slice(b"\r\n");
         }
-        let (id, len) = (&event.id, event.body.len());
-        let rest = format!("x-webhook-id: {id}\r\ncontent-length: {len}\r\n\r\n");
+        let rest = format!(
+            "{}content-length: {}\r\n\r\n",
+            event.headers,
+            event.body.len()
+        );
         request.extend_from_slice(rest.as_bytes());
         request.extend_from_slice(&event.body);
     }
-}
-
-fn body(id: &str, entity: usize, version: usize) -> String {
-    format!(
-        concat!(
-            r#"{{"event_id":"{id}","event_type":"research.document.updated","occurred_at":"2026-08-25T10:15:30.{nanos:09}Z","#,
-            r#""producer":"public-research-sync","entity":{{"entity_id":"doc_{entity:06}","entity_type":"research_document","#,
-            r#""source_version":{version}}},"source":{{"url":"https://example.org/research/report-{entity}","title":"Research Report","#,
-            r#""content_hash":"sha256:{version:064x}","published_at":"2026-08-24T21:00:00Z"}},"data":{{"summary":"{summary}","#,
-            r#""authors":["A. Author","B. Author"],"citations":[{{"text":"A sentence that can be verified","#,
-            r#""reference_url":"https://example.org/research/report-{entity}#section-2"}}]}}}}"#
-        ),
-        id = id,
-        nanos = version % 1_000_000_000,
-        entity = entity,
-        version = version,
-        summary = "What the report says, in some words. ".repeat(9),
-    )
 }
 
 /// A keep-alive connection.

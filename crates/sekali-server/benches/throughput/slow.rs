@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use crate::contender::Figures;
 use crate::error::Result;
+use crate::event::{ENTITIES, source};
 use crate::harness::Harness;
 use crate::load::Load;
 use crate::product::{Mode, Product, WORKERS};
 use crate::quiet;
 use crate::report::{Fact, Row, Section};
-use crate::request::{ENTITIES, source};
 use crate::servers::{BenchDatabase, Store};
 
 const EFFECT: Duration = Duration::from_millis(50);

@@ -11,11 +11,11 @@ use tempfile::TempDir;
 
 use crate::contender::{Contender, ContenderKind, Figures, Traffic};
 use crate::error::Result;
+use crate::event::{Ids, Shape};
 use crate::harness::Harness;
 use crate::product::Mode;
 use crate::quiet;
 use crate::report::{Row, Section};
-use crate::request::Ids;
 use crate::servers::{BenchDatabase, Store};
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -108,6 +108,7 @@ async fn measure_empty(harness: &mut Harness<'_>, store: Store) -> Result<Figure
 fn traffic(within: Duration, first: usize) -> Traffic {
     Traffic {
         ids: Ids::Rising,
+        shape: Shape::Document,
         duplicates: 0,
         within,
         first,

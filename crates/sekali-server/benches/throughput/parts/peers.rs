@@ -83,33 +83,6 @@ pub(super) fn orders() -> Part {
     }
 }
 
-pub(super) fn app() -> Part {
-    let store = Store::Postgres;
-    Part {
-        name: "app",
-        title: "Handlers behind Sekali on PostgreSQL",
-        cases: vec![
-            Case::new(
-                "Express + Redis, applied",
-                ContenderKind::Peer(Kind::ExpressApply),
-                store,
-            ),
-            Case::new(
-                "Express + pg-boss",
-                ContenderKind::Peer(Kind::ExpressQueue),
-                store,
-            ),
-            Case::new("handlers", ContenderKind::Handlers, store),
-        ],
-        scenario: None,
-        ratios: vec![
-            Ratio::new(2, 0),
-            Ratio::new(2, 1),
-            Ratio::new(2, 0).of_answers(),
-        ],
-    }
-}
-
 pub(super) fn php(name: &'static str, store: Store) -> Part {
     Part {
         name,
