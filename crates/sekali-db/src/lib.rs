@@ -58,7 +58,7 @@ use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
-pub use settings::{Pooler, Safeguard, Schema, StoreSettings};
+pub use settings::{Compression, Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::{ChangeKind, Loss, ParameterKind, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
@@ -87,6 +87,13 @@ pub trait Transaction: Send + Sync + 'static {
     /// Returns how long one of its statements may run. Behind a transaction pooler the server enforces this limit.
     fn statement_timeout(&self) -> Duration {
         self.within()
+    }
+
+    /// Returns whether Sekali wrote all of its statements, and none goes on after one has failed. On MySQL, such a
+    /// transaction cannot end unnoticed, so it takes fewer statements to begin and to commit.
+    #[doc(hidden)]
+    fn runs_only_own_statements(&self) -> bool {
+        false
     }
 
     /// Returns the user's statement batches that it runs, so that the session can install them first.
@@ -265,6 +272,12 @@ impl Store {
         &self.inner.options.clock
     }
 
+    /// Returns how the bodies of new events are stored.
+    #[doc(hidden)]
+    pub fn compression(&self) -> Compression {
+        self.inner.options.compression
+    }
+
     /// Returns the supervisor of the tasks that use this store.
     pub fn supervisor(&self) -> &Supervisor {
         &self.inner.supervisor
@@ -283,7 +296,7 @@ impl Store {
             .await
     }
 
-    /// Runs a single [`rows::Native`] statement in autocommit mode, with admission's priority.
+    /// Runs a write that commits by itself in one round trip, with admission's priority.
     #[doc(hidden)]
     pub async fn write_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
         self.run(transaction, Priority::Admission, CommitMode::Autocommit)
@@ -337,6 +350,12 @@ impl Store {
     #[doc(hidden)]
     pub fn has_native_statements(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))
+    }
+
+    /// Returns whether [`Conn::commit_at_once`] can work.
+    #[doc(hidden)]
+    pub fn can_commit_at_once(&self) -> bool {
+        matches!(&self.inner.backend, Backend::MySql(store) if !store.is_cluster)
     }
 
     /// Returns whether this node can notify others. It can behind a pooler too, and they may connect directly.

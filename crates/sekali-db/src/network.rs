@@ -22,7 +22,7 @@ use crate::{Priority, Transaction};
 pub(crate) mod driver;
 pub(crate) mod durability;
 pub(crate) mod migrate;
-mod mysql;
+pub(crate) mod mysql;
 mod notifications;
 mod open;
 mod pool;
@@ -43,6 +43,8 @@ const MAX_TRIES: u32 = 10;
 pub(crate) enum CommitMode {
     /// They commit or roll back as a whole.
     Atomic,
+    /// The same, for a transaction that cannot end without an error. Only MySQL begins and commits it differently.
+    Plain,
     /// Each commits separately. Used for single statements and for reads.
     Autocommit,
 }
@@ -55,6 +57,8 @@ pub(crate) struct NetworkStore<DB: Driver> {
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
     pub(crate) max_packet: Option<usize>,
+    /// Whether the server was a member of a MySQL cluster when the store was opened.
+    pub(crate) is_cluster: bool,
 }
 
 /// PostgreSQL.
@@ -131,6 +135,15 @@ impl<DB: Driver> NetworkStore<DB> {
         transaction: &T,
         mode: CommitMode,
     ) -> Result<Result<T::Output>, DbError> {
+        let session = &Session {
+            server: pooled.server(),
+            ..session.clone()
+        };
+        let is_plain = session.server.is_alone && transaction.runs_only_own_statements();
+        let mode = match mode {
+            CommitMode::Atomic if is_plain => CommitMode::Plain,
+            mode => mode,
+        };
         // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
         let autocommits = mode == CommitMode::Autocommit && !session.is_pooled;
         if autocommits {
@@ -150,7 +163,7 @@ impl<DB: Driver> NetworkStore<DB> {
         };
         let mut conn = DB::conn(
             &mut *db,
-            ConnectionState::new(&self.clock, now, functions).prepared_in(&prepared_in),
+            ConnectionState::new(&self.clock, now, functions).pooled(session, &prepared_in),
             &self.shared,
         );
         let result = transaction.run(&mut conn).await;
@@ -158,10 +171,15 @@ impl<DB: Driver> NetworkStore<DB> {
             return Ok(result);
         }
         let result = match result {
-            Ok(output) => DB::commit(db, session).await.step(T::STEP).map(|()| output),
+            Ok(output) => DB::commit(db, session, mode)
+                .await
+                .step(T::STEP)
+                .map(|()| output),
             Err(error) => Err(error),
         };
-        if result.as_ref().is_err_and(leaves_usable) && DB::roll_back(db, session).await.is_err() {
+        if result.as_ref().is_err_and(leaves_usable)
+            && DB::roll_back(db, session, mode).await.is_err()
+        {
             pooled.is_dirty = true;
         }
         if result.as_ref().is_err_and(may_be_outdated_statement) {

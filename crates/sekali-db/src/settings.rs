@@ -33,6 +33,8 @@ pub struct StoreSettings {
     pub pooler: Pooler,
     /// The same database without the pooler. Only migrations connect to it.
     pub direct: Option<Database>,
+    /// How the bodies of new events are stored.
+    pub compression: Compression,
 }
 
 impl StoreSettings {
@@ -49,6 +51,7 @@ impl StoreSettings {
             durable_without: Vec::new(),
             pooler: Pooler::default(),
             direct: None,
+            compression: Compression::default(),
         }
     }
 
@@ -85,6 +88,18 @@ pub enum Pooler {
     Session,
     /// Each transaction may run on another server connection. PostgreSQL only.
     Transaction,
+}
+
+/// How the bodies of new events are stored in `webhook_payloads`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Compression {
+    /// As they arrived, so that SQL and nodes of 0.1.1 can read them.
+    #[default]
+    None,
+    /// As zstd frames, except for short ones.
+    Zstd,
 }
 
 /// A server setting that protects commits from a crash of the machine.

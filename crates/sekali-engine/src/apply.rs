@@ -9,6 +9,7 @@
 //! Code that only asks what stored events would write, such as a rebuild, uses [`stored`].
 
 use std::collections::BTreeSet;
+use std::iter::repeat;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -18,7 +19,7 @@ use sekali_model::limits::Limits;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue};
+use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue, held};
 use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
@@ -30,6 +31,7 @@ mod fail;
 mod filtering;
 mod fit;
 mod forward;
+mod forward_groups;
 mod gate;
 mod inherit;
 mod lookups;
@@ -57,6 +59,7 @@ mod writes;
 
 use filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub(crate) use fit::Fits;
+pub(crate) use forward_groups::AllForwardGroups;
 pub(crate) use order::Owners;
 use prepare::{Prepared, source_of};
 pub use synchronous::Applier;
@@ -66,22 +69,22 @@ pub(crate) use worker::Worker;
 
 /// Returns a queue for each source, including retired ones.
 pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
-    let queue = |id: Arc<str>, work: Work, cost: Option<Duration>| SourceQueue {
+    let queue = |id: Arc<str>, work: Work, forward_cost: Duration| SourceQueue {
         id,
         concurrency: work.concurrency,
         weight: work.weight,
         least: 1,
-        cost,
+        forward_cost,
     };
     // Until a forward has been measured, assume that it takes its whole timeout.
     let configured = sources.iter().map(|source| {
         let timeout = source.forward.as_ref().map(|forward| forward.timeout);
-        queue(source.id.clone(), source.work, timeout)
+        queue(source.id.clone(), source.work, timeout.unwrap_or_default())
     });
     let retired = retired
         .iter()
         .filter(|id| sources.get(id).is_none())
-        .map(|id| queue(id.as_str().into(), Work::default(), None));
+        .map(|id| queue(id.as_str().into(), Work::default(), Duration::ZERO));
     configured.chain(retired).collect()
 }
 
@@ -122,15 +125,18 @@ impl Worker {
     /// Applies the events of a job, and releases those that are left.
     pub(crate) async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
         let leases = Mutex::new(job.taken);
-        let turn = Some(WorkerTurn {
+        let mut turn = Some(WorkerTurn {
             holding: job.holding,
             is_slow,
         });
         let apply = async {
-            if let Some(events) = job.events {
-                self.apply_events(events.into(), &leases, turn).await;
+            if let Some(mut handed) = job.events {
+                while let Some(events) = handed.next(&leases).await {
+                    self.apply_events(events.into(), &leases, turn.as_mut())
+                        .await;
+                }
             } else {
-                self.apply_leased(&leases, turn).await;
+                self.apply_leased(&leases, turn.as_mut()).await;
                 // If another node queued these events, it may have queued more. Its notifications can be late or
                 // absent.
                 self.claims.scheduler.mark_all_pending();
@@ -140,12 +146,13 @@ impl Worker {
             () = apply => {}
             () = self.claims.renew(&leases) => {}
         }
+        drop(turn);
         let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.claims.release(left).await;
     }
 
     /// Reads the leased events and applies those that are visible.
-    async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<WorkerTurn>) {
+    async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
         match self
             .claims
             .read(leases, |taken| ReadLeasedEvents { taken })
@@ -163,7 +170,7 @@ impl Worker {
         &self,
         events: LeasedRows<ClaimedEvent>,
         leases: &Mutex<Leases>,
-        mut turn: Option<WorkerTurn>,
+        mut turn: Option<&mut WorkerTurn>,
     ) {
         for event in &events.held {
             self.claims
@@ -182,7 +189,7 @@ impl Worker {
             leases,
         )
         .await;
-        while let Some(planned) = filtering.next(turn.as_mut()).await {
+        while let Some(planned) = filtering.next(turn.as_deref_mut()).await {
             self.apply_prepared(planned, leases).await;
         }
         if !events.unseen.is_empty() {
@@ -217,6 +224,44 @@ impl Worker {
         // Events without a forward go first, so that they do not wait for another source's application.
         self.apply_usable(others, leases).await;
         let answered = self.forward_all(forwarded, leases).await;
+        let is_waited_for =
+            |prepared: &Prepared| held(leases).answers.contains_key(&prepared.event.seq);
+        match <[Prepared; 1]>::try_from(answered) {
+            // A retry is likely to fail again, and would roll back the others.
+            Ok([prepared]) if prepared.event.attempt == 1 && is_waited_for(&prepared) => {
+                self.commit_together(prepared, leases).await;
+            }
+            Ok(one) => self.commit_answered(one.into(), leases).await,
+            Err(answered) => self.commit_answered(answered, leases).await,
+        }
+    }
+
+    /// Applies the event of a synchronous request together with those of other requests whose forwards have ended.
+    async fn commit_together(&self, prepared: Prepared, leases: &Mutex<Leases>) {
+        let source = prepared.source.id.clone();
+        let Some(groups) = self.forward_groups.get(&source) else {
+            return self.commit_answered(vec![prepared], leases).await;
+        };
+        let max_len = || async {
+            groups.gather().await;
+            self.claims.scheduler.transaction_len(repeat(&*source))
+        };
+        let commit = |members: Vec<(Prepared, Leases)>| async move {
+            let (events, all): (Vec<_>, Vec<_>) = members.into_iter().unzip();
+            let (len, joint) = (events.len(), Mutex::new(Leases::join_requests(all)));
+            self.commit_answered(events, &joint).await;
+            let joint = Arc::new(joint.into_inner().unwrap_or_else(PoisonError::into_inner));
+            vec![joint; len]
+        };
+        let member = (prepared, held(leases).clone());
+        if let Some(joint) = groups.commits.join(member, max_len, commit).await {
+            held(leases).follow(&joint);
+        }
+    }
+
+    /// Applies events that their applications have answered.
+    async fn commit_answered(&self, answered: Vec<Prepared>, leases: &Mutex<Leases>) {
+        self.store_answers(&answered).await;
         self.apply_usable(answered, leases).await;
     }
 

@@ -10,21 +10,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_model::clock::Clock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
-use crate::queue::claims::{ERROR_BACKOFF, Job, QueueConsumer, SourceQueue, held};
+use crate::queue::claims::{
+    ERROR_BACKOFF, HandedMessages, Job, QueueConsumer, SlotGuard, SourceQueue,
+};
 use crate::queue::wake::Wake;
 use crate::sources::app::AppAnswer;
 use crate::sources::outbox::{Answer, Destination};
 use crate::sources::source::Sources;
-use crate::store::{
-    LeasedMessage, Leases, PausedDestinations, ReadMessages, SettleMessages, SettledMessage,
-};
+use crate::store::{LeasedMessage, Leases, PausedDestinations, ReadMessages, SettledMessage};
 
 mod chains;
 mod health;
 mod judge;
+mod outcomes;
 mod outgoing;
 mod probe;
 mod pull;
@@ -34,12 +35,11 @@ mod sends;
 use chains::{by_destination, chains};
 use health::Health;
 use judge::retired;
+use outcomes::Outcomes;
 pub use pull::{Pull, PullOptions, PulledMessage};
 use rate::RateLimiter;
 use sends::InFlightSends;
 
-/// How often the relay tries to record results. Messages without a recorded result are sent again.
-const SETTLE_TRIES: usize = 5;
 /// How many claims of one destination are worked on at once.
 const CLAIMS_AT_ONCE: u32 = 4;
 
@@ -47,6 +47,8 @@ const CLAIMS_AT_ONCE: u32 = 4;
 #[derive(Clone)]
 pub(crate) struct Relay {
     claims: QueueConsumer,
+    handed: Arc<tokio::sync::Mutex<mpsc::Receiver<HandedMessages>>>,
+    outcomes: Arc<Outcomes>,
     clock: Clock,
     sources: Arc<Sources>,
     destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
@@ -72,7 +74,7 @@ pub(crate) fn destination_queues(
         concurrency: Some(CLAIMS_AT_ONCE),
         weight: 1,
         least: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
-        cost: None,
+        forward_cost: Duration::ZERO,
     };
     let is_removed = |id: &&String| !destinations.iter().any(|other| *other.id == ***id);
     let retired = retired
@@ -100,6 +102,7 @@ struct SendResult {
 impl Relay {
     pub(crate) fn new(
         claims: QueueConsumer,
+        handed: mpsc::Receiver<HandedMessages>,
         clock: Clock,
         sources: Sources,
         destinations: Vec<Destination>,
@@ -120,6 +123,8 @@ impl Relay {
         };
         Self {
             claims,
+            handed: Arc::new(handed.into()),
+            outcomes: Arc::default(),
             clock,
             sources: Arc::new(sources),
             destinations: Arc::new(destinations.into_iter().map(state).collect()),
@@ -150,41 +155,86 @@ impl Relay {
             supervisor.keep("redrives", || relay.watch_redrives()).await;
         });
         self.claims.scheduler.mark_all_pending();
-        while let Some(Job {
-            taken, mut holding, ..
-        }) = self.claims.next().await
-        {
+        tokio::join!(self.serve_claims(), self.serve_handed());
+        while tasks.join_next().await.is_some() {}
+    }
+
+    /// Claims messages until the engine stops.
+    async fn serve_claims(&self) {
+        let mut tasks = JoinSet::new();
+        while let Some(job) = self.claims.next().await {
             while tasks.try_join_next().is_some() {}
-            let (taken, blocking) = (Mutex::new(taken), &self.blocking);
-            let read = |taken| ReadMessages {
-                taken,
-                blocking: blocking.clone(),
-            };
-            let (messages, is_whole) = match self.claims.read(&taken, read).await {
-                Ok(seen) => (by_destination(seen.held), seen.unseen.is_empty()),
-                Err(error) => {
-                    self.claims.store_failed("read messages", &error);
-                    (HashMap::new(), false)
-                }
-            };
-            let mut taken = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-            for (destination, messages) in messages {
-                let belongs_here = |seq: i64| messages.iter().any(|message| message.seq == seq);
-                let (leases, holding) = (taken.part(belongs_here), holding.split_off(&destination));
-                let relay = self.clone();
-                tasks.spawn(async move {
-                    relay.serve(&destination, messages, leases).await;
-                    drop(holding);
-                    // The destination has a free slot now, and may have more messages.
-                    relay.claims.wake.notify_one();
-                });
-            }
-            self.claims.release(taken).await;
-            if !is_whole {
-                tokio::time::sleep(ERROR_BACKOFF).await;
-            }
+            self.read_and_start(job, &mut tasks).await;
         }
         while tasks.join_next().await.is_some() {}
+    }
+
+    /// Takes the messages that workers hand over, until the engine stops and every reservation has ended.
+    async fn serve_handed(&self) {
+        let (mut tasks, mut stop) = (JoinSet::new(), self.claims.stop.clone());
+        let (mut handed, mut is_open) = (self.handed.lock().await, true);
+        loop {
+            let next = tokio::select! {
+                next = handed.recv() => next,
+                _ = stop.wait_for(|stop| *stop), if is_open => {
+                    handed.close();
+                    is_open = false;
+                    continue;
+                }
+            };
+            let Some(HandedMessages { job, messages }) = next else {
+                break;
+            };
+            while tasks.try_join_next().is_some() {}
+            let relay = self.clone();
+            tasks.spawn(async move {
+                if let Some(messages) = messages {
+                    return relay.serve(messages, job.taken, job.holding).await;
+                }
+                let mut tasks = JoinSet::new();
+                relay.read_and_start(job, &mut tasks).await;
+                while tasks.join_next().await.is_some() {}
+            });
+        }
+        while tasks.join_next().await.is_some() {}
+    }
+
+    /// Reads a job's messages, and starts a task for each destination.
+    async fn read_and_start(&self, job: Job, tasks: &mut JoinSet<()>) {
+        let (taken, mut holding) = (Mutex::new(job.taken), job.holding);
+        let read = |taken| ReadMessages {
+            taken,
+            blocking: self.blocking.clone(),
+        };
+        let (messages, is_whole) = match self.claims.read(&taken, read).await {
+            Ok(seen) => (by_destination(seen.held), seen.unseen.is_empty()),
+            Err(error) => {
+                self.claims.store_failed("read messages", &error);
+                (HashMap::new(), false)
+            }
+        };
+        let mut taken = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
+        for (destination, messages) in messages {
+            let belongs_here = |seq: i64| messages.iter().any(|message| message.seq == seq);
+            let (leases, holding) = (taken.part(belongs_here), holding.split_off(&destination));
+            let relay = self.clone();
+            tasks.spawn(async move {
+                relay.serve(messages, leases, holding).await;
+                // A result may have woken a successor. Or another node has queued more, and its notification is late.
+                relay.claims.wake.notify_one();
+            });
+        }
+        self.claims.release(taken).await;
+        if !is_whole {
+            tokio::time::sleep(ERROR_BACKOFF).await;
+        }
+    }
+
+    /// Frees a slot, and wakes the relay if it has waited for one.
+    fn free(&self, mut slot: SlotGuard) {
+        if slot.keep(|_| false) {
+            self.claims.wake.notify_one();
+        }
     }
 
     /// Keeps the scheduler up to date with the destinations that operators have paused.
@@ -218,68 +268,60 @@ impl Relay {
     }
 
     /// Sends messages to one destination while their leases are renewed.
-    async fn serve(&self, destination: &str, messages: Vec<LeasedMessage>, taken: Leases) {
-        let taken = Mutex::new(taken);
+    async fn serve(&self, messages: Vec<LeasedMessage>, taken: Leases, slot: SlotGuard) {
+        let (taken, mut slot) = (Mutex::new(taken), Some(slot));
+        let send = async {
+            let last = self.send_all(messages, &taken).await;
+            if let Some(slot) = slot.take_if(|_| !last.is_empty()) {
+                self.settle_together(last.into(), &taken, slot).await;
+            }
+        };
         tokio::select! {
-            () = self.send_all(destination, messages, &taken) => {}
+            () = send => {}
             () = self.claims.renew(&taken) => {}
         }
         let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.claims.release(left).await;
+        slot.into_iter().for_each(|slot| self.free(slot));
     }
 
     /// Sends one claim's messages. Chains run concurrently, and each chain in order.
+    ///
+    /// Returns the last results without recording them, if nothing waits for that.
     async fn send_all(
         &self,
-        destination: &str,
         messages: Vec<LeasedMessage>,
         taken: &Mutex<Leases>,
-    ) {
+    ) -> Vec<SettledMessage> {
         let (began, len) = (Instant::now(), messages.len());
+        let Some(destination) = &messages.first().map(|message| message.destination.clone()) else {
+            return Vec::new();
+        };
+        let destination = destination.as_str();
         let blocks_on_dead = self.blocking.contains(destination);
         let (chains, postponed) = chains(messages, blocks_on_dead);
         let Some(state) = self.destinations.get(destination) else {
             let dead = chains.iter().flatten().map(retired);
             let settled = postponed.into_iter().chain(dead).collect();
             self.settle(settled, taken).await;
-            return;
+            return Vec::new();
         };
         let mut sends = InFlightSends::new(self, state, taken, blocks_on_dead);
         for chain in chains {
             sends.start_next(chain);
         }
         sends.settle_and_advance(postponed).await;
+        let mut last = Vec::new();
         while let Some(results) = sends.wait_for_results().await {
-            sends.settle_and_advance(results).await;
+            if sends.is_done() && results.iter().all(outcomes::can_wait) {
+                last = results;
+            } else {
+                sends.settle_and_advance(results).await;
+            }
         }
         self.claims
             .scheduler
             .record_cost(std::iter::repeat_n(destination, len), began.elapsed());
-    }
-
-    /// Records the results of messages. Returns whether that succeeded with all of their leases still held.
-    async fn settle(&self, settled: Arc<[SettledMessage]>, taken: &Mutex<Leases>) -> bool {
-        let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
-        for _ in 0..SETTLE_TRIES {
-            let settle = SettleMessages {
-                left: held(taken).remainders_after(|seq| done.contains(&seq)),
-                settled: settled.clone(),
-                lease_ms: self.claims.lease_ms(),
-            };
-            match self.claims.store.write(settle).await {
-                Ok(were_all_held) => {
-                    held(taken).finish(|seq| done.contains(&seq));
-                    if settled.iter().any(|settled| settled.status.is_pending()) {
-                        self.claims.wake.announce_scheduled();
-                    }
-                    return were_all_held;
-                }
-                Err(error) => self.claims.store_failed("settle messages", &error),
-            }
-            tokio::time::sleep(ERROR_BACKOFF).await;
-        }
-        // They are sent again once their leases expire.
-        done.iter().for_each(|seq| held(taken).forget(*seq));
-        false
+        last
     }
 }

@@ -14,9 +14,11 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
-use crate::apply::{Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues};
+use crate::apply::{
+    AllForwardGroups, Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues,
+};
 use crate::deliver::{self, Pull, Relay};
-use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, SourceQueue};
+use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, RelayHandover, SourceQueue};
 use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::Wake;
@@ -120,15 +122,21 @@ impl Engine {
         let message_wakes = delivery.wakes().into_iter().filter(|_| options.relays);
         let wakes = event_wake.into_iter().chain(message_wakes);
         let notification_tasks = wake.start_notifications(&store, wakes.collect());
+        let worker = worker(&store, &options, &wake, &delivery, stopped);
+        let (relay, handover) = options
+            .relays
+            .then(|| delivery.relay(&worker, &options, paused.clone()))
+            .unzip();
         let worker = Worker {
             fits: fits.clone(),
             grants,
-            ..worker(&store, &options, &wake, &delivery, stopped)
+            relay: handover,
+            ..worker
         };
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
         let (admission, admission_tasks) = Admission::start(worker.claims.clone(), grants);
-        let (workers, pull) = start_tasks(&worker, delivery, &options);
+        let (workers, pull) = start_tasks(&worker, relay, delivery, &options);
         let EngineOptions {
             sources,
             clock,
@@ -287,7 +295,12 @@ impl DeliverySetup {
             .collect()
     }
 
-    fn relay(&self, worker: &Worker, options: &EngineOptions) -> Relay {
+    fn relay(
+        &self,
+        worker: &Worker,
+        options: &EngineOptions,
+        stop: watch::Receiver<bool>,
+    ) -> (Relay, RelayHandover) {
         let claims = QueueConsumer {
             queue: &MESSAGES,
             scheduler: FairScheduler::new(
@@ -296,22 +309,27 @@ impl DeliverySetup {
                 options.limits.lease,
             ),
             wake: self.relay.clone(),
+            stop,
             store_error: Arc::default(),
             idle: IdleWorkers::default(),
             ..worker.claims.clone()
         };
-        Relay::new(
+        let (handover, handed) = RelayHandover::new(claims.clone());
+        let relay = Relay::new(
             claims,
+            handed,
             options.clock.clone(),
             options.sources.clone(),
             options.destinations.clone(),
-        )
+        );
+        (relay, handover)
     }
 }
 
 /// Starts the tasks that look for work, and the poller that wakes them.
 fn start_tasks(
     worker: &Worker,
+    relay: Option<Relay>,
     delivery: DeliverySetup,
     options: &EngineOptions,
 ) -> (Vec<JoinHandle<()>>, Option<Pull>) {
@@ -369,8 +387,7 @@ fn start_tasks(
             }),
         );
     }
-    let pull = options.relays.then(|| {
-        let relay = delivery.relay(worker, options);
+    let pull = relay.map(|relay| {
         let pull = Pull::new(&relay, delivery.pulled);
         if !delivery.queues.is_empty() {
             poller.subscribe(WorkKind::Messages, delivery.relay, Duration::ZERO);
@@ -428,6 +445,8 @@ fn worker(
         forwarder: options.forwarder.clone(),
         in_order: Arc::new(in_order.map(|destination| destination.id.clone()).collect()),
         delivery_wakes: delivery.wakes().into(),
+        relay: None,
+        forward_groups: AllForwardGroups::of(sources),
     }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod claims;
 pub(crate) mod congestion;
 #[cfg(feature = "redis-lock")]
+pub(crate) mod group;
 pub mod lock;
 pub(crate) mod poller;
 pub(crate) mod wake;

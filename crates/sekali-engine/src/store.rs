@@ -23,6 +23,7 @@ mod next_due;
 pub mod origins;
 pub mod outbox;
 pub mod past;
+pub mod payloads;
 mod positions;
 mod pull;
 mod queue;
@@ -58,7 +59,7 @@ pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, Wai
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
-    SettledMessage, has_message, write_messages,
+    SettledMessage, WrittenMessages, has_message, write_messages,
 };
 pub use past::{
     AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_entity,

@@ -141,6 +141,8 @@ pub struct NewEvent {
     pub context: Option<String>,
     /// The raw body.
     pub body: Bytes,
+    /// The body as a zstd frame, if it is to be stored that way.
+    pub zstd_body: Option<Bytes>,
     /// W3C trace context of the request.
     pub traceparent: Option<String>,
     /// Its initial state.

@@ -91,7 +91,7 @@ impl Fingerprinter {
                 let volatile: Vec<&[String]> = self.volatile.iter().map(Pointer::tokens).collect();
                 let mut hasher = CanonicalHasher {
                     sha: Context::new(&SHA256),
-                    buffer: Vec::with_capacity(1024),
+                    buffer: Vec::with_capacity(2 * FLUSH_BYTES),
                 };
                 hasher.write(json, &volatile);
                 hasher.finish()
@@ -122,6 +122,9 @@ fn volatile_revision(paths: &[Pointer]) -> [u8; 4] {
     [digest[0], digest[1], digest[2], digest[3]]
 }
 
+/// The encoding is hashed in pieces of this size, which stay in the processor's cache.
+const FLUSH_BYTES: usize = 2048;
+
 struct CanonicalHasher {
     sha: Context,
     buffer: Vec<u8>,
@@ -147,10 +150,15 @@ impl CanonicalHasher {
                 }
             }
             Json::Object(members) => {
-                let mut sorted: Vec<_> = members.iter().collect();
-                sorted.sort_by(|(a, _), (b, _)| a.as_bytes().cmp(b.as_bytes()));
+                let mut sorted: Vec<_> = members
+                    .iter()
+                    .map(|(key, value)| (prefix(key.as_bytes()), key, value))
+                    .collect();
+                sorted.sort_by(|(one, a, _), (other, b, _)| {
+                    one.cmp(other).then_with(|| a.as_bytes().cmp(b.as_bytes()))
+                });
                 self.put(b'o', b"");
-                for (key, value) in sorted {
+                for (_, key, value) in sorted {
                     let inner = below(volatile, || {
                         String::from_utf8_lossy(key.as_bytes()).into_owned()
                     });
@@ -170,7 +178,7 @@ impl CanonicalHasher {
         self.buffer.push(tag);
         self.buffer.extend_from_slice(&len.to_le_bytes());
         self.buffer.extend_from_slice(bytes);
-        if self.buffer.len() > 16 * 1024 {
+        if self.buffer.len() > FLUSH_BYTES {
             self.sha.update(&self.buffer);
             self.buffer.clear();
         }
@@ -180,6 +188,12 @@ impl CanonicalHasher {
         self.sha.update(&self.buffer);
         to_hash(self.sha.finish())
     }
+}
+
+/// Returns a number that sorts like the first eight bytes of a key. Most keys differ there.
+fn prefix(key: &[u8]) -> u64 {
+    let padded = key.iter().copied().chain([0; 8]).take(8);
+    padded.fold(0, |number, byte| number << 8 | u64::from(byte))
 }
 
 /// Returns the remainders of the volatile paths that start with `key`. An empty one means that the key itself is

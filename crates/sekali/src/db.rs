@@ -4,8 +4,8 @@ mod former;
 
 pub use former::{Column, DescribeTable, StoreOptions};
 pub use sekali_db::{
-    Check, CheckAll, Conn, Database, Interruption, Kind, ListTables, ParameterKind, Pooler,
-    QueryOutput, ReadTable, Row, Safeguard, Schema, Setup, Store, StoreSettings, Table,
+    Check, CheckAll, Compression, Conn, Database, Interruption, Kind, ListTables, ParameterKind,
+    Pooler, QueryOutput, ReadTable, Row, Safeguard, Schema, Setup, Store, StoreSettings, Table,
     TableColumn, Transaction, UniqueIndex, Value,
 };
 #[doc(hidden)]

@@ -36,29 +36,56 @@ impl Conn<'_> {
         }
     }
 
-    /// Runs `changes`, then inserts one row and returns its id.
+    /// Runs `changes` like [`Self::change_all`], and inserts one row in the same round trip. Also returns that row's id.
     #[doc(hidden)]
     pub async fn insert_after(
         &mut self,
         changes: &[BulkWrite<'_>],
         insert: &'static Insert,
         row: Rows<'_>,
-    ) -> Result<Option<i64>, DbError> {
-        if let Self::MySql { db, .. } = self {
-            let insert = BulkWrite::insert(insert, row);
-            let statements = changes
-                .iter()
-                .chain([&insert])
-                .filter(|change| !change.rows.is_empty())
-                .map(mysql::literal_change)
-                .collect();
-            let ended = mysql::run_several(db, statements).await?;
-            return Ok(ended
-                .last()
-                .and_then(|ended| ended.first_id.try_into().ok()));
+    ) -> Result<(Vec<u64>, Option<i64>), DbError> {
+        let new = BulkWrite::insert(insert, row);
+        let all: Vec<_> = non_empty(changes).chain([&new]).collect();
+        let (changed, id) = match self {
+            Self::Sqlite { .. } => {
+                let changed = self.change_all(changes).await?;
+                let id = self.insert_new(insert, 1, &new.rows).await?.pop().flatten();
+                return Ok((changed, id));
+            }
+            Self::Postgres { db, .. } => {
+                let mut numbers = postgres::change_together(db, &all, Some(insert.id())).await?;
+                let id = numbers.pop();
+                (numbers, id)
+            }
+            Self::MySql { db, .. } => {
+                let statements = all.into_iter().map(mysql::literal_change).collect();
+                let ended = mysql::run_several(db, statements).await?;
+                let changed = ended.iter().map(|ended| ended.changed).collect();
+                (changed, ended.last().map(|ended| ended.first_id))
+            }
+        };
+        Ok((
+            counts(changes, changed),
+            id.and_then(|id| id.try_into().ok()),
+        ))
+    }
+
+    /// Runs inserts as a transaction of their own in one round trip, and returns the id that each one generated.
+    ///
+    /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB. On a member of a
+    /// cluster it runs nothing, and returns no ids.
+    #[doc(hidden)]
+    pub async fn commit_at_once(
+        &mut self,
+        inserts: &[(&str, Vec<Value<'_>>)],
+    ) -> Result<Vec<i64>, DbError> {
+        let Self::MySql { db, wire } = self else {
+            return Err(DbError::OtherStore);
+        };
+        match wire.session.filter(|session| session.server.is_alone) {
+            Some(session) => mysql::commit_at_once(db, session, inserts).await,
+            None => Ok(Vec::new()),
         }
-        self.change_all(changes).await?;
-        Ok(self.insert_new(insert, 1, &row).await?.pop().flatten())
     }
 
     /// Runs one bulk write and returns the number of affected rows. MySQL also counts unchanged rows that matched.
@@ -72,8 +99,7 @@ impl Conn<'_> {
     /// On a networked database they share one round trip.
     #[doc(hidden)]
     pub async fn change_all(&mut self, changes: &[BulkWrite<'_>]) -> Result<Vec<u64>, DbError> {
-        let has_rows = |change: &&BulkWrite<'_>| !change.rows.is_empty();
-        let non_empty: Vec<&BulkWrite<'_>> = changes.iter().filter(has_rows).collect();
+        let non_empty: Vec<_> = non_empty(changes).collect();
         let changed = match self {
             _ if non_empty.is_empty() => Vec::new(),
             Self::Sqlite { db, .. } => {
@@ -88,15 +114,7 @@ impl Conn<'_> {
             Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).await?,
             Self::MySql { db, .. } => mysql::change_all(db, &non_empty).await?,
         };
-        let mut changed = changed.into_iter();
-        let count = |change: &BulkWrite<'_>| {
-            if change.rows.is_empty() {
-                0
-            } else {
-                changed.next().unwrap_or(0)
-            }
-        };
-        Ok(changes.iter().map(count).collect())
+        Ok(counts(changes, changed))
     }
 
     /// Runs a PostgreSQL-only statement. Callers must not use it on other databases.
@@ -172,6 +190,23 @@ impl Conn<'_> {
             }
         }
     }
+}
+
+fn non_empty<'w, 'v>(changes: &'w [BulkWrite<'v>]) -> impl Iterator<Item = &'w BulkWrite<'v>> {
+    changes.iter().filter(|change| !change.rows.is_empty())
+}
+
+/// Returns how many rows each write changed, given the counts of the [`non_empty`] ones.
+fn counts(changes: &[BulkWrite<'_>], changed: Vec<u64>) -> Vec<u64> {
+    let mut changed = changed.into_iter();
+    let count = |change: &BulkWrite<'_>| {
+        if change.rows.is_empty() {
+            0
+        } else {
+            changed.next().unwrap_or(0)
+        }
+    };
+    changes.iter().map(count).collect()
 }
 
 /// Returns the index of the input row that a result row belongs to. Servers number the input rows from 1.

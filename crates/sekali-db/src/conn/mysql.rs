@@ -15,6 +15,9 @@ use sqlx::{AssertSqlSafe, Either, Executor as _, MySql, MySqlConnection, SqlSafe
 use super::many::inserted_ids;
 use super::{Row, Value};
 use crate::error::DbError;
+use crate::network::CommitMode;
+use crate::network::driver::Session;
+use crate::network::mysql::{closing, opening};
 use crate::rows::{BulkWrite, Insert, Kind, Rows, fill_placeholders};
 
 mod literal;
@@ -236,6 +239,38 @@ pub(crate) async fn run_several(
         }
     }
     Ok(all)
+}
+
+/// Runs inserts as a transaction of one packet, and returns the id that each one generated.
+pub(super) async fn commit_at_once(
+    db: &mut MySqlConnection,
+    session: &Session,
+    inserts: &[(&str, Vec<Value<'_>>)],
+) -> Result<Vec<i64>, DbError> {
+    let mut text = opening(session, CommitMode::Plain);
+    let before = text.split(';').count();
+    for (sql, values) in inserts {
+        text.push(';');
+        text.push_str(&literal::rendered(sql, values));
+    }
+    text.push(';');
+    text.push_str(&closing(session, CommitMode::Plain, "COMMIT"));
+    let ended = match run_several(db, vec![text]).await {
+        Ok(ended) => ended,
+        Err(error) => {
+            let rollback = script(db, &closing(session, CommitMode::Plain, "rollback")).await;
+            // This kind of error closes the connection, on which the transaction may still be open.
+            rollback.map_err(|_| sqlx::Error::Io(std::io::Error::other(error.to_string())))?;
+            return Err(error);
+        }
+    };
+    let id = |ended: &StatementResult| i64::try_from(ended.first_id).unwrap_or_default();
+    Ok(ended
+        .iter()
+        .skip(before)
+        .take(inserts.len())
+        .map(id)
+        .collect())
 }
 
 /// Returns whether the error reports a missing savepoint.

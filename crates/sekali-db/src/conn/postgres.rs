@@ -163,6 +163,15 @@ pub(super) async fn change_all(
         let changed = execute_all(db, &change.texts().postgres, kinds, &change.rows);
         return Ok(vec![changed.await?]);
     }
+    change_together(db, changes, None).await
+}
+
+/// Works like [`change_all`]. If `last_id` names a column, the last write yields its value instead of a count.
+pub(super) async fn change_together(
+    db: &mut PgConnection,
+    changes: &[&BulkWrite<'_>],
+    last_id: Option<&str>,
+) -> Result<Vec<u64>, DbError> {
     let binding = Binding::for_len(
         changes
             .iter()
@@ -170,7 +179,7 @@ pub(super) async fn change_all(
             .max()
             .unwrap_or(0),
     );
-    let query = sqlx::query(AssertSqlSafe(combine_writes(changes, binding)));
+    let query = sqlx::query(AssertSqlSafe(combine_writes(changes, binding, last_id)));
     let query = changes.iter().fold(query, |query, change| {
         with_rows(query, change.kinds().into_iter(), &change.rows, binding)
     });

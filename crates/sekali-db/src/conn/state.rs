@@ -6,6 +6,7 @@ use std::time::Instant;
 use sekali_model::clock::Clock;
 
 use crate::error::DbError;
+use crate::network::driver::Session;
 use crate::statement_batch::SessionFunctions;
 
 /// The clock, statement deadline and session functions of a server connection.
@@ -21,6 +22,8 @@ pub struct ConnectionState<'c> {
     pub(crate) functions: &'c SessionFunctions,
     /// The epoch of table definitions in which the statements of a pooled connection were prepared.
     pub(crate) prepared_in: Option<&'c AtomicU64>,
+    /// The settings of a pooled connection.
+    pub(super) session: Option<&'c Session>,
 }
 
 impl<'c> ConnectionState<'c> {
@@ -31,12 +34,14 @@ impl<'c> ConnectionState<'c> {
             now,
             functions,
             prepared_in: None,
+            session: None,
         }
     }
 
-    pub(crate) fn prepared_in(self, epoch: &'c AtomicU64) -> Self {
+    pub(crate) fn pooled(self, session: &'c Session, epoch: &'c AtomicU64) -> Self {
         Self {
             prepared_in: Some(epoch),
+            session: Some(session),
             ..self
         }
     }

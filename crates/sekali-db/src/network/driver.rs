@@ -27,6 +27,17 @@ pub(crate) struct Session {
     pub(crate) is_pooled: bool,
     /// The durability that the server must provide.
     pub(crate) durability: Durability,
+    /// What the connection's own server is. After a fail-over, that may differ between the connections of a pool.
+    pub(crate) server: ServerTraits,
+}
+
+/// What a MySQL server does to transactions by itself. The default assumes the worst.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ServerTraits {
+    /// Whether it is no member of a cluster, so that it rolls nothing back without an error.
+    pub(crate) is_alone: bool,
+    /// Whether it ends an idle transaction without ending idle connections too, as MariaDB does.
+    pub(crate) ends_idle_transactions: bool,
 }
 
 /// A networked database.
@@ -68,7 +79,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         std::future::ready(Ok(()))
     }
 
-    /// Begins a transaction in one round trip. For [`CommitMode::Atomic`], returns the server's time in milliseconds
+    /// Begins a transaction in one round trip. Except for [`CommitMode::Autocommit`], returns the server's time in milliseconds
     /// UTC.
     fn begin(
         db: &mut Self::Connection,
@@ -81,12 +92,14 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     fn commit(
         db: &mut Self::Connection,
         session: &Session,
+        mode: CommitMode,
     ) -> impl Future<Output = std::result::Result<(), DbError>> + Send;
 
     /// Rolls back the open transaction.
     fn roll_back(
         db: &mut Self::Connection,
         session: &Session,
+        mode: CommitMode,
     ) -> impl Future<Output = sqlx::Result<()>> + Send;
 
     /// Ends another session.

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 
 use sekali_model::warning::{Warning, WarningCode};
 
+use super::driver::ServerTraits;
 use crate::{Safeguard, StoreSettings};
 
 /// Reads PostgreSQL's durability settings, as rows of name and value.
@@ -14,7 +15,8 @@ pub(super) const POSTGRES: &str = "select name, coalesce(current_setting(name, t
 
 /// The same for MySQL and MariaDB. A variable that the server does not have gives no row.
 pub(super) const MYSQL: &str = "show global variables where variable_name in ('innodb_flush_log_at_trx_commit', \
-    'innodb_doublewrite', 'log_bin', 'sync_binlog', 'binlog_format', 'binlog_storage_engine', 'max_allowed_packet')";
+    'innodb_doublewrite', 'log_bin', 'sync_binlog', 'binlog_format', 'binlog_storage_engine', 'max_allowed_packet', \
+    'wsrep_on', 'group_replication_group_name', 'idle_transaction_timeout')";
 
 /// A server's settings by name.
 pub(crate) struct ServerSettings(pub(super) HashMap<String, String>);
@@ -28,6 +30,15 @@ impl ServerSettings {
         values
             .iter()
             .any(|value| self.get(name).eq_ignore_ascii_case(value))
+    }
+
+    /// Returns what the settings show about the server's transactions.
+    pub(super) fn traits(&self) -> ServerTraits {
+        ServerTraits {
+            is_alone: !self.is("wsrep_on", &["on", "1"])
+                && self.get("group_replication_group_name").is_empty(),
+            ends_idle_transactions: self.0.contains_key("idle_transaction_timeout"),
+        }
     }
 
     /// Lists the safeguards that are switched off although the server needs them.

@@ -90,7 +90,7 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
             // A concurrent index build waits for all open transactions, however long they take.
             drop_invalid_indexes(db).await?;
             for statement in statements(sql) {
-                if statement.starts_with("alter table") {
+                if statement.contains("alter table") {
                     alter_with_retries(db, statement).await?
                 } else {
                     db.execute(sqlx::raw_sql(statement)).await.map(drop)?

@@ -1,9 +1,9 @@
 //! The [`Driver`] for MySQL and MariaDB.
 //!
-//! The server may silently roll back a transaction. A Galera member does so if another member's commit conflicts with
-//! it between two statements of one packet. The remaining statements would then autocommit without the first half. To
-//! prevent this, autocommit is off during a transaction, and the commit requires the savepoint that was set at its
-//! start.
+//! A transaction may end without an error. A user's statement can commit it. A Galera member rolls it back if another
+//! member's commit conflicts with it between two statements of one packet. The remaining statements would then autocommit
+//! without the first half. To prevent this, autocommit is off during a transaction, and the commit requires the savepoint
+//! that was set at its start. A [plain](CommitMode::Plain) transaction has neither risk, and saves those statements.
 
 use std::time::Duration;
 
@@ -16,16 +16,38 @@ use super::{CommitMode, migrate};
 use crate::conn::{Conn, ConnectionState, lacks_savepoint, script};
 use crate::error::{DbError, Result};
 
-const BEGIN: &str = concat!(
-    savepoint!(),
-    "; select cast(unix_timestamp(now(3)) * 1000 as signed)"
-);
-const COMMIT: &str = concat!(
-    "release ",
-    savepoint!(),
-    "; COMMIT; set autocommit = 1, wait_timeout = default"
-);
-const ROLLBACK: &str = "rollback; set autocommit = 1, wait_timeout = default";
+const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
+
+/// Returns the statements that begin a transaction.
+///
+/// MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would close
+/// the connection in every pause between deliveries.
+pub(crate) fn opening(session: &Session, mode: CommitMode) -> String {
+    let idle = whole_seconds(session.idle);
+    match mode {
+        CommitMode::Plain if session.server.ends_idle_transactions => {
+            "start transaction".to_owned()
+        }
+        CommitMode::Plain => format!("set wait_timeout = {idle}; start transaction"),
+        CommitMode::Atomic | CommitMode::Autocommit => {
+            format!(
+                "set autocommit = 0, wait_timeout = {idle}; {}",
+                savepoint!()
+            )
+        }
+    }
+}
+
+/// Returns the statements that end a transaction with `end`, and undo the settings of [`opening`].
+pub(crate) fn closing(session: &Session, mode: CommitMode, end: &str) -> String {
+    match mode {
+        CommitMode::Plain if session.server.ends_idle_transactions => end.to_owned(),
+        CommitMode::Plain => format!("{end}; set wait_timeout = default"),
+        CommitMode::Atomic | CommitMode::Autocommit => {
+            format!("{end}; set autocommit = 1, wait_timeout = default")
+        }
+    }
+}
 
 impl Driver for MySql {
     type Shared = ();
@@ -75,28 +97,38 @@ impl Driver for MySql {
     async fn begin(
         db: &mut MySqlConnection,
         session: &Session,
-        _: CommitMode,
+        mode: CommitMode,
         _: Duration,
     ) -> sqlx::Result<Option<i64>> {
-        // MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would
-        // close the connection in every pause between deliveries.
-        let sql = format!(
-            "set autocommit = 0, wait_timeout = {}; {BEGIN}",
-            whole_seconds(session.idle)
-        );
+        let sql = format!("{}; {NOW}", opening(session, mode));
         let begun = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
         begun.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
     }
 
-    async fn commit(db: &mut MySqlConnection, _: &Session) -> Result<(), DbError> {
-        match script(db, COMMIT).await {
+    async fn commit(
+        db: &mut MySqlConnection,
+        session: &Session,
+        mode: CommitMode,
+    ) -> Result<(), DbError> {
+        let commit = match mode {
+            CommitMode::Plain => "COMMIT",
+            CommitMode::Atomic | CommitMode::Autocommit => {
+                concat!("release ", savepoint!(), "; COMMIT")
+            }
+        };
+        match script(db, &closing(session, mode, commit)).await {
             Err(error) if lacks_savepoint(&error) => Err(DbError::Broken),
             done => done,
         }
     }
 
-    async fn roll_back(db: &mut MySqlConnection, _: &Session) -> sqlx::Result<()> {
-        db.execute(sqlx::raw_sql(ROLLBACK)).await.map(drop)
+    async fn roll_back(
+        db: &mut MySqlConnection,
+        session: &Session,
+        mode: CommitMode,
+    ) -> sqlx::Result<()> {
+        let sql = AssertSqlSafe(closing(session, mode, "rollback"));
+        db.execute(sqlx::raw_sql(sql)).await.map(drop)
     }
 
     async fn end_session(db: &mut MySqlConnection, backend: i64) -> sqlx::Result<()> {

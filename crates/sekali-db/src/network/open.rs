@@ -8,7 +8,7 @@ use std::time::Duration;
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection as _;
 
-use super::driver::{Driver, Session};
+use super::driver::{Driver, ServerTraits, Session};
 use super::durability::Durability;
 use super::pool::ConnectionPool;
 use super::reach::{Connected, reach};
@@ -57,6 +57,7 @@ impl<DB: Driver> NetworkStore<DB> {
             is_admission: true,
             is_pooled,
             durability: Durability::from(settings),
+            server: ServerTraits::default(),
         };
         let normal = Session {
             // One session of a frozen node may be waiting for another of its sessions. It must give up before the
@@ -86,6 +87,7 @@ impl<DB: Driver> NetworkStore<DB> {
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),
             warnings,
+            is_cluster: !server.traits().is_alone,
             max_packet: server.get("max_allowed_packet").parse().ok(),
         })
     }

@@ -12,7 +12,7 @@ use sqlx::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::driver::{Driver, Options, Session};
+use super::driver::{Driver, Options, ServerTraits, Session};
 use super::reach::connect;
 use crate::error::DbError;
 use crate::statement_batch::SessionFunctions;
@@ -51,6 +51,7 @@ struct OpenConnection<DB: Driver> {
     /// The server's id for the session. `None` behind a transaction pooler, because the id would soon belong to another
     /// client.
     backend: Option<i64>,
+    server: ServerTraits,
     functions: SessionFunctions,
     /// The epoch of table definitions in which its statements were prepared.
     prepared_in: Arc<AtomicU64>,
@@ -157,6 +158,7 @@ impl<DB: Driver> ConnectionPool<DB> {
         Ok(OpenConnection {
             db,
             backend,
+            server: server.traits(),
             functions: SessionFunctions::default(),
             prepared_in: Arc::default(),
             opened_at: now,
@@ -185,6 +187,10 @@ impl<DB: Driver> PooledConnection<DB> {
         } else {
             Ok(self.open.db.ping().await?)
         }
+    }
+
+    pub(super) fn server(&self) -> ServerTraits {
+        self.open.server
     }
 
     pub(super) fn backend(&self) -> Option<i64> {

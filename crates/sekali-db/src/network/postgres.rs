@@ -107,7 +107,7 @@ impl Driver for Postgres {
             "begin".to_owned()
         };
         match mode {
-            CommitMode::Atomic => {
+            CommitMode::Atomic | CommitMode::Plain => {
                 let begun = db
                     .fetch_all(sqlx::raw_sql(AssertSqlSafe(format!(
                         "{begin}; {TRANSACTION_ID_AND_TIME}"
@@ -125,11 +125,19 @@ impl Driver for Postgres {
         }
     }
 
-    async fn commit(db: &mut PgConnection, session: &Session) -> Result<(), DbError> {
+    async fn commit(
+        db: &mut PgConnection,
+        session: &Session,
+        _: CommitMode,
+    ) -> Result<(), DbError> {
         Ok(end(db, session, "COMMIT").await?)
     }
 
-    async fn roll_back(db: &mut PgConnection, session: &Session) -> sqlx::Result<()> {
+    async fn roll_back(
+        db: &mut PgConnection,
+        session: &Session,
+        _: CommitMode,
+    ) -> sqlx::Result<()> {
         end(db, session, "rollback").await
     }
 

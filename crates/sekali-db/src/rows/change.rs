@@ -71,8 +71,12 @@ impl<'v> BulkWrite<'v> {
 }
 
 /// Combines bulk writes into one PostgreSQL statement that returns how many rows each one changed. All of them see the
-/// same snapshot, and no two may change the same row.
-pub(crate) fn combine_writes(changes: &[&BulkWrite<'_>], binding: Binding) -> String {
+/// same snapshot, and no two may change the same row. If `last_id` names a column, the last write yields that instead.
+pub(crate) fn combine_writes(
+    changes: &[&BulkWrite<'_>],
+    binding: Binding,
+    last_id: Option<&str>,
+) -> String {
     let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
     for (index, change) in changes.iter().enumerate() {
         let text = renumbered(change.texts().postgres.get(binding), values);
@@ -83,7 +87,11 @@ pub(crate) fn combine_writes(changes: &[&BulkWrite<'_>], binding: Binding) -> St
             " returning 1"
         };
         parts.push(format!("w{index} as ({text}{returning})"));
-        counts.push(format!("(select count(*) from w{index})"));
+        let result = last_id.filter(|_| index + 1 == changes.len());
+        counts.push(format!(
+            "(select {} from w{index})",
+            result.unwrap_or("count(*)")
+        ));
     }
     format!("with {} select {}", parts.join(", "), counts.join(", "))
 }

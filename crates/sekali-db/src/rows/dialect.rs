@@ -68,7 +68,6 @@ impl Binding {
 
     /// Returns the rows as a table expression. If `is_numbered`, a last column numbers them from 1.
     pub(super) fn rows(self, kinds: impl Iterator<Item = Kind>, is_numbered: bool) -> String {
-        let brackets = if self == Self::Arrays { "[]" } else { "" };
         let parameters: Vec<String> = kinds
             .zip(1..)
             .map(|(kind, number)| {
@@ -77,7 +76,12 @@ impl Binding {
                     Kind::Text | Kind::Key => "text",
                     Kind::Bytes => "bytea",
                 };
-                format!("${number}::{name}{brackets}")
+                match self {
+                    // The `select` hides the length. The server would otherwise plan a query again for each short array.
+                    Self::Arrays if is_numbered && number == 1 => format!("(select $1::{name}[])"),
+                    Self::Arrays => format!("${number}::{name}[]"),
+                    Self::Values => format!("${number}::{name}"),
+                }
             })
             .collect();
         let parameters = parameters.join(", ");

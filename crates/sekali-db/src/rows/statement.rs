@@ -83,10 +83,15 @@ impl Insert {
         self
     }
 
+    /// Returns the name of the column that the database generates.
+    pub(crate) fn id(&self) -> &'static str {
+        self.returning.split(',').next().unwrap_or_default()
+    }
+
     /// Returns the MySQL query for the rows that the preceding insert created. It scans from the first new id.
     pub(crate) fn new_rows(&self) -> String {
         let (returning, table, marker) = (self.returning, self.table, self.marker);
-        let number = returning.split(',').next().unwrap_or_default();
+        let number = self.id();
         format!(
             "select {returning} from {table} where {number} >= last_insert_id() and {marker} = ? limit ?"
         )

@@ -6,7 +6,7 @@ use sqlx::{MySql, Postgres};
 
 use crate::direct::DriverConnection;
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::network::driver::{Driver, Session};
+use crate::network::driver::{Driver, ServerTraits, Session};
 use crate::network::durability::Durability;
 use crate::{Database, DirectConnection, StoreSettings};
 
@@ -26,6 +26,7 @@ pub(super) async fn connect(database: &Database) -> Result<DirectConnection> {
         is_admission: false,
         is_pooled: false,
         durability: Durability::from(&settings),
+        server: ServerTraits::default(),
     };
     let mut connection = DirectConnection::open(database).await?;
     match (&mut connection.driver, database) {

@@ -21,10 +21,11 @@ pub(crate) fn epoch() -> u64 {
     EPOCH.load(Ordering::Acquire)
 }
 
-/// Any change to a column writes a new version of its row in `pg_attribute`.
+/// Any change to a column writes a new version of its row in `pg_attribute`. The inner `select` hides how short the list is.
+/// Otherwise the server would plan the query again each time, which takes five times as long as running it.
 const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, ',' order by a.attnum) from pg_attribute a \
     where a.attrelid = to_regclass(t.name) and a.attnum > 0) \
-    from unnest(string_to_array(?, ' ')) with ordinality t (name, place) order by t.place";
+    from unnest(string_to_array((select ?::text), ' ')) with ordinality t (name, place) order by t.place";
 
 /// The last known signatures of tables.
 #[derive(Debug, Default)]

@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use sekali_db::Compression;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{Delivery, Receipt, Rejected};
 use sekali_model::in_flight::InFlight;
@@ -14,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::queue::claims::QueueConsumer;
-use crate::store::Grants;
+use crate::store::{Grants, payloads};
 
 mod batch;
 mod rejected;
@@ -26,6 +27,7 @@ pub struct Admission {
     rejected: mpsc::Sender<Rejected>,
     overflow: Arc<rejected::Overflow>,
     releaser: batch::LeaseReleaser,
+    compression: Compression,
 }
 
 /// Releases the leases in a request's receipts if the request is cancelled before it reads them.
@@ -70,12 +72,12 @@ impl Admission {
         let releaser = batch::LeaseReleaser(Arc::new(claims.clone()));
         let batches = batch::BatchWriter {
             releaser: releaser.clone(),
-            // Its one statement reads the marks of erasures.
-            has_fast_path: store.has_native_statements() && grants.erasures,
+            // It reads the marks of erasures.
+            has_fast_path: grants.erasures,
             claims,
             in_flight: InFlight::default(),
         };
-        let supervisor = store.supervisor().clone();
+        let (supervisor, compression) = (store.supervisor().clone(), store.compression());
         let rows = rejected::RejectionWriter::new(
             store,
             limits.rejected_rows_per_minute,
@@ -105,6 +107,7 @@ impl Admission {
                 rejected,
                 overflow,
                 releaser,
+                compression,
             },
             AdmissionTasks { tasks },
         )
@@ -120,9 +123,13 @@ impl Admission {
     ///
     /// If one cannot be stored, all fail, and the sender repeats the whole request. If two have the same id, the second
     /// is treated as if it had come in a later request.
-    pub(crate) async fn submit_all(&self, deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
+    pub(crate) async fn submit_all(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         if deliveries.is_empty() {
             return Ok(Vec::new());
+        }
+        // Here it runs on the request's own task, and delays no commit.
+        for delivery in &mut deliveries {
+            payloads::compress(&mut delivery.event, self.compression);
         }
         let (answer, receipts) = oneshot::channel();
         self.queue

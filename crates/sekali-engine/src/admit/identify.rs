@@ -283,6 +283,7 @@ fn map_event(
         event_id: event_id.clone(),
     };
     Ok(NewEvent {
+        zstd_body: None,
         scope: found.scope.take().unwrap_or_default(),
         event_id,
         event_type,

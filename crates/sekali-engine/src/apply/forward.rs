@@ -8,23 +8,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
-use sekali_db::{Conn, Transaction};
+use sekali_db::Transaction as _;
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 
-use super::placement::Compared;
 use super::prepare::Prepared;
 use super::worker::Worker;
 use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
 use crate::store::{Leases, StoreAnswers};
 
 mod handlers;
+mod order;
 
 /// The answer for the sender, and a summary of the handlers that ran.
 type Forwarded = (StoredAnswer, Option<String>);
 
 /// The maximum number of concurrent forwards per claim.
-pub(super) const MAX_CONCURRENT_FORWARDS: u32 = 8;
+const MAX_CONCURRENT_FORWARDS: u32 = 8;
 
 impl Worker {
     /// Forwards events and returns those that got a final answer.
@@ -50,7 +50,7 @@ impl Worker {
             .collect()
             .await;
         let sources = sources[..results.len()].iter().map(|id| &**id);
-        scheduler.record_cost(sources.clone(), began.elapsed());
+        scheduler.record_forward_cost(sources.clone(), began.elapsed());
         scheduler.charge_time(sources, began.elapsed());
         let mut answered = Vec::with_capacity(results.len());
         for result in results {
@@ -61,12 +61,11 @@ impl Worker {
                 }
             }
         }
-        self.store_answers(&answered).await;
         answered
     }
 
     /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
-    async fn store_answers(&self, events: &[Prepared]) {
+    pub(super) async fn store_answers(&self, events: &[Prepared]) {
         let answers: BTreeMap<_, _> = events
             .iter()
             .filter(|prepared| !prepared.plans.is_empty())
@@ -109,6 +108,8 @@ impl Worker {
             return Ok(prepared);
         };
         let (event, began) = (Arc::new(prepared.clone()), Instant::now());
+        let groups = self.forward_groups.get(&source.id);
+        let _call = groups.map(|groups| groups.calls.enter(1));
         let result = match (&self.forwarder, forward.app()) {
             (Some(forwarder), Some(app)) => self.call_handlers(event, app, &**forwarder).await,
             (Some(forwarder), None) => self.call_plain(event, forward, payload, &**forwarder).await,
@@ -146,11 +147,9 @@ impl Worker {
         let is_stale = event.position.is_placed()
             && !event.entity_id.is_empty()
             && self
-                .claims
-                .store
-                .read(IsLate(prepared.clone()))
+                .order_forward(&prepared)
                 .await
-                .unwrap_or(false);
+                .is_ok_and(|order| order.is_late);
         let answer = match forward.call(event, (&headers, body), is_stale, self.clock.now_ms()) {
             Ok(call) => forwarder.call(call).await,
             Err(problem) => Err(problem),
@@ -159,17 +158,5 @@ impl Worker {
             judge(answer, &forward.final_answers, self.clock.now_ms())?,
             None,
         ))
-    }
-}
-
-/// Reads whether a newer event of the entity was already applied.
-struct IsLate(Arc<Prepared>);
-
-impl Transaction for IsLate {
-    type Output = bool;
-    const STEP: &'static str = "compare an event before it is forwarded";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> sekali_db::error::Result<bool> {
-        Ok(Compared::read(conn, &self.0).await?.comparison.is_late())
     }
 }

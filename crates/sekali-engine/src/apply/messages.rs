@@ -12,7 +12,10 @@ use sha2::{Digest as _, Sha256};
 use super::placement::{Occasion, Placing, forced_replay};
 use super::prepare::{Prepared, is_first_attempt, prepare_stored};
 use crate::sources::effect::{Effect, PlannedMessage};
-use crate::store::{EventSummary, NewMessage, PastAttempt, has_message, read_attempts};
+use crate::store::{
+    EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
+    read_attempts,
+};
 
 /// A message that is not yet in the outbox.
 pub(super) struct PendingMessage<'e> {
@@ -121,6 +124,43 @@ impl<'e> Messages<'e> {
         pending.chain(raised).collect()
     }
 
+    /// Returns a destination's messages as the relay would read them, given their [`Self::rows`].
+    ///
+    /// Returns `None` if the relay has to read them itself: to find a predecessor, or a raised event as it is stored.
+    pub(super) fn for_relay(
+        &self,
+        destination: &str,
+        rows: &[NewMessage<'_>],
+        written: &WrittenMessages<'_>,
+    ) -> Option<Vec<LeasedMessage>> {
+        let mut messages = Vec::new();
+        for (index, row) in rows.iter().enumerate() {
+            if row.destination != destination {
+                continue;
+            }
+            let (pending, _) = self
+                .pending
+                .get(index)
+                .filter(|_| row.order_key.is_none())?;
+            let Prepared {
+                event,
+                body,
+                remapped,
+                ..
+            } = pending.prepared;
+            messages.extend(
+                written
+                    .leased(index, row, event, body)
+                    .map(|message| LeasedMessage {
+                        // Planning gave such an event the time of its arrival.
+                        occurred_at: message.occurred_at.filter(|_| !remapped.is_untimed),
+                        ..message
+                    }),
+            );
+        }
+        Some(messages)
+    }
+
     /// Describes each message that could not be built, for the log.
     pub(super) fn problems(&self) -> Vec<String> {
         let describe = |(message, _): &(PendingMessage<'_>, _)| {
@@ -152,7 +192,10 @@ impl<'e> PendingMessage<'e> {
     fn row(&self, placed: Option<&'e Placed>, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
         let (event, planned) = (&self.prepared.event, self.planned);
         let entity = event.entity().filter(|_| in_order.contains(&planned.to));
-        let len = planned.body.as_ref().map_or(self.prepared.len, Vec::len);
+        let len = planned
+            .body
+            .as_ref()
+            .map_or(self.prepared.body.len(), Vec::len);
         NewMessage {
             id: self.has_derived_id.then(|| self.derived_id()),
             destination: &planned.to,

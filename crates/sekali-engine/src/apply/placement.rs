@@ -68,16 +68,28 @@ impl Compared {
     /// Compares an event outside of its apply transaction, without locking or changing its entity.
     pub(super) async fn read(conn: &mut Conn<'_>, prepared: &Prepared) -> Result<Self> {
         let Some(key) = prepared.event.entity() else {
+            return Self::with(conn, prepared, None).await;
+        };
+        let state = read_entity(conn, &key).await?;
+        Self::with(conn, prepared, Some((&key, state))).await
+    }
+
+    /// Does the same with an entity that the caller has read.
+    pub(super) async fn with(
+        conn: &mut Conn<'_>,
+        prepared: &Prepared,
+        entity: Option<(&EntityKey, EntityState)>,
+    ) -> Result<Self> {
+        let Some((key, mut state)) = entity else {
             return Ok(Self {
                 last: None,
                 last_reset: None,
                 comparison: Comparison::NEWER,
             });
         };
-        let mut state = read_entity(conn, &key).await?;
-        inherit(conn, prepared, &key, &mut state).await?;
+        inherit(conn, prepared, key, &mut state).await?;
         let last_reset = state.origins().epoch;
-        let comparison = compare_with_entity(conn, prepared, (&key, &state), last_reset).await?;
+        let comparison = compare_with_entity(conn, prepared, (key, &state), last_reset).await?;
         Ok(Self {
             last: state.position,
             last_reset,

@@ -49,8 +49,8 @@ pub(super) struct Prepared {
     pub(super) payload: Option<(HeaderMap, Bytes)>,
     /// Its place in the sender's own sequence, if an application's handlers need that.
     pub(super) sequence: Option<SequenceValue>,
-    /// The body's length in bytes.
-    pub(super) len: usize,
+    /// Its raw body.
+    pub(super) body: Bytes,
     /// The answer of the application or route.
     pub(super) answer: Option<StoredAnswer>,
     /// Says which of the application's handlers the forward ran.
@@ -169,7 +169,6 @@ fn prepare_for(
         return fail(event, Reason::AttemptsExhausted);
     }
     let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
-    let len = body.len();
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
@@ -188,8 +187,8 @@ fn prepare_for(
         payload: (source.needs_raw_payload()
             && event.allowed_effects == AllowedEffects::All
             && excluded.is_none())
-        .then_some((headers, body)),
-        len,
+        .then(|| (headers, body.clone())),
+        body,
         answer: None,
         handlers_summary: None,
         took: Duration::ZERO,

@@ -16,7 +16,6 @@ use sekali_model::reason::Reason;
 
 use super::batch::BatchOptions;
 use super::fit::RefreshTables;
-use super::forward::MAX_CONCURRENT_FORWARDS;
 use super::outcome::EventOutcome;
 use super::prepare::{Prepared, source_of};
 use super::schedule::{Round, Schedule};
@@ -24,7 +23,7 @@ use super::transaction::{Applied, Apply};
 use super::waiting::NoteWaiting;
 use super::worker::{Worker, settled};
 use super::writes::{blame_deferred_constraint, time_limit};
-use crate::queue::claims::{ERROR_BACKOFF, held};
+use crate::queue::claims::{ERROR_BACKOFF, RelayHandover, held};
 use crate::queue::wake::Wake;
 use crate::sources::effect::{Effect, Plan};
 use crate::store::{Leases, ReadLeasedEvents};
@@ -70,10 +69,13 @@ impl Worker {
             let result = self.run_round(events, &round, leases).await;
             let took = began.elapsed();
             match RoundOutcome::of(result, &round) {
-                RoundOutcome::Applied(applied) => {
+                RoundOutcome::Applied(mut applied) => {
                     let finished = applied.done.len() + applied.rolled_back.len();
                     let attempted = &batch[..finished];
-                    self.record_cost(attempted, applied.took + forward_time(attempted));
+                    self.record_cost(attempted, applied.took);
+                    for handed in applied.handed.drain(..) {
+                        handed.reservation.hand_over(handed.chunk, handed.messages);
+                    }
                     self.finish(events, round.range, &applied, leases).await;
                     schedule.advance(finished, applied.took);
                 }
@@ -250,6 +252,8 @@ impl Worker {
                 rows,
             ),
             in_order: self.in_order.clone(),
+            relay: self.relay.clone(),
+            created_at: Instant::now(),
         }
     }
 
@@ -299,6 +303,7 @@ impl Worker {
             self.claims.wake.announce_scheduled();
         }
         if applied.has_messages {
+            self.relay.iter().for_each(RelayHandover::note_queued);
             self.delivery_wakes.iter().for_each(Wake::announce);
         }
         self.report(events, &applied.done);
@@ -373,10 +378,4 @@ fn is_caused_by_statement(error: &Error) -> bool {
         }
         _ => false,
     }
-}
-
-/// Estimates the elapsed time of the events' forwards, which ran concurrently.
-fn forward_time(events: &[Prepared]) -> Duration {
-    let total: Duration = events.iter().map(|prepared| prepared.took).sum();
-    total / MAX_CONCURRENT_FORWARDS
 }

@@ -178,7 +178,7 @@ impl Worker {
             // The semaphore is never closed.
             let slot = slots.clone().acquire_owned().await;
             let max_len = if has_forward {
-                // One slow forward must not delay the answer to another request.
+                // One slow forward must not delay the answer to another request. They meet again in `forward_groups`.
                 1
             } else {
                 self.claims

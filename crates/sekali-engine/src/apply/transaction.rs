@@ -23,9 +23,10 @@ use super::order::{Ledger, Owners, targets};
 use super::outcome::{EventOutcome, RolledBack};
 use super::prepare::Prepared;
 use super::writes::APPLY_STEP;
+use crate::queue::claims::{RelayHandover, RelayReservation};
 use crate::sources::effect::Effect;
 use crate::sources::source::Sources;
-use crate::store::{AttemptResults, Leases, write_messages};
+use crate::store::{AttemptResults, LeasedMessage, Leases, write_messages};
 
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -51,6 +52,9 @@ pub(super) struct Apply {
     pub(super) longest_effect: Duration,
     /// The destinations that receive each entity's messages in order.
     pub(super) in_order: Arc<HashSet<Arc<str>>>,
+    pub(super) relay: Option<RelayHandover>,
+    /// A time before the transaction began.
+    pub(super) created_at: Instant,
 }
 
 /// The result of a committed transaction.
@@ -61,14 +65,23 @@ pub(super) struct Applied {
     pub(super) rolled_back: Vec<RolledBack>,
     /// The answers for synchronous senders, by `seq`.
     pub(super) answers: Vec<(i64, StoredAnswer)>,
-    /// Whether there are messages for the relay.
+    /// Whether there are messages for a relay to claim.
     pub(super) has_messages: bool,
+    /// The messages that go straight to the relay of this process.
+    pub(super) handed: Vec<HandedChunk>,
     /// Whether waiting events became due.
     pub(super) has_woken: bool,
     /// A description of each message that could not be built, for the log.
     pub(super) message_errors: Vec<String>,
     /// How long the effects took.
     pub(super) took: Duration,
+}
+
+/// The new messages for one destination, written under the relay's lease.
+pub(super) struct HandedChunk {
+    pub(super) reservation: RelayReservation,
+    pub(super) chunk: (i64, Vec<i64>),
+    pub(super) messages: Option<Vec<LeasedMessage>>,
 }
 
 impl Transaction for Apply {
@@ -84,6 +97,12 @@ impl Transaction for Apply {
     fn statement_timeout(&self) -> Duration {
         // The margin lets Sekali's own statements wait for a lock, however short the effects' limit is.
         self.longest_effect + OWN_STATEMENTS_TIMEOUT / 2
+    }
+
+    fn runs_only_own_statements(&self) -> bool {
+        let events = &self.events[self.range.clone()];
+        let mut effects = events.iter().flat_map(|prepared| &prepared.source.effects);
+        !self.options.uses_savepoints && !effects.any(Effect::runs_user_code)
     }
 
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
@@ -134,6 +153,14 @@ impl Transaction for Apply {
         }
         batch.flush(conn).await?;
         watch.confirm(conn, &tables, begun).await.step(Self::STEP)?;
+        self.record(conn, batch, now).await.map(Some)
+    }
+}
+
+impl Apply {
+    /// Writes the results of a batch whose effects have run.
+    async fn record(&self, conn: &mut Conn<'_>, batch: Batch<'_>, now: i64) -> Result<Applied> {
+        let events = &self.events[self.range.clone()];
         let done: HashSet<i64> = batch
             .done
             .iter()
@@ -142,10 +169,24 @@ impl Transaction for Apply {
         let answers = batch.answers();
         let encoded = encode_answers(&answers);
         let delivery_answers = batch.delivery_answers(&self.leases, &answers);
-        let messages = batch.messages.rows(&self.in_order);
-        let messages = write_messages(conn, &messages, now)
+        let rows = batch.messages.rows(&self.in_order);
+        let mut written = write_messages(conn, &rows, now)
             .await
             .map_err(blame_refused_message)?;
+        let (mut queued, mut reserved) = (Vec::new(), Vec::new());
+        for chunk in std::mem::take(&mut written.chunks) {
+            let (destination, seqs) = chunk.content();
+            let reserve =
+                |relay: &RelayHandover| relay.reserve(destination, seqs.len(), self.created_at);
+            match self.relay.as_ref().and_then(reserve) {
+                Some(reservation) => reserved.push((chunk, reservation)),
+                None => queued.push(chunk),
+            }
+        }
+        let leased: Vec<_> = reserved
+            .iter()
+            .map(|(chunk, reservation)| (chunk, &reservation.lease))
+            .collect();
         let indexed = batch.done.iter().filter(|_| self.indexes_row_keys);
         let row_keys: Vec<_> = indexed
             .flat_map(|done| events[done.index].row_keys())
@@ -154,7 +195,8 @@ impl Transaction for Apply {
             row_keys: &row_keys,
             kept: &encoded,
             answers: &delivery_answers,
-            messages: &messages,
+            messages: &queued,
+            handed: &leased,
             settlements: batch.unsettled().collect(),
             attempts: &batch.attempts,
             entities: Some(&batch.ledger.entities),
@@ -163,16 +205,28 @@ impl Transaction for Apply {
             left: &self.leases.remainders_after(|seq| done.contains(&seq)),
             until: now.saturating_add(self.lease_ms),
         };
-        results.write(conn, now).await?;
-        Ok(Some(Applied {
+        let ids = results.write(conn, now).await?;
+        let handed = reserved
+            .into_iter()
+            .zip(ids)
+            .map(|((chunk, reservation), id)| {
+                let (destination, seqs) = chunk.content();
+                HandedChunk {
+                    reservation,
+                    chunk: (id, seqs.to_vec()),
+                    messages: batch.messages.for_relay(destination, &rows, &written),
+                }
+            });
+        Ok(Applied {
+            handed: handed.collect(),
             answers,
-            has_messages: !messages.is_empty(),
+            has_messages: !queued.is_empty(),
             has_woken: batch.woken > 0,
             message_errors: batch.messages.problems(),
             took: batch.writes.took(),
             rolled_back: batch.rolled_back,
             done: batch.done,
-        }))
+        })
     }
 }
 

@@ -9,8 +9,9 @@ use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
 use super::fit::Fits;
+use super::forward_groups::AllForwardGroups;
 use super::order::Owners;
-use crate::queue::claims::QueueConsumer;
+use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::Wake;
 use crate::sources::forward::Forwarder;
 use crate::sources::source::Sources;
@@ -31,6 +32,10 @@ pub(crate) struct Worker {
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.
     pub(crate) delivery_wakes: Arc<[Wake]>,
+    /// Set if this process has a relay.
+    pub(crate) relay: Option<RelayHandover>,
+    /// The transactions that the forwards of each source share.
+    pub(crate) forward_groups: AllForwardGroups,
 }
 
 /// Starts the report of an attempt for the observer. The caller fills in the result.

@@ -1,6 +1,6 @@
 //! Decides whether a message is done, is retried, or becomes a dead letter.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sekali_model::error::Failure;
 use sekali_model::observer::DeliveryAttempt;
@@ -134,6 +134,7 @@ pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
         attempt: None,
         attempts: message.attempt - 1,
         duration_us: 0,
+        decided_at: Instant::now(),
         fence: None,
     }
 }

@@ -83,6 +83,9 @@ pub(super) fn outgoing(
     if message.attempt > i64::from(to.retry.max_attempts) {
         return Err(permanent(Reason::AttemptsExhausted));
     }
+    if message.is_damaged {
+        return Err(permanent(Reason::PayloadDamaged));
+    }
     let body = message
         .body
         .clone()

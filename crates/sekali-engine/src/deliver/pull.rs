@@ -83,7 +83,7 @@ impl Pull {
                 concurrency: None,
                 weight: 1,
                 least: 1,
-                cost: None,
+                forward_cost: Duration::ZERO,
             };
             let claims = QueueConsumer {
                 scheduler: FairScheduler::new(vec![settings], claims.limits, claims.limits.lease),

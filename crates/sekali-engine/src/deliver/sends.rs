@@ -53,6 +53,11 @@ impl<'a> InFlightSends<'a> {
         }
     }
 
+    /// Returns whether nothing is in flight.
+    pub(super) fn is_done(&self) -> bool {
+        self.tasks.is_empty()
+    }
+
     /// Waits for one result, and then for up to [`GATHER`] for more. A result that a successor waits for ends that
     /// wait at once. Returns `None` if nothing is in flight.
     pub(super) async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use sekali_db::error::{Error, Result};
 use sekali_db::{Store, Transaction};
 use sekali_model::error::chain;
-use sekali_model::event::ClaimedEvent;
 use sekali_model::limits::Limits;
 use sekali_model::observer::Observer;
 use tokio::sync::watch;
@@ -18,18 +17,20 @@ use tokio::sync::watch;
 use crate::queue::congestion::Congestion;
 use crate::queue::wake::Wake;
 use crate::store::{
-    Claim, FairShare, LeasedRows, Leases, Queue, ReadQueueBounds, ReleaseLeases, Renew,
+    Claim, FairShare, LeasedRows, Leases, Queue, ReadQueueBounds, ReleaseLeases, Renew, WorkerLease,
 };
 
 mod handover;
 mod low_water_mark;
 mod policy;
+mod relay_handover;
 mod scheduler;
 mod slots;
 mod source_queue;
 
-pub(crate) use handover::{IdleWorkers, Reservation};
+pub(crate) use handover::{HandedEvents, IdleWorkers, Reservation};
 pub(crate) use policy::CAUTIOUS_LEN;
+pub(crate) use relay_handover::{HandedMessages, RelayHandover, RelayReservation};
 pub(crate) use scheduler::FairScheduler;
 pub(crate) use slots::SlotGuard;
 pub(crate) use source_queue::SourceQueue;
@@ -46,7 +47,7 @@ pub(crate) struct Job {
     pub(crate) taken: Leases,
     pub(crate) holding: SlotGuard,
     /// The events, if admission handed them over. Otherwise they have to be read.
-    pub(crate) events: Option<Vec<ClaimedEvent>>,
+    pub(crate) events: Option<HandedEvents>,
 }
 
 /// The state that all workers of one queue share. Clones share it.
@@ -127,6 +128,13 @@ impl QueueConsumer {
             self.node,
             self.count.fetch_add(1, Ordering::Relaxed)
         )
+    }
+
+    fn new_lease(&self) -> WorkerLease {
+        WorkerLease {
+            token: self.new_token(),
+            ms: self.lease_ms(),
+        }
     }
 
     /// Leases due work, up to each source's fair share.

@@ -114,6 +114,16 @@ pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
 }
 
 impl Effect {
+    /// Returns whether it may run statements that a user wrote.
+    pub(crate) fn runs_user_code(&self) -> bool {
+        match self.action() {
+            EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Message(_) => false,
+            EffectAction::Statements(_)
+            | EffectAction::Transition(_)
+            | EffectAction::Handler(_) => true,
+        }
+    }
+
     /// Validates a definition and creates the effect. The caller prefixes the error with the effect's configuration
     /// path.
     pub(crate) fn from_definition(

@@ -100,6 +100,10 @@ impl Transaction for StoreAnswers {
         WORKER_TIMEOUT
     }
 
+    fn runs_only_own_statements(&self) -> bool {
+        true
+    }
+
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let mut rows = Rows::with_capacity(2, self.answers.len());
         for (seq, answer) in &self.answers {

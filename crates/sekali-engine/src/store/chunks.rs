@@ -70,6 +70,13 @@ pub(super) struct Lease<'l> {
 /// A new chunk with the text for its `seqs` column.
 pub(crate) struct EncodedChunk<'p>(pub(super) NewChunk<'p>, String);
 
+impl<'p> EncodedChunk<'p> {
+    /// Returns its source or destination, and the sequence numbers in it.
+    pub(crate) fn content(&self) -> (&'p str, &[i64]) {
+        (self.0.source, &self.0.seqs)
+    }
+}
+
 impl<'p> From<NewChunk<'p>> for EncodedChunk<'p> {
     fn from(chunk: NewChunk<'p>) -> Self {
         let seqs = format_seqs(&chunk.seqs);
@@ -100,14 +107,14 @@ impl ChunkTable {
         BulkWrite::insert(&self.new, rows)
     }
 
-    /// Runs the writes in `before`, then inserts a chunk that is already leased and returns its id.
+    /// Runs the writes in `before`, and inserts a chunk that is already leased. Returns their row counts and its id.
     pub(super) async fn queue_leased(
         &'static self,
         conn: &mut Conn<'_>,
         before: &[BulkWrite<'_>],
         chunk: &EncodedChunk<'_>,
         lease: &Lease<'_>,
-    ) -> Result<Option<i64>, DbError> {
+    ) -> Result<(Vec<u64>, Option<i64>), DbError> {
         let mut rows = Rows::with_capacity(7, 1);
         rows.push(row(chunk, Some(lease)));
         conn.insert_after(before, &self.new, rows).await
@@ -194,6 +201,7 @@ impl ChunkTable {
             )
             .await
             .step(STEP)?
+            .1
             .ok_or(Error::LostLease { seq: taken[0] })?;
         Ok((id, taken.to_vec()))
     }

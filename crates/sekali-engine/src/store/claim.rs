@@ -69,6 +69,10 @@ impl Transaction for Claim {
         WORKER_TIMEOUT
     }
 
+    fn runs_only_own_statements(&self) -> bool {
+        true
+    }
+
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Leases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut offers: Vec<Offer> = self.shares.iter().map(|_| Offer::default()).collect();

@@ -64,6 +64,7 @@ static MISSING: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
+static READ: Select = by_key();
 static LOCK: Select = by_key().locking();
 
 const fn by_key() -> Select {
@@ -110,11 +111,21 @@ pub async fn lock_entities(
 
 /// Reads an entity without locking or creating it.
 pub async fn read_entity(conn: &mut Conn<'_>, key: &EntityKey) -> Result<EntityState> {
-    static READ: Select = by_key();
     Ok(select(conn, &READ, std::slice::from_ref(key))
         .await?
         .remove(&0)
         .unwrap_or_default())
+}
+
+/// Reads entities without locking or creating them.
+pub(crate) async fn read_entities(
+    conn: &mut Conn<'_>,
+    keys: impl Iterator<Item = EntityKey>,
+) -> Result<BTreeMap<EntityKey, EntityState>> {
+    let keys: Vec<EntityKey> = keys.collect();
+    let mut found = select(conn, &READ, &keys).await?;
+    let state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
+    Ok(keys.into_iter().enumerate().map(state).collect())
 }
 
 async fn select(

@@ -19,7 +19,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
-use super::{deliveries, markers, positions, queue};
+use super::{deliveries, markers, payloads, positions, queue};
 
 mod erased;
 mod exceptions;
@@ -40,15 +40,24 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct Admit {
     /// The deliveries, in arrival order.
     pub deliveries: Arc<[Delivery]>,
-    /// Set if an idle worker takes the new events at once.
+    /// Set if an idle worker takes the new events at once. All deliveries are then due and have one source.
     pub lease: Option<WorkerLease>,
 }
 
-/// The lease of a worker that waits for a batch. All deliveries of that batch are due and have one source.
+/// The lease under which a new chunk is written, because a worker or the relay waits for it.
 #[derive(Clone)]
 pub struct WorkerLease {
     pub(crate) token: String,
     pub(crate) ms: i64,
+}
+
+impl WorkerLease {
+    pub(super) fn starting(&self, now_ms: i64) -> Lease<'_> {
+        Lease {
+            until: now_ms.saturating_add(self.ms),
+            token: &self.token,
+        }
+    }
 }
 
 /// The result of an admission.
@@ -68,6 +77,10 @@ impl Transaction for Admit {
 
     fn within(&self) -> Duration {
         ADMIT_TIMEOUT
+    }
+
+    fn runs_only_own_statements(&self) -> bool {
+        true
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -101,10 +114,7 @@ impl Transaction for Admit {
             .collect();
         name_problems(conn, all, &new).await?;
         let receipts = receipts(conn, all, order, &new, now).await?;
-        let lease = self.lease.as_ref().map(|lease| Lease {
-            until: now.saturating_add(lease.ms),
-            token: &lease.token,
-        });
+        let lease = self.lease.as_ref().map(|lease| lease.starting(now));
         let leased = write(conn, all, &new, &receipts, lease, now)
             .await
             .step(Self::STEP)?;
@@ -200,10 +210,10 @@ async fn write(
         deliveries::record(all.iter().zip(receipts)),
     ];
     if let (Some(lease), [chunk]) = (lease, &chunks[..]) {
-        return queue::EVENTS
+        let queued = queue::EVENTS
             .chunks
-            .queue_leased(conn, &changes, chunk, &lease)
-            .await;
+            .queue_leased(conn, &changes, chunk, &lease);
+        return Ok(queued.await?.1);
     }
     changes.push(queue::EVENTS.chunks.queue(&chunks));
     conn.change_all(&changes).await.map(|_| None)
@@ -411,25 +421,25 @@ static PAYLOADS: Insert = Insert::new(
     &[
         ("seq", Kind::Int),
         ("headers", Kind::Text),
-        ("body", Kind::Bytes),
         ("context", Kind::Text),
+        ("body", Kind::Bytes),
+        ("encoding", Kind::Key),
+        ("raw_bytes", Kind::Int),
     ],
     OnConflict::Fail,
 );
 
 fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
-    let mut rows = Rows::with_capacity(4, stored.len());
+    let mut rows = Rows::with_capacity(6, stored.len());
     for ((seq, delivery), headers) in stored.iter().zip(headers) {
         if erased::is_erased(delivery) {
             continue;
         }
-        let body = Value::Bytes(&delivery.event.body);
-        rows.push([
-            (*seq).into(),
-            Value::Text(headers),
-            body,
-            delivery.event.context.as_deref().into(),
-        ]);
+        let context = delivery.event.context.as_deref();
+        rows.push_both(
+            [(*seq).into(), Value::Text(headers), context.into()],
+            payloads::columns(&delivery.event),
+        );
     }
     BulkWrite::insert(&PAYLOADS, rows)
 }

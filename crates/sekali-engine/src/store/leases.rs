@@ -19,6 +19,7 @@ use sekali_model::reason::Status;
 use super::chunks::ChunkRemainder;
 use super::claim::WORKER_TIMEOUT;
 use super::markers;
+use super::payloads::StoredBody;
 
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
@@ -82,6 +83,31 @@ impl Leases {
     /// Takes the results collected for synchronous requests.
     pub(crate) fn take_answered(&self) -> HashMap<i64, Answered> {
         std::mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Joins the leases of synchronous requests, which all have the same token.
+    pub(crate) fn join_requests(all: Vec<Self>) -> Self {
+        let mut joint = Self::default();
+        for leases in all {
+            joint.token = leases.token;
+            joint.scheduled.extend(leases.scheduled);
+            joint.answers.extend(leases.answers);
+        }
+        joint
+    }
+
+    /// Takes over what has happened to a request's events under the `joint` leases.
+    pub(crate) fn follow(&mut self, joint: &Self) {
+        let mut answered = joint
+            .answered
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        for seq in &self.scheduled {
+            if let Some(result) = answered.remove(seq) {
+                self.note(*seq, || result);
+            }
+        }
+        self.scheduled.retain(|seq| joint.scheduled.contains(seq));
     }
 
     /// Returns the arrival time of the delivery that is waiting for event `seq`, if any.
@@ -258,7 +284,7 @@ static EVENTS: Select = Select::new(
     "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
      i.fingerprint, i.payload_hash, i.attempts, i.status_reason, i.bypass_equal, i.allowed_effects, i.key_form, \
-     i.traceparent, p.body, p.context, i.response",
+     i.traceparent, p.body, p.encoding, p.raw_bytes, p.context, i.response",
     "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
     "i.seq = {0}",
     &[Kind::Int],
@@ -365,9 +391,7 @@ fn claimed(
         key_form: markers::key_form(row.get("key_form")?, marked),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,
-        body: row
-            .get::<Option<Vec<u8>>>("body")?
-            .filter(|_| headers.is_some()),
+        body: StoredBody::read_bytes(row)?.filter(|_| headers.is_some()),
         headers: headers.unwrap_or_default(),
         context: row.get("context")?,
         private: Private::default(),

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
+use sekali_model::event::ClaimedEvent;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::placed::Placed;
 use sekali_model::reason::{Reason, Status};
@@ -19,6 +20,7 @@ use sekali_model::reason::{Reason, Status};
 use super::chunks::{EncodedChunk, NewChunk};
 use super::claim::WORKER_TIMEOUT;
 use super::leases::{LeasedRows, Leases, is_held, read_leased};
+use super::payloads::StoredBody;
 use super::queue::MESSAGES;
 
 mod settle;
@@ -79,16 +81,70 @@ static NEW: Insert = Insert::new(
 .returning("seq, nonce")
 .marked_by("lease_token");
 
-/// Inserts messages and returns their chunks, which the caller must queue.
+/// The result of [`write_messages`].
+#[derive(Default)]
+pub(crate) struct WrittenMessages<'m> {
+    /// The `seq` and nonce of each message.
+    rows: Vec<(Option<i64>, String)>,
+    /// One for each destination. The caller must queue them.
+    pub(crate) chunks: Vec<EncodedChunk<'m>>,
+}
+
+impl WrittenMessages<'_> {
+    /// Returns the message at `index` as its first attempt would read it, given its event as stored and that event's body.
+    pub(crate) fn leased(
+        &self,
+        index: usize,
+        message: &NewMessage<'_>,
+        event: &ClaimedEvent,
+        body: &Bytes,
+    ) -> Option<LeasedMessage> {
+        let (seq, nonce) = self.rows.get(index)?;
+        let seq = seq.filter(|_| message.problem.is_none())?;
+        Some(LeasedMessage {
+            seq,
+            id: message.id.clone().unwrap_or_else(|| random_id(seq, nonce)),
+            destination: message.destination.to_owned(),
+            order_key: message.order_key,
+            topic: message.topic.map(str::to_owned),
+            is_stale: message.is_stale,
+            attempt: 1,
+            token: None,
+            source: event.source.clone(),
+            scope: event.scope.clone(),
+            event_id: event.position.event_id.clone(),
+            event_type: event.event_type.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+            version: event.position.version,
+            occurred_at: event.position.occurred_at,
+            received_at: event.received_at,
+            traceparent: event.traceparent.clone(),
+            headers: event.headers.clone(),
+            body: Some(
+                message
+                    .body
+                    .map_or_else(|| body.clone(), Bytes::copy_from_slice),
+            ),
+            is_damaged: false,
+            is_transformed: message.body.is_some(),
+            placed: message.placed.cloned(),
+            waits_since: None,
+            before: None,
+        })
+    }
+}
+
+/// Inserts messages, and groups them into chunks.
 pub(crate) async fn write_messages<'m>(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'m>],
     now_ms: i64,
-) -> Result<Vec<EncodedChunk<'m>>> {
+) -> Result<WrittenMessages<'m>> {
     if messages.is_empty() {
-        return Ok(Vec::new());
+        return Ok(WrittenMessages::default());
     }
-    let mut seqs = Vec::with_capacity(messages.len());
+    let mut rows = Vec::with_capacity(messages.len());
     let mut rest = messages;
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -98,11 +154,11 @@ pub(crate) async fn write_messages<'m>(
         };
         let len = rest.iter().take_while(fits).count().max(1);
         let (first, others) = rest.split_at(len);
-        seqs.extend(insert(conn, first, now_ms).await?);
+        rows.extend(insert(conn, first, now_ms).await?);
         rest = others;
     }
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
-    for (message, seq) in messages.iter().zip(seqs) {
+    for (message, (seq, _)) in messages.iter().zip(&rows) {
         let Some(seq) = seq.filter(|_| message.problem.is_none()) else {
             continue;
         };
@@ -117,15 +173,16 @@ pub(crate) async fn write_messages<'m>(
         chunk.seqs.push(seq);
         chunk.bytes += message.bytes;
     }
-    Ok(chunks.into_values().map(EncodedChunk::from).collect())
+    let chunks = chunks.into_values().map(EncodedChunk::from).collect();
+    Ok(WrittenMessages { rows, chunks })
 }
 
-/// Inserts messages and returns the `seq` of each.
+/// Inserts messages and returns the `seq` and nonce of each.
 async fn insert(
     conn: &mut Conn<'_>,
     messages: &[NewMessage<'_>],
     now_ms: i64,
-) -> Result<Vec<Option<i64>>> {
+) -> Result<Vec<(Option<i64>, String)>> {
     let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
     let nonces: Vec<String> = messages
         .iter()
@@ -163,7 +220,11 @@ async fn insert(
             mark.as_deref().into(),
         ]);
     }
-    conn.insert_new(&NEW, 1, &rows).await.step("write messages")
+    let seqs = conn
+        .insert_new(&NEW, 1, &rows)
+        .await
+        .step("write messages")?;
+    Ok(seqs.into_iter().zip(nonces).collect())
 }
 
 /// Returns whether an event already has a message for a destination.
@@ -214,6 +275,8 @@ pub(crate) struct LeasedMessage {
     pub(crate) headers: String,
     /// `None` if the event's payload is no longer stored.
     pub(crate) body: Option<Bytes>,
+    /// Whether `body` is `None` because it cannot be decompressed.
+    pub(crate) is_damaged: bool,
     /// Whether `body` is the result of a transform.
     pub(crate) is_transformed: bool,
     /// Set if it was made for an application's handlers.
@@ -244,6 +307,7 @@ static HELD: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
+     case when o.body is null then p.encoding end as encoding, p.raw_bytes, \
      case when o.body is null then 0 else 1 end as is_transformed, o.sort_key, o.replayed_at, o.latest_only, \
      case when o.status_reason = 'waiting_for_row' then \
      (select max(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq) end as waits_since",
@@ -315,12 +379,21 @@ impl Transaction for ReadMessages {
 pub fn message_id(row: &NamedRow<'_>, seq: i64) -> Result<String, DbError> {
     match row.get("message_id")? {
         Some(id) => Ok(id),
-        None => Ok(format!("msg_{seq}_{}", row.get::<String>("nonce")?)),
+        None => Ok(random_id(seq, &row.get::<String>("nonce")?)),
     }
+}
+
+fn random_id(seq: i64, nonce: &str) -> String {
+    format!("msg_{seq}_{nonce}")
 }
 
 fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
     let seq = row.get("seq")?;
+    let (body, is_damaged) = match StoredBody::read(row)? {
+        Some(StoredBody::Raw(body)) => (Some(Bytes::from(body)), false),
+        Some(StoredBody::Damaged(_)) => (None, true),
+        None => (None, false),
+    };
     Ok(LeasedMessage {
         seq,
         id: message_id(row, seq)?,
@@ -342,7 +415,8 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
         received_at: row.get("received_at")?,
         traceparent: row.get("traceparent")?,
         headers: row.get::<Option<String>>("headers")?.unwrap_or_default(),
-        body: row.get::<Option<Vec<u8>>>("body")?.map(Bytes::from),
+        body,
+        is_damaged,
         is_transformed: row.get("is_transformed")?,
         placed: placed(row)?,
         waits_since: row.get("waits_since")?,

@@ -261,7 +261,7 @@ pub(crate) async fn deliver_again(
     now_ms: i64,
 ) -> Result<()> {
     let written = write_messages(conn, messages, now_ms).await?;
-    conn.change_all(&[outbox::queue(&written)])
+    conn.change_all(&[outbox::queue(&written.chunks)])
         .await
         .step("queue messages")?;
     let attempts: Vec<Attempt> = statuses

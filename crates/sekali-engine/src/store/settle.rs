@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Rows, Update};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::EntityKey;
@@ -18,10 +18,11 @@ use super::attempts::{self, Attempt};
 use super::chunks::{ChunkRemainder, EncodedChunk};
 use super::claim::WORKER_TIMEOUT;
 use super::entities::{self, EntityState};
+use super::inbox::WorkerLease;
 use super::origins::{self, ChangedOrigins};
 use super::outbox;
 use super::positions::{self, PositionRow, wake_followers};
-use super::queue::EVENTS;
+use super::queue::{EVENTS, MESSAGES};
 use super::row_keys::{self, RowKeyEntry};
 
 /// An event's new state after an attempt.
@@ -160,11 +161,16 @@ pub(crate) struct AttemptResults<'e> {
     pub(crate) answers: &'e [DeliveryAnswer],
     /// The message chunks to queue.
     pub(crate) messages: &'e [EncodedChunk<'e>],
+    /// The message chunks that the relay takes at once.
+    pub(crate) handed: &'e [(&'e EncodedChunk<'e>, &'e WorkerLease)],
 }
 
 impl AttemptResults<'_> {
-    /// Writes everything in one round trip. Fails if a lease was taken over, which rolls back the transaction.
-    pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<()> {
+    /// Writes everything, and returns the id of each handed chunk. That takes one round trip, unless there are several of those.
+    ///
+    /// Fails if a lease was taken over, which rolls back the transaction.
+    pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<i64>> {
+        const STEP: &str = "settle events";
         let [kept, done] = EVENTS.chunks.keep(self.left, Some(self.until));
         let mut changes = vec![
             settlement_update(self.settlements.iter().copied(), self.kept, now_ms),
@@ -178,7 +184,21 @@ impl AttemptResults<'_> {
             row_keys::record(self.row_keys),
         ];
         changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
-        let changed = conn.change_all(&changes).await.step("settle events")?;
+        let (mut changed, mut ids) = (None, Vec::with_capacity(self.handed.len()));
+        for (chunk, lease) in self.handed {
+            let before = if changed.is_none() { &changes[..] } else { &[] };
+            let (counts, id) = MESSAGES
+                .chunks
+                .queue_leased(conn, before, chunk, &lease.starting(now_ms))
+                .await
+                .step(STEP)?;
+            changed.get_or_insert(counts);
+            ids.push(id.ok_or(DbError::Gone).step(STEP)?);
+        }
+        let changed = match changed {
+            Some(changed) => changed,
+            None => conn.change_all(&changes).await.step(STEP)?,
+        };
         let is_held = [
             (changed[0], self.settlements.len()),
             (changed[1] + changed[2], self.left.len()),
@@ -187,7 +207,7 @@ impl AttemptResults<'_> {
         match self.attempts.first() {
             Some(first) if is_lost => Err(Error::LostLease { seq: first.seq }),
             _ if is_lost => Err(Error::LostLease { seq: 0 }),
-            _ => Ok(()),
+            _ => Ok(ids),
         }
     }
 }
@@ -242,6 +262,7 @@ impl Transaction for RecordFailure {
             kept: &[],
             answers: self.answer.as_slice(),
             messages: &[],
+            handed: &[],
         };
         ended.write(conn, now).await?;
         match entity {

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use percent_encoding::percent_decode_str;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
 
 use super::SCAN_TIMEOUT;
@@ -28,8 +29,11 @@ struct Place {
     /// The event's number.
     seq: &'static str,
     texts: &'static [&'static str],
-    bytes: &'static str,
+    /// Selects its bytes as [`StoredBody`] reads them.
+    body: &'static str,
 }
+
+const NO_BODY: &str = "null as body";
 
 static PLACES: [Place; 6] = [
     Place {
@@ -37,7 +41,7 @@ static PLACES: [Place; 6] = [
         id: "seq",
         seq: "t.seq",
         texts: &["headers", "context"],
-        bytes: "t.body",
+        body: "t.body, t.encoding, t.raw_bytes",
     },
     Place {
         from: "webhook_inbox t",
@@ -50,35 +54,35 @@ static PLACES: [Place; 6] = [
             "producer",
             "error_message",
         ],
-        bytes: "t.response",
+        body: "t.response as body, null as encoding",
     },
     Place {
         from: "webhook_variants t",
         id: "id",
         seq: "t.inbox_seq",
         texts: &["event_id", "headers"],
-        bytes: "t.body",
+        body: "t.body, null as encoding",
     },
     Place {
         from: "webhook_attempts t",
         id: "id",
         seq: "t.inbox_seq",
         texts: &["message"],
-        bytes: "null",
+        body: NO_BODY,
     },
     Place {
         from: "webhook_outbox t",
         id: "seq",
         seq: "t.inbox_seq",
         texts: &["topic", "error_message"],
-        bytes: "t.body",
+        body: "t.body, null as encoding",
     },
     Place {
         from: "webhook_outbox_attempts t join webhook_outbox o on o.seq = t.message_seq",
         id: "id",
         seq: "o.inbox_seq",
         texts: &["message"],
-        bytes: "null",
+        body: NO_BODY,
     },
 ];
 
@@ -146,17 +150,17 @@ impl Transaction for SearchPage {
             id,
             seq,
             texts,
-            bytes,
+            body,
         } = self.place;
         let sql = format!(
-            "select t.{id} as row_id, {seq} as event_seq, t.{}, {bytes} as content from {from} where t.{id} > ? order by t.{id} limit {PAGE_LEN}",
+            "select t.{id} as row_id, {seq} as event_seq, t.{}, {body} from {from} where t.{id} > ? order by t.{id} limit {PAGE_LEN}",
             texts.join(", t.")
         );
         conn.query(&sql, &[self.after.into()], |row| {
-            let mut content = if *bytes == "null" {
+            let mut content = if *body == NO_BODY {
                 Vec::new()
             } else {
-                row.get::<Option<Vec<u8>>>("content")?.unwrap_or_default()
+                StoredBody::read_bytes(row)?.unwrap_or_default()
             };
             for name in *texts {
                 content.push(b'\n');

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use sekali_db::error::Result;
+use sekali_engine::store::payloads;
 use sekali_model::error::chain;
 use sekali_model::event::Delivery;
 use sekali_model::reason::Outcome;
@@ -158,10 +159,13 @@ impl Run<'_> {
         let deliveries = events
             .iter()
             .filter_map(|event| event.delivery.clone())
-            .map(|delivery| Delivery {
-                received_at,
-                started,
-                ..delivery
+            .map(|mut delivery| {
+                payloads::compress(&mut delivery.event, self.store.compression());
+                Delivery {
+                    received_at,
+                    started,
+                    ..delivery
+                }
             })
             .collect();
         for (receipt, event) in self

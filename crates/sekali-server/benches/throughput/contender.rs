@@ -17,6 +17,9 @@ use crate::session::Session;
 /// The longest stretch of sending without a pause.
 const BURST: Duration = Duration::from_secs(10);
 
+/// Node.js needs this long under load to compile its code. Until then it is a third slower.
+const COMPILE_TIME: Duration = Duration::from_secs(8);
+
 /// The receiver to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ContenderKind {
@@ -179,12 +182,13 @@ impl Contender {
         }
     }
 
-    /// Warms up for a tenth of the time, measures, and counts the rows. Also returns the next event number.
+    /// Warms up, measures, and counts the rows. Also returns the next event number.
     pub(crate) async fn measure(&self, traffic: Traffic) -> Result<(Figures, usize)> {
-        let warm = Traffic {
-            within: traffic.within / 10,
-            ..traffic
+        let within = match self {
+            Self::Product(_) => traffic.within / 10,
+            Self::Peer(_) | Self::Handlers(..) => COMPILE_TIME,
         };
+        let warm = Traffic { within, ..traffic };
         let (_, mut done) = self.run(warm).await?;
         let first = traffic.first + done.deliveries();
         let (figures, measured) = self.run(Traffic { first, ..traffic }).await?;

@@ -105,6 +105,9 @@ async fn run(args: &Args) -> Result<()> {
         return peer(name, &settings).await;
     }
     if let Some(names) = args.text("--compare") {
+        if settings.only.is_some() && args.has("--write") {
+            return Err("--write needs all cases of a part; leave out --only".into());
+        }
         return compare(names, args.text("--write").map(Path::new), &settings).await;
     }
     let store = args.text("--store").unwrap_or("sqlite");

@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, anyhow};
 use sekali_db::error::Error;
-use sekali_db::{Database, Pooler, Safeguard, StoreSettings};
+use sekali_db::{Compression, Database, Pooler, Safeguard, StoreSettings};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
@@ -30,6 +30,8 @@ pub(crate) struct StoreConfig {
     pub(crate) pooler: Pooler,
     /// The same database without the pooler, for migrations.
     pub(crate) direct_url: Option<String>,
+    /// How the bodies of new events are stored.
+    pub(crate) compression: Compression,
 }
 
 /// The SQLite files that this process may have open. Inspecting one again would drop its locks.
@@ -71,6 +73,7 @@ impl Config {
             .durable_without
             .clone_from(&self.store.durable_without);
         settings.pooler = self.store.pooler;
+        settings.compression = self.store.compression;
         if let Some(url) = &self.store.direct_url {
             settings.direct = Some(self.database_at("store.direct_url", url)?);
         }

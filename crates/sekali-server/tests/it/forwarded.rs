@@ -14,6 +14,7 @@ const CACHING: &str = include_str!("../../../../examples/response-caching/sekali
 
 mod keys;
 mod refusals;
+mod together;
 
 /// The example application, on PHP's built-in web server.
 pub(crate) struct Application {

@@ -9,6 +9,7 @@ mod alerts;
 mod applications;
 mod benchmark;
 mod cli;
+mod compression;
 mod console;
 mod conversions;
 mod databases;

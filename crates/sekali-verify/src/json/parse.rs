@@ -2,8 +2,10 @@
 //!
 //! It does not resolve ambiguities such as duplicate keys. The `string` module parses strings.
 
-use super::{Json, JsonError, MAX_DEPTH, MAX_VALUES};
+use super::{Json, JsonError, MAX_DEPTH, MAX_VALUES, Text};
 
+/// How many members the open objects of a webhook usually have together.
+const USUAL_MEMBERS: usize = 128;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Parses one document, which may be surrounded only by whitespace.
@@ -19,6 +21,7 @@ pub(super) fn document(text: &[u8]) -> Result<Json<'_>, JsonError> {
         at,
         depth: 0,
         values: 0,
+        members: Vec::with_capacity(USUAL_MEMBERS),
     };
     parser.skip_whitespace();
     if parser.peek().is_none() {
@@ -38,6 +41,8 @@ pub(super) struct Parser<'a> {
     pub(super) at: usize,
     depth: usize,
     values: usize,
+    /// The members of all open objects. Each object takes its own at its end, so it allocates once.
+    members: Vec<(Text<'a>, Json<'a>)>,
 }
 
 impl<'a> Parser<'a> {
@@ -75,9 +80,9 @@ impl<'a> Parser<'a> {
     }
 
     fn object(&mut self) -> Result<Json<'a>, JsonError> {
-        let mut members = Vec::new();
+        let first = self.members.len();
         if self.eat(b'}') {
-            return Ok(Json::Object(members));
+            return Ok(Json::Object(Vec::new()));
         }
         loop {
             if self.peek() != Some(b'"') {
@@ -87,9 +92,10 @@ impl<'a> Parser<'a> {
             self.skip_whitespace();
             self.expect(b':')?;
             self.skip_whitespace();
-            members.push((key, self.value()?));
+            let value = self.value()?;
+            self.members.push((key, value));
             if self.eat_comma_or_end(b'}')? {
-                return Ok(Json::Object(members));
+                return Ok(Json::Object(self.members.drain(first..).collect()));
             }
         }
     }

@@ -473,3 +473,83 @@ async fn messages_to_a_removed_destination_block_startup_unless_it_is_retired() 
         }
     }
 }
+
+#[tokio::test]
+async fn a_first_attempt_from_memory_equals_a_retry_from_the_database() {
+    let seen = Arc::new(Mutex::new(BTreeMap::<String, Vec<String>>::new()));
+    let publisher = FakePublisher::new({
+        let seen = seen.clone();
+        move |message: &Message| {
+            let shown = format!(
+                "{:?}",
+                Message {
+                    attempt: 0,
+                    ..message.clone()
+                }
+            );
+            seen.lock()
+                .unwrap()
+                .entry(message.id.clone())
+                .or_default()
+                .push(shown);
+            if message.attempt == 1 {
+                Answer::refused("once")
+            } else {
+                Answer::taken(None)
+            }
+        }
+    });
+    let unordered = |id| Destination {
+        in_order: false,
+        ..destination(id, publisher.clone())
+    };
+    let second = "[[source.effect]]\nkind = \"message\"\nto = \"other\"\ntransform = \"{title}\"";
+    let rig = rig(
+        &delivering_source(second),
+        vec![unordered("there"), unordered("other")],
+    )
+    .await;
+    for (id, version) in [("a", 2), ("b", 3), ("late", 1), ("c", 4), ("d", 5)] {
+        rig.accept("docs", update(id, "d", version)).await;
+        rig.drain().await;
+    }
+    sent(&rig).await;
+    let again = "update webhook_outbox set processing_status = 'failed', next_attempt_at = 1 where processing_status = 'dead_letter'";
+    rig.script(again).await.unwrap();
+    let rig = rig
+        .restart(sources(&delivering_source(second)), &[])
+        .await
+        .unwrap();
+    sent(&rig).await;
+    let seen = seen.lock().unwrap();
+    assert!(seen.len() >= 8, "{seen:?}");
+    for attempts in seen.values() {
+        assert_eq!(attempts.len(), 2);
+        assert_eq!(attempts[0], attempts[1]);
+    }
+}
+
+#[tokio::test]
+async fn a_stop_at_any_moment_leaves_no_lease_and_repeats_no_message() {
+    let publisher = FakePublisher::new(accept_all);
+    let unordered = Destination {
+        in_order: false,
+        ..destination("there", publisher.clone())
+    };
+    let config = delivering_source("");
+    let mut rig = rig(&config, vec![unordered]).await;
+    let mut events = 0;
+    // Hand-overs begin once a few events have shown how quick they are. No lease expires here.
+    for round in 0..8 {
+        for _ in 0..12 + round {
+            events += 1;
+            let id = format!("e-{events}");
+            rig.accept("docs", update(&id, &id, 1)).await;
+        }
+        rig = rig.restart(sources(&config), &[]).await.unwrap();
+    }
+    sent(&rig).await;
+    assert_eq!(publisher.calls(), events);
+    let once = "select count(*) from webhook_outbox where processing_status = 'processed' and attempts = 1";
+    assert_eq!(rig.column(once).await, events.to_string());
+}

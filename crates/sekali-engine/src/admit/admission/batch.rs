@@ -138,7 +138,10 @@ impl BatchWriter {
         // The single statement may leave deliveries for a later commit, which would split a request with several
         // events.
         let has_one_event_each = waiting.len() == deliveries.len();
-        if has_one_event_each && self.has_fast_path && deliveries.iter().any(FastAdmit::takes) {
+        if has_one_event_each
+            && self.has_fast_path
+            && FastAdmit::suits(&self.claims.store, &deliveries)
+        {
             (deliveries, waiting) = self.commit_at_once(deliveries.into(), waiting).await;
         }
         if waiting.is_empty() {

@@ -3,62 +3,91 @@
 //! Admission reserves the worker, writes the chunk already leased, and passes the events in memory after the commit.
 //! The database then looks exactly as it does after a claim, so renewals, failures and takeovers need no rule of their
 //! own.
+//!
+//! If a source's events follow each other closely, the worker waits for a moment, and later batches join its hand-over.
+//! One transaction then applies them all. The [policy](super::policy) decides how long that is.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use sekali_model::event::{ClaimedEvent, Delivery, InitialState};
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-use super::{Job, QueueConsumer, SlotGuard};
+use super::policy::HANDOVER_INTERVAL;
+use super::{Job, QueueConsumer, SlotGuard, held};
 use crate::store::{Leases, WorkerLease};
 
-/// The workers that wait for a job, each with a ticket by which it withdraws. Clones share them.
+/// The workers that wait for a job or for more events. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct IdleWorkers(Arc<Mutex<Vec<IdleWorker>>>);
+pub(crate) struct IdleWorkers(Arc<Mutex<Waiting>>);
 
+#[derive(Default)]
+struct Waiting {
+    idle: Vec<IdleWorker>,
+    /// The latest hand-over of each source.
+    latest: HashMap<Arc<str>, Joinable>,
+}
+
+/// A worker, with the ticket by which it withdraws.
 struct IdleWorker {
     ticket: u64,
     job: oneshot::Sender<Job>,
 }
 
+/// A hand-over, and how much it has so far.
+struct Joinable {
+    handover: Weak<Handover>,
+    len: usize,
+    bytes: usize,
+}
+
 impl IdleWorkers {
-    fn lock(&self) -> MutexGuard<'_, Vec<IdleWorker>> {
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// A worker that waits for an admission to commit. Dropping this frees it.
-pub(crate) struct Reservation {
-    pub(crate) lease: WorkerLease,
+/// A committed chunk with its events, and when it was handed over.
+type Chunk = (i64, Vec<ClaimedEvent>, Instant);
+
+/// One worker's job, to which one or more admissions contribute. If none of them commits, dropping it frees the worker.
+struct Handover {
+    lease: WorkerLease,
     began: Instant,
     lease_duration: Duration,
+    /// Until then, later batches may join.
+    open_until: Instant,
+    /// Its length is bounded by the size of a claim.
+    chunks: mpsc::UnboundedSender<Chunk>,
+    /// Taken by the first admission that commits.
+    unstarted: Mutex<Option<Unstarted>>,
+}
+
+struct Unstarted {
     // Dropped before the worker wakes, which may then claim from this source.
     holding: SlotGuard,
+    chunks: mpsc::UnboundedReceiver<Chunk>,
     worker: oneshot::Sender<Job>,
 }
 
+/// A worker that waits for an admission to commit.
+pub(crate) struct Reservation {
+    pub(crate) lease: WorkerLease,
+    handover: Arc<Handover>,
+}
+
+/// The worker's end of a hand-over.
+pub(crate) struct HandedEvents {
+    chunks: mpsc::UnboundedReceiver<Chunk>,
+    /// Keeps the channel open for later batches.
+    open: Option<Arc<Handover>>,
+}
+
 impl QueueConsumer {
-    /// Reserves a worker for a batch, if one is idle and a claim would take just this batch.
+    /// Reserves a worker for a batch, if one is idle or waits for more, and a claim would take all of its events.
     pub(crate) fn reserve(&self, batch: &[Delivery]) -> Option<Reservation> {
-        let source = &batch.first()?.source.id;
-        let is_uniform = batch.iter().all(|delivery| {
-            delivery.event.initial_state == InitialState::Due && delivery.source.id == *source
-        });
-        let mut idle = self.idle.lock();
-        if !is_uniform || idle.is_empty() || *self.stop.borrow() {
-            return None;
-        }
-        Some(Reservation {
-            holding: self.scheduler.reserve_handover(source, batch.len())?,
-            worker: idle.pop()?.job,
-            lease: WorkerLease {
-                token: self.new_token(),
-                ms: self.lease_ms(),
-            },
-            began: Instant::now(),
-            lease_duration: self.limits.lease,
-        })
+        self.reserve_with(batch, |source| self.scheduler.handover_delay(source))
     }
 
     /// Reserves the caller as the worker for a batch. Also returns the channel through which it gets the job.
@@ -67,15 +96,67 @@ impl QueueConsumer {
         batch: &[Delivery],
     ) -> Option<(Reservation, oneshot::Receiver<Job>)> {
         let (job, handed) = oneshot::channel();
-        *self.idle.lock() = vec![IdleWorker { ticket: 0, job }];
-        self.reserve(batch).map(|worker| (worker, handed))
+        self.idle.lock().idle = vec![IdleWorker { ticket: 0, job }];
+        let worker = self.reserve_with(batch, |_| Duration::ZERO)?;
+        Some((worker, handed))
+    }
+
+    fn reserve_with(
+        &self,
+        batch: &[Delivery],
+        delay: impl Fn(&str) -> Duration,
+    ) -> Option<Reservation> {
+        let source = &batch.first()?.source.id;
+        let is_uniform = batch.iter().all(|delivery| {
+            delivery.event.initial_state == InitialState::Due && delivery.source.id == *source
+        });
+        if !is_uniform || *self.stop.borrow() {
+            return None;
+        }
+        let len = batch.len();
+        let bytes: usize = batch.iter().map(|delivery| delivery.event.body.len()).sum();
+        let (mut waiting, now) = (self.idle.lock(), Instant::now());
+        if let Some(latest) = waiting.latest.get_mut(source)
+            && let Some(handover) = latest.handover.upgrade()
+            && now < handover.open_until
+            && latest.bytes + bytes <= self.limits.claim_bytes
+            && self.scheduler.may_join_handover(source, latest.len + len)
+        {
+            latest.len += len;
+            latest.bytes += bytes;
+            return Some(Reservation::of(handover));
+        }
+        if waiting.idle.is_empty() {
+            return None;
+        }
+        let (sender, chunks) = mpsc::unbounded_channel();
+        let unstarted = Unstarted {
+            holding: self.scheduler.reserve_handover(source, len)?,
+            chunks,
+            worker: waiting.idle.pop()?.job,
+        };
+        let handover = Arc::new(Handover {
+            lease: self.new_lease(),
+            began: now,
+            lease_duration: self.limits.lease,
+            open_until: now + delay(source),
+            chunks: sender,
+            unstarted: Mutex::new(Some(unstarted)),
+        });
+        let joinable = Joinable {
+            handover: Arc::downgrade(&handover),
+            len,
+            bytes,
+        };
+        waiting.latest.insert(source.clone(), joinable);
+        Some(Reservation::of(handover))
     }
 
     /// Waits until this worker is woken, or admission hands it a job.
     pub(super) async fn idle(&self) -> Option<Job> {
         let (job, mut handed) = oneshot::channel();
         let (ticket, mut stop) = (fastrand::u64(..), self.stop.clone());
-        self.idle.lock().push(IdleWorker { ticket, job });
+        self.idle.lock().idle.push(IdleWorker { ticket, job });
         tokio::select! {
             job = &mut handed => return job.ok(),
             () = self.wake.wait() => self.scheduler.mark_all_pending(),
@@ -84,6 +165,7 @@ impl QueueConsumer {
         if self
             .idle
             .lock()
+            .idle
             .extract_if(.., |worker| worker.ticket == ticket)
             .next()
             .is_some()
@@ -97,19 +179,73 @@ impl QueueConsumer {
 }
 
 impl Reservation {
-    /// Sends the events of a committed chunk to the worker.
+    fn of(handover: Arc<Handover>) -> Self {
+        Self {
+            lease: handover.lease.clone(),
+            handover,
+        }
+    }
+
+    /// Sends the events of a committed chunk to the worker. If the worker is gone, the lease expires.
     pub(crate) fn hand_over(self, chunk: i64, events: Vec<ClaimedEvent>) {
+        let Self { lease, handover } = self;
+        let _ = handover.chunks.send((chunk, events, Instant::now()));
+        let unstarted = handover
+            .unstarted
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
+        let Some(Unstarted {
+            holding,
+            chunks,
+            worker,
+        }) = unstarted
+        else {
+            return;
+        };
         let taken = Leases {
-            token: self.lease.token,
-            chunks: vec![(chunk, events.iter().map(|event| event.seq).collect())],
+            token: lease.token,
             ..Leases::default()
         };
-        taken.deadline.holds(self.began, self.lease_duration);
-        // If the worker is gone, the lease expires.
-        let _ = self.worker.send(Job {
+        taken
+            .deadline
+            .holds(handover.began, handover.lease_duration);
+        let open = Some(handover);
+        let _ = worker.send(Job {
             taken,
-            holding: self.holding,
-            events: Some(events),
+            holding,
+            events: Some(HandedEvents { chunks, open }),
         });
+    }
+}
+
+impl HandedEvents {
+    /// Waits for the events of the next transactions, and adds their chunks to `leases`. Returns `None` if no more can come.
+    ///
+    /// The first call usually returns all. An admission that is slow to commit does not hold up the others.
+    pub(crate) async fn next(&mut self, leases: &Mutex<Leases>) -> Option<Vec<ClaimedEvent>> {
+        if let Some(handover) = self.open.take()
+            && handover.open_until > Instant::now()
+        {
+            tokio::time::sleep_until(handover.open_until.into()).await;
+        }
+        let mut all = Vec::new();
+        let mut add = |(chunk, events, handed_at): Chunk| {
+            let seqs = events.iter().map(|event| event.seq).collect();
+            held(leases).chunks.push((chunk, seqs));
+            let waited_ms = i64::try_from(handed_at.elapsed().as_millis()).unwrap_or(0);
+            all.extend(events.into_iter().map(|event| ClaimedEvent {
+                waited_ms: event.waited_ms.saturating_add(waited_ms),
+                ..event
+            }));
+        };
+        add(self.chunks.recv().await?);
+        let committing = async {
+            while let Some(chunk) = self.chunks.recv().await {
+                add(chunk);
+            }
+        };
+        let _ = tokio::time::timeout(HANDOVER_INTERVAL, committing).await;
+        Some(all)
     }
 }

@@ -23,6 +23,10 @@ pub(crate) use sizing::CAUTIOUS_LEN;
 use refresh::RefreshTimer;
 use sizing::time_slice;
 
+/// The shortest time between two hand-overs of a source with quick effects. An event waits up to this long for others to
+/// share its transaction. At 200 events a second, that saves half of the processor time.
+pub(super) const HANDOVER_INTERVAL: Duration = Duration::from_millis(25);
+
 /// The scheduler's state for one queue. A new process starts with small claims and learns it again.
 pub(super) struct SchedulingPolicy {
     limits: Limits,
@@ -165,15 +169,39 @@ impl SchedulingPolicy {
 
     /// Returns whether `len` new events may go straight to a worker, and takes a slot if so.
     pub(super) fn reserve_handover(&mut self, id: &str, len: usize, now: Instant) -> bool {
-        let Some(source) = self.sources.get_mut(id) else {
+        let may_join = self.may_join_handover(id, len);
+        let Some(source) = self
+            .sources
+            .get_mut(id)
+            .filter(|source| may_join && source.has_free_slot(now))
+        else {
             return false;
         };
-        let would_overtake = source.is_pending || source.has_backlog;
-        if would_overtake || !source.has_free_slot(now) || len > source.claim_len(&self.limits) {
-            return false;
-        }
         source.workers += 1;
         true
+    }
+
+    /// Returns whether a hand-over may have `len` events: they overtake no queued one, and fit into a claim.
+    pub(super) fn may_join_handover(&self, id: &str, len: usize) -> bool {
+        self.sources.get(id).is_some_and(|source| {
+            !source.is_pending && !source.has_backlog && len <= source.claim_len(&self.limits)
+        })
+    }
+
+    /// Returns how long the worker of a new hand-over waits for more events.
+    ///
+    /// Slow events do not wait. They gain little from a shared commit, and are faster on several workers.
+    pub(super) fn handover_delay(&mut self, id: &str, now: Instant) -> Duration {
+        let is_quick =
+            |source: &&mut SourceState| source.cost() < HANDOVER_INTERVAL.as_secs_f64() / 5.0;
+        let Some(source) = self.sources.get_mut(id).filter(is_quick) else {
+            return Duration::ZERO;
+        };
+        let delay = source.handed_at.map_or(Duration::ZERO, |last| {
+            HANDOVER_INTERVAL.saturating_sub(now.saturating_duration_since(last))
+        });
+        source.handed_at = Some(now + delay);
+        delay
     }
 
     pub(super) fn is_any_claimable(&self, now: Instant) -> bool {
@@ -202,10 +230,10 @@ impl SchedulingPolicy {
         time: Duration,
         now: Instant,
     ) {
-        let scale = self.actual_to_expected(events.clone(), time);
+        let scale = self.actual_to_expected(events.clone(), time, SourceState::cost);
         for id in events {
             if let Some(source) = self.sources.get_mut(id) {
-                source.charge(source.cost * scale, now);
+                source.charge(source.cost() * scale, now);
             }
         }
     }

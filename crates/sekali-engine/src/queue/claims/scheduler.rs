@@ -49,6 +49,16 @@ impl FairScheduler {
         is_reserved.then(|| self.guard(vec![source.clone()]))
     }
 
+    /// Returns whether a hand-over that holds a slot may grow to `len` events.
+    pub(super) fn may_join_handover(&self, source: &str, len: usize) -> bool {
+        self.lock().may_join_handover(source, len)
+    }
+
+    /// Returns how long the worker of a new hand-over waits for more events.
+    pub(super) fn handover_delay(&self, source: &str) -> Duration {
+        self.lock().handover_delay(source, Instant::now())
+    }
+
     /// Releases one slot of each source.
     pub(super) fn release(&self, sources: impl Iterator<Item = Arc<str>>) {
         let mut policy = self.lock();
@@ -123,6 +133,15 @@ impl FairScheduler {
         took: Duration,
     ) {
         self.lock().record_cost(sources, took);
+    }
+
+    /// Records how long the forwards of some events took, given the source of each.
+    pub(crate) fn record_forward_cost<'s>(
+        &self,
+        sources: impl Iterator<Item = &'s str> + Clone,
+        took: Duration,
+    ) {
+        self.lock().record_forward_cost(sources, took);
     }
 
     /// Charges a worker's time, from reading events to their commit, to the events' sources.

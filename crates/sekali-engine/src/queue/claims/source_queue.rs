@@ -21,14 +21,16 @@ pub(crate) struct SourceQueue {
     pub(crate) weight: u32,
     /// The lower bound of the claim size, whatever the cost: the number of items that are processed concurrently.
     pub(crate) least: usize,
-    /// The expected time per item, until one has been measured.
-    pub(crate) cost: Option<Duration>,
+    /// The expected time for an event's forward, until one has been measured.
+    pub(crate) forward_cost: Duration,
 }
 
 /// What this process has learned about one source.
 pub(super) struct SourceState {
     /// The estimated time for one event's effects, in seconds.
-    pub(super) cost: f64,
+    pub(super) effects_cost: f64,
+    /// The same for its forward, which runs before the transaction.
+    pub(super) forward_cost: f64,
     pub(super) weight: f64,
     pub(super) concurrency: usize,
     pub(super) least: usize,
@@ -43,6 +45,8 @@ pub(super) struct SourceState {
     used_at: Instant,
     pub(super) chunks: LowWaterMark,
     pub(super) scheduled: LowWaterMark,
+    /// When the worker of its latest hand-over started, or will start.
+    pub(super) handed_at: Option<Instant>,
     /// When one of its events last failed a transaction.
     pub(super) failed_at: Option<Instant>,
     /// Nothing is claimed until then. Afterwards one item is claimed at a time, until it recovers.
@@ -54,7 +58,8 @@ pub(super) struct SourceState {
 impl SourceState {
     pub(super) fn new(queue: &SourceQueue, default_cost: f64, now: Instant) -> Self {
         Self {
-            cost: queue.cost.map_or(default_cost, |cost| cost.as_secs_f64()),
+            effects_cost: default_cost,
+            forward_cost: queue.forward_cost.as_secs_f64(),
             weight: f64::from(queue.weight),
             least: queue.least,
             concurrency: queue.concurrency.map_or(usize::MAX, |limit| {
@@ -67,15 +72,21 @@ impl SourceState {
             used_at: now,
             chunks: LowWaterMark::default(),
             scheduled: LowWaterMark::default(),
+            handed_at: None,
             failed_at: None,
             backoff_until: None,
             is_paused: false,
         }
     }
 
+    /// Returns the estimated time that a worker spends on one event, in seconds.
+    pub(super) fn cost(&self) -> f64 {
+        self.effects_cost + self.forward_cost
+    }
+
     /// Returns the seconds of recent worker time, plus an estimate for work in flight, divided by the weight.
     pub(super) fn usage(&self, now: Instant) -> f64 {
-        (self.recently_used(now) + self.workers as f64 * self.cost) / self.weight
+        (self.recently_used(now) + self.workers as f64 * self.cost()) / self.weight
     }
 
     pub(super) fn charge(&mut self, seconds: f64, now: Instant) {

@@ -1,7 +1,8 @@
 //! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
+//! [MySQL](mysql) takes one round trip for a single new event.
 //!
 //! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
-//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, events of erased entities, and keys that another node inserted
+//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, events of erased entities, ids whose former id is stored, and keys that another node inserted
 //! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
 
 use std::collections::HashMap;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Native, Rows};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
@@ -20,6 +21,12 @@ use super::{
 };
 use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
+use crate::store::payloads;
+
+mod mysql;
+
+/// The longest body for the fast path on MySQL. Its packet has twice as many bytes, and servers limit those.
+const MAX_MYSQL_BODY_BYTES: usize = 256 << 10;
 
 /// Admits those single-event requests that the fast path can handle.
 pub struct FastAdmit {
@@ -31,12 +38,13 @@ pub struct FastAdmit {
 /// Builds the statement, which also stores the columns `$fact`.
 ///
 /// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
+/// The ids from `former_id` to `former_id$` include that id's accepted variants, which continue with `#`.
 macro_rules! admit {
     ($($fact:literal),*) => { Native::new(
         event_columns! {
             ("traceparent", Kind::Key),
             ("headers", Kind::Text),
-            ("body", Kind::Bytes),
+            ("former_id", Kind::Key),
             ("remote_address", Kind::Text),
             ("duration_us", Kind::Int),
             ("if_new", Kind::Int),
@@ -48,6 +56,9 @@ macro_rules! admit {
             ("token", Kind::Key),
             ("worker_ms", Kind::Int),
             ("worker_token", Kind::Key),
+            ("body", Kind::Bytes),
+            ("encoding", Kind::Key),
+            ("raw_bytes", Kind::Int),
             $(($fact, Kind::Key),)*
         },
         concat!("new as (
@@ -65,33 +76,37 @@ macro_rules! admit {
                 select 1 from webhook_erasure_key k where k.id = 1 and exists (
                     select 1 from webhook_erasures e where e.digest in (", mask_sql!("v.source", "v.scope"), ", ",
                         mask_sql!("v.source", "v.scope", "v.entity_type", "v.entity_id"), ") offset 0) offset 0)
+                and (former_id is null or not exists (
+                    select 1 from webhook_inbox f where f.source = v.source and f.scope = v.scope
+                        and f.event_id >= v.former_id and f.event_id < v.former_id || '$' offset 0))
             order by n
             on conflict do nothing
             returning seq, source, scope, event_id),
         met as materialized (
-            select v.n, v.place, coalesce(new.seq, known.seq) as seq, new.seq is not null and v.is_first > 0 as is_new
+            select coalesce(new.seq, known.seq) as seq, new.seq is not null and v.is_first > 0 as is_new, v.place, v.source,
+                v.received_at, v.lease_ms, v.now_ms, v.worker_ms, v.worker_token, v.if_new, v.if_known, v.payload_hash,
+                v.signature_valid, v.remote_address, v.duration_us, v.raw_bytes, v.encoding, v.headers, v.body
             from v left join new on new.event_id = v.event_id and new.scope = v.scope and new.source = v.source
             left join lateral (
                 select i.seq from webhook_inbox i
                 where new.seq is null and v.lease_ms is null and i.source = v.source and i.scope = v.scope and i.event_id = v.event_id
                     and i.payload_hash = v.payload_hash and ", is_webhook!(), " offset 0) known on true),
         payloads as (
-            insert into webhook_payloads (seq, headers, body)
-            select met.seq, v.headers, v.body from met join v on v.n = met.n where met.is_new),
+            insert into webhook_payloads (seq, headers, body, encoding, raw_bytes)
+            select seq, headers, body, encoding, raw_bytes from met where is_new),
         parcels as (
             insert into webhook_parcels (source, seqs, events, bytes, received_at, lease_until, lease_token)
-            select v.source, string_agg(met.seq::text, ',' order by met.place), count(*), sum(length(v.body)),
-                min(v.received_at),
-                min(v.worker_ms) + coalesce(min(v.now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(v.worker_token)
-            from met join v on v.n = met.n where met.is_new and v.lease_ms is null group by v.source
+            select source, string_agg(seq::text, ',' order by place), count(*), sum(bytes), min(received_at),
+                min(worker_ms) + coalesce(min(now_ms), (extract(epoch from clock_timestamp()) * 1000)::bigint), min(worker_token)
+            from (select source, seq, place, coalesce(raw_bytes, length(body)) as bytes, received_at, worker_ms, now_ms, worker_token
+                from met where is_new and lease_ms is null offset 0) due group by source
             returning id, lease_token),
         deliveries as (
             insert into webhook_deliveries (received_at, source, inbox_seq, outcome, http_status, payload_hash,
                 signature_valid, remote_address, duration_us)
-            select v.received_at, v.source, met.seq, case when met.is_new then 'accepted' else 'duplicate' end,
-                case when met.is_new then v.if_new else v.if_known end, v.payload_hash, v.signature_valid,
-                v.remote_address, v.duration_us
-            from met join v on v.n = met.n where met.seq is not null)
+            select received_at, source, seq, case when is_new then 'accepted' else 'duplicate' end,
+                case when is_new then if_new else if_known end, payload_hash, signature_valid, remote_address, duration_us
+            from met where seq is not null)
         select (select id from parcels where lease_token is not null) as leased_chunk, place, is_new, seq
         from met where seq is not null"),
     ) };
@@ -111,6 +126,9 @@ impl Transaction for FastAdmit {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let all = &self.deliveries[..];
+        if let (Conn::MySql { .. }, [delivery]) = (&conn, all) {
+            return mysql::admit(conn, delivery, self.lease.as_ref()).await;
+        }
         let (eligible, now) = (self.eligible(), conn.manual_time());
         let encoded: Vec<_> = eligible
             .iter()
@@ -119,9 +137,9 @@ impl Transaction for FastAdmit {
             .collect();
         let has_facts = all.iter().any(has_facts);
         let (statement, width) = if has_facts {
-            (&ADMIT_WITH_FACTS, 35)
+            (&ADMIT_WITH_FACTS, 38)
         } else {
-            (&ADMIT, 32)
+            (&ADMIT, 35)
         };
         let mut rows = Rows::with_capacity(width, eligible.len());
         for ((index, is_first), (fingerprint, headers)) in eligible.iter().zip(&encoded) {
@@ -132,6 +150,7 @@ impl Transaction for FastAdmit {
                     .chain(extra_values(
                         delivery, headers, *index, *is_first, lease, now,
                     ))
+                    .chain(payloads::columns(&delivery.event))
                     .chain(facts(delivery).into_iter().filter(|_| has_facts)),
             );
         }
@@ -144,27 +163,34 @@ impl Transaction for FastAdmit {
             } else {
                 Outcome::Duplicate
             };
-            let is_leased = matches!(all.get(index), Some(delivery) if is_leased(delivery));
-            let receipt = Receipt {
-                lease: is_leased.then(|| request_lease(true)),
-                ..Receipt::new(outcome, None, Some(row.get("seq")?))
-            };
-            Ok((index, receipt))
+            let seq = row.get("seq")?;
+            Ok((
+                index,
+                all.get(index)
+                    .map(|delivery| receipt(delivery, outcome, seq)),
+            ))
         });
         let mut receipts = vec![None; all.len()];
         for (index, receipt) in done.await.step(Self::STEP)? {
-            receipts[index] = Some(receipt);
+            receipts[index] = receipt;
         }
         Ok(Admitted { receipts, leased })
     }
 }
 
 impl FastAdmit {
+    /// Returns whether the fast path can store any of a batch, whose requests have one event each.
+    pub(crate) fn suits(store: &Store, batch: &[Delivery]) -> bool {
+        let is_short = |delivery: &Delivery| delivery.event.body.len() <= MAX_MYSQL_BODY_BYTES;
+        let is_one_packet =
+            store.can_commit_at_once() && batch.len() == 1 && batch.iter().all(is_short);
+        (store.has_native_statements() || is_one_packet) && batch.iter().any(Self::takes)
+    }
+
     /// Returns whether a delivery is eligible for the fast path.
-    pub(crate) fn takes(delivery: &Delivery) -> bool {
+    fn takes(delivery: &Delivery) -> bool {
         (delivery.event.initial_state == InitialState::Due || is_leased(delivery))
             && delivery.only_if_known.is_none()
-            && delivery.former_id().is_none()
             && delivery.event.context.is_none()
     }
 
@@ -195,7 +221,22 @@ impl FastAdmit {
 }
 
 fn is_leased(delivery: &Delivery) -> bool {
-    matches!(delivery.event.initial_state, InitialState::Leased(_))
+    lease_ms(delivery).is_some()
+}
+
+/// Returns the duration of the lease, if the delivery's request applies its event.
+fn lease_ms(delivery: &Delivery) -> Option<i64> {
+    match delivery.event.initial_state {
+        InitialState::Leased(lease_ms) => Some(lease_ms),
+        _ => None,
+    }
+}
+
+fn receipt(delivery: &Delivery, outcome: Outcome, seq: i64) -> Receipt {
+    Receipt {
+        lease: is_leased(delivery).then(|| request_lease(true)),
+        ..Receipt::new(outcome, None, Some(seq))
+    }
 }
 
 fn extra_values<'r>(
@@ -206,16 +247,13 @@ fn extra_values<'r>(
     worker: Option<&'r WorkerLease>,
     now_ms: Option<i64>,
 ) -> [Value<'r>; 14] {
-    let lease_ms = match delivery.event.initial_state {
-        InitialState::Leased(lease_ms) => Some(lease_ms),
-        _ => None,
-    };
+    let lease_ms = lease_ms(delivery);
     let (event, answers) = (&delivery.event, &delivery.source.answers);
     let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
     [
         event.traceparent.as_deref().into(),
         Value::Text(headers),
-        Value::Bytes(&event.body),
+        delivery.former_id().into(),
         delivery.remote_address.as_deref().into(),
         duration_us.into(),
         i64::from(answers.status(Outcome::Accepted)).into(),

@@ -13,6 +13,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::erased::is_erased;
 use super::{EventKey, request_lease, request_token};
+use crate::store::payloads::StoredBody;
 use crate::store::variants::store_variant;
 use crate::store::{markers, read_state};
 
@@ -324,10 +325,10 @@ pub(super) async fn find_by_replay_key(
     .step("find an event by its signed bytes")
 }
 
-const READ_BODY: &str = "select body from webhook_payloads where seq = ?";
+const READ_BODY: &str = "select body, encoding, raw_bytes from webhook_payloads where seq = ?";
 
 pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<u8>>> {
-    conn.query_value::<Option<Vec<u8>>>(READ_BODY, &[seq.into()])
+    conn.query_one(READ_BODY, &[seq.into()], StoredBody::read_bytes)
         .await
         .step("read a payload")
         .map(Option::flatten)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
@@ -45,6 +45,8 @@ pub(crate) struct SettledMessage {
     /// The number of attempts that count toward the retry limit.
     pub(crate) attempts: i64,
     pub(crate) duration_us: i64,
+    /// When this was decided. It may be recorded a moment later.
+    pub(crate) decided_at: Instant,
     /// The fencing token, if a worker pulled the message. It is the id of the existing attempt row.
     pub(crate) fence: Option<i64>,
 }
@@ -213,6 +215,10 @@ impl Transaction for SettleMessages {
         WORKER_TIMEOUT
     }
 
+    fn runs_only_own_statements(&self) -> bool {
+        true
+    }
+
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut rows = Rows::with_capacity(9, self.settled.len());
@@ -223,6 +229,9 @@ impl Transaction for SettleMessages {
             let (status, reason) = (Value::Text(settled.status.code()), settled.reason);
             let reason = Value::from(reason.map(Reason::code));
             let is_done = !settled.status.is_pending();
+            let waited_ms = i64::try_from(settled.decided_at.elapsed().as_millis()).unwrap_or(0);
+            // A test's clock stands still.
+            let ended_at = conn.manual_time().unwrap_or(now - waited_ms);
             let http_status = Value::from(settled.http_status.map(i64::from));
             let message = Value::from(settled.message.as_deref());
             rows.push([
@@ -232,7 +241,7 @@ impl Transaction for SettleMessages {
                 reason,
                 message,
                 http_status,
-                is_done.then_some(now).into(),
+                is_done.then_some(ended_at).into(),
                 settled.due_at(now).into(),
                 settled.attempts.into(),
             ]);
@@ -240,7 +249,7 @@ impl Transaction for SettleMessages {
             if let Some(fence) = settled.fence {
                 ended.push([fence.into(), took, status, reason, http_status, message]);
             } else if let Some(attempt) = settled.attempt {
-                let started_at = now.saturating_sub(settled.duration_us / 1000);
+                let started_at = ended_at.saturating_sub(settled.duration_us / 1000);
                 attempts.push([
                     settled.seq.into(),
                     attempt.into(),
@@ -312,6 +321,7 @@ mod tests {
                 attempt: None,
                 attempts: 0,
                 duration_us: 0,
+                decided_at: Instant::now(),
                 fence: None,
             };
             store

@@ -85,7 +85,7 @@ pub(in crate::store) static OF_EVENTS: ScheduledTable = table!(
     "webhook_inbox",
     "source",
     "webhook_inbox_parked",
-    "(select length(p.body) from webhook_payloads p where p.seq = webhook_inbox.seq)"
+    "(select coalesce(p.raw_bytes, length(p.body)) from webhook_payloads p where p.seq = webhook_inbox.seq)"
 );
 pub(in crate::store) static OF_MESSAGES: ScheduledTable = table!(
     "webhook_outbox",

@@ -6,6 +6,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Kind, Rows, Select};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::store::MAX_BODY_BYTES;
+use sekali_engine::store::payloads::StoredBody;
 
 use super::{EventRow, event_columns, event_row};
 
@@ -30,9 +31,14 @@ pub struct ReadEvents {
 const NUMBER: &[Kind] = &[Kind::Int];
 
 static EVENTS: Select = Select::new(event_columns!(), "webhook_inbox", "seq = {0}", NUMBER);
-static PAYLOADS: Select = Select::new("headers, body", "webhook_payloads", "seq = {0}", NUMBER);
+static PAYLOADS: Select = Select::new(
+    "headers, body, encoding, raw_bytes",
+    "webhook_payloads",
+    "seq = {0}",
+    NUMBER,
+);
 static LENGTHS: Select = Select::new(
-    "length(body) as bytes",
+    "coalesce(raw_bytes, length(body)) as bytes",
     "webhook_payloads",
     "seq = {0}",
     NUMBER,
@@ -61,7 +67,7 @@ impl Transaction for ReadEvents {
                     index,
                     (
                         row.get::<Option<String>>("headers")?,
-                        row.get::<Option<Vec<u8>>>("body")?,
+                        StoredBody::read_bytes(row)?,
                     ),
                 ))
             })

@@ -3,6 +3,7 @@
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value};
 use sekali_engine::store::VariantRow;
+use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
 use sekali_model::event::EntityKey;
 use serde::Serialize;
@@ -100,7 +101,8 @@ const BY_ID: &str = concat!(
     event_columns!(),
     " from webhook_inbox where event_id = ? and (? is null or source = ?)"
 );
-const PAYLOAD: &str = "select headers, body from webhook_payloads where seq = ?";
+const PAYLOAD: &str =
+    "select headers, body, encoding, raw_bytes from webhook_payloads where seq = ?";
 const DELIVERIES: &str = "select received_at, outcome, reason, http_status, payload_hash, signature_valid, remote_address, \
     duration_us from webhook_deliveries where inbox_seq = ? order by id limit 200";
 const VARIANTS: &str = "select id, event_id, payload_hash, seen, first_at, last_at, decision, headers, body \
@@ -117,7 +119,7 @@ impl Transaction for ShowEvent {
         let seq = [event.seq.into()];
         let (headers, body) = conn
             .query_one(PAYLOAD, &seq, |row| {
-                Ok((row.get("headers")?, row.get("body")?))
+                Ok((row.get("headers")?, StoredBody::read_bytes(row)?))
             })
             .await
             .step(Self::STEP)?

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::store::payloads::StoredBody;
 
 /// An entity's newest event, regardless of status.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +27,7 @@ const VERSIONS: &str = concat!(
     super::entity_list::has_events!()
 );
 
-const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body \
+const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body, p.encoding, p.raw_bytes \
     from (select max(seq) as seq from webhook_inbox where source = ? and scope = '' group by entity_type, entity_id) newest \
     join webhook_inbox i on i.seq = newest.seq left join webhook_payloads p on p.seq = i.seq";
 
@@ -49,7 +50,7 @@ impl Transaction for ReadLatest {
             .into_iter()
             .collect();
         let newest = conn.query(NEWEST, &source, |row| {
-            let (version, body) = (row.get("source_version")?, row.get("body")?);
+            let (version, body) = (row.get("source_version")?, StoredBody::read_bytes(row)?);
             Ok((
                 (row.get("entity_type")?, row.get("entity_id")?),
                 Latest { version, body },

@@ -43,7 +43,7 @@ impl GeneratedConfig {
 pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
     let mut config = format!(
         "edition = 2\n\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
-         [store]\nurl = {}\n",
+         [store]\nurl = {}\ncompression = \"zstd\"\n",
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
     let (preset, sample) = init.payload()?;

@@ -3,6 +3,7 @@
 use std::thread::sleep;
 use std::time::Duration;
 
+use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::Postgres;
 
 use crate::support::{ORDERS, Server, Start, eventually, hook, order};
@@ -43,6 +44,77 @@ fn an_event_takes_two_transactions_and_an_idle_node_polls_less_and_less_on_postg
         sleep(Duration::from_secs(6));
         calls("%") <= 1
     });
+}
+
+#[test]
+fn close_events_share_transactions_and_their_messages_need_no_claim_on_postgres() {
+    const EVENTS: usize = 5;
+    let postgres = Postgres::start(&["shared_preload_libraries=pg_stat_statements", "fsync=off"]);
+    let sql = |sql: &str| postgres.sql("postgres", sql).trim().to_owned();
+    sql("create extension pg_stat_statements");
+    let calls = |like: &str| -> usize {
+        sql(&format!("select coalesce(sum(calls), 0) from pg_stat_statements where query like '{like}' and query not like '%pg_stat_%'")).parse().unwrap()
+    };
+    let config = format!(
+        "{ORDERS}\n[[source.effect]]\nkind = 'message'\nto = 'out'\n[[destination]]\nid = 'out'\nkind = 'file'\npath = 'out'\norder = 'none'"
+    );
+    let url = postgres.database();
+    let server = Start::new(&config)
+        .store(&format!("url = {url:?}\nallow_unsafe_durability = true"))
+        .file("schema.sql", TABLES)
+        .serve();
+    let mut sent = 0;
+    eventually("a round takes few statements", || {
+        sql("select pg_stat_statements_reset()");
+        for _ in 0..EVENTS {
+            sent += 1;
+            send(&server, &format!("e-{sent}"), sent);
+        }
+        let recorded = "select count(*) from webhook_outbox where processing_status = 'processed' and attempts = 1";
+        eventually("all are recorded", || {
+            sekali_testkit::postgres::query(&url, recorded).trim() == sent.to_string()
+        });
+        calls("%skip locked%") + calls("%webhook_outbox o join%") == 0
+            && calls("%update webhook_inbox%") < EVENTS
+            && calls("%update webhook_outbox set%") <= 2
+    });
+    assert_eq!(server.start.read("out").lines().count(), sent as usize);
+}
+
+/// Counts the statements of an event, from its request to its row.
+fn assert_few_statements(flavor: Flavor, most: usize) {
+    let database = MySql::start(flavor, &[]);
+    let url = database.database();
+    let sql = |sql: &str| mysql::query(&url, sql).trim().to_owned();
+    let server = Start::new(ORDERS)
+        .store(&format!("url = {url:?}"))
+        .file("schema.sql", TABLES)
+        .serve();
+    let statements = || -> usize {
+        let status = sql("show global status like 'Questions'");
+        status.split('\t').nth(1).unwrap().parse().unwrap()
+    };
+    let mut sent = 0;
+    // A poll may fall into a round.
+    eventually("an event takes few statements", || {
+        let (first, second) = (statements(), statements());
+        sent += 1;
+        send(&server, &format!("e-{sent}"), sent);
+        // Asking for the row would count too.
+        sleep(Duration::from_millis(200));
+        let taken = (statements() - second).saturating_sub(second - first);
+        taken <= most && sql("select version from orders") == sent.to_string()
+    });
+}
+
+#[test]
+fn an_event_takes_few_statements_on_mariadb() {
+    assert_few_statements(Flavor::MariaDb, 20);
+}
+
+#[test]
+fn an_event_takes_few_statements_on_mysql() {
+    assert_few_statements(Flavor::MySql, 24);
 }
 
 #[test]

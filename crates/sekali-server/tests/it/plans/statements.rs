@@ -55,6 +55,9 @@ fn each_statement_touches_few_pages_in_a_full_inbox() {
         apply_slowly(&server, &database);
         let statements = database.lines(TOUCHED_EACH);
         assert_all_work(&statements, &WORK);
+        if mode == "async" {
+            assert_all_work(&statements, &["for update skip locked"]);
+        }
         for line in statements {
             let mut parts = line.splitn(4, '|');
             let mut number = || parts.next().unwrap().parse::<f64>().unwrap();
@@ -141,10 +144,9 @@ fn each_statement_examines_few_rows_on_mariadb_in_a_full_inbox() {
     }
 }
 
-/// Fragments of the statements that admit, claim, apply and settle, without identifier quotes.
-const WORK: [&str; 4] = [
+/// Fragments of the statements that admit, apply and settle, without identifier quotes.
+const WORK: [&str; 3] = [
     "insert into webhook_inbox",
-    "for update skip locked",
     "insert into orders",
     "processed_at =",
 ];

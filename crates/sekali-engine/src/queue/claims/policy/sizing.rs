@@ -31,7 +31,7 @@ impl SourceState {
         if self.backoff_until.is_some() {
             return 1;
         }
-        let weighted_cost = self.cost / self.weight;
+        let weighted_cost = self.cost() / self.weight;
         #[expect(
             clippy::cast_possible_truncation,
             clippy::cast_sign_loss,
@@ -68,7 +68,7 @@ impl SchedulingPolicy {
             .enumerate()
             .take_while(|&(index, id)| {
                 let first = *first.get_or_insert(id);
-                time_left -= self.cost(id);
+                time_left -= self.estimate(id, |source| source.effects_cost);
                 let is_risky = || is_isolated(first) || is_isolated(id);
                 time_left >= 0.0 && ((first == id && index < CAUTIOUS_LEN) || !is_risky())
             })
@@ -82,23 +82,40 @@ impl SchedulingPolicy {
         }
     }
 
-    /// Scales the cost of each source involved, so that the estimate matches the measured time.
+    /// Scales the cost of each source's effects, so that the estimate matches the measured time.
     pub(crate) fn record_cost<'s>(
         &mut self,
         events: impl Iterator<Item = &'s str> + Clone,
         took: Duration,
     ) {
-        let scale = self
-            .actual_to_expected(events.clone(), took)
-            .max(1.0 / MAX_GROWTH);
+        let scale = self.actual_to_expected(events.clone(), took, |source| source.effects_cost);
+        self.scale(events, scale, |source| &mut source.effects_cost);
+    }
+
+    /// Does the same for forwards.
+    pub(crate) fn record_forward_cost<'s>(
+        &mut self,
+        events: impl Iterator<Item = &'s str> + Clone,
+        took: Duration,
+    ) {
+        let scale = self.actual_to_expected(events.clone(), took, |source| source.forward_cost);
+        self.scale(events, scale, |source| &mut source.forward_cost);
+    }
+
+    fn scale<'s>(
+        &mut self,
+        events: impl Iterator<Item = &'s str>,
+        by: f64,
+        cost: fn(&mut SourceState) -> &mut f64,
+    ) {
         let mut seen = Vec::new();
         for id in events {
             if seen.contains(&id) {
                 continue;
             }
             seen.push(id);
-            if let Some(source) = self.sources.get_mut(id) {
-                source.cost = (source.cost * scale).max(1e-6);
+            if let Some(cost) = self.sources.get_mut(id).map(cost) {
+                *cost = (*cost * by.max(1.0 / MAX_GROWTH)).max(1e-6);
             }
         }
     }
@@ -106,7 +123,8 @@ impl SchedulingPolicy {
     pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
         events.sort_by(|a, b| {
             let (a, b) = (source_of(a), source_of(b));
-            self.cost(a).total_cmp(&self.cost(b)).then_with(|| a.cmp(b))
+            let cost = |id| self.estimate(id, SourceState::cost);
+            cost(a).total_cmp(&cost(b)).then_with(|| a.cmp(b))
         });
     }
 
@@ -115,12 +133,13 @@ impl SchedulingPolicy {
         &self,
         events: impl Iterator<Item = &'s str>,
         actual: Duration,
+        cost: fn(&SourceState) -> f64,
     ) -> f64 {
-        let expected: f64 = events.map(|id| self.cost(id)).sum();
+        let expected: f64 = events.map(|id| self.estimate(id, cost)).sum();
         actual.as_secs_f64() / expected.max(1e-9)
     }
 
-    fn cost(&self, id: &str) -> f64 {
-        self.sources.get(id).map_or(0.0, |source| source.cost)
+    fn estimate(&self, id: &str, cost: fn(&SourceState) -> f64) -> f64 {
+        self.sources.get(id).map_or(0.0, cost)
     }
 }

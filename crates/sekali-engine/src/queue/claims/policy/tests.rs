@@ -16,7 +16,7 @@ fn queue(id: &str) -> SourceQueue {
         concurrency: None,
         weight: 1,
         least: 1,
-        cost: None,
+        forward_cost: Duration::ZERO,
     }
 }
 
@@ -213,6 +213,27 @@ fn a_handover_neither_overtakes_nor_exceeds_limits() {
     assert!(!policy.reserve_handover("a", 3, now), "a claim takes 2");
     assert!(policy.reserve_handover("a", 2, now));
     assert!(!policy.reserve_handover("a", 1, now), "no slot is free");
+}
+
+#[test]
+fn handovers_of_quick_events_keep_an_interval() {
+    let (mut policy, now) = setup();
+    let mut delays = |cost: Duration, after_ms: [u64; 4]| {
+        source(&mut policy, "a").effects_cost = cost.as_secs_f64();
+        after_ms.map(|after| policy.handover_delay("a", now + ms(after)))
+    };
+    assert_eq!(delays(ms(50), [0, 1, 2, 3]), [Duration::ZERO; 4]);
+    assert_eq!(delays(ms(1), [10, 20, 30, 100]), [0, 15, 25, 0].map(ms));
+}
+
+#[test]
+fn a_slow_forward_shortens_claims_but_not_transactions() {
+    let (mut policy, now) = setup();
+    source(&mut policy, "a").effects_cost = 0.002;
+    source(&mut policy, "a").forward_cost = 0.1;
+    policy.record_forward_cost(once("a"), ms(200));
+    assert_eq!(eligibility(&policy, "a", now), ready(2));
+    assert!(policy.transaction_len(repeat("a"), now) > 100);
 }
 
 /// Refreshes the marks from a database that holds chunks 7 to 9, and has no open transaction.

@@ -1,0 +1,191 @@
+//! Compares events with their entities before they are forwarded. The concurrent forwards of a source share a transaction for that.
+
+use std::collections::HashSet;
+use std::future::ready;
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_model::placed::Placed;
+use sekali_model::reason::Status;
+
+use crate::apply::forward_groups::{ForwardOrder, Raised};
+use crate::apply::placement::{Compared, Occasion, Placing, forced_replay};
+use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::untimed::overtakers;
+use crate::apply::worker::Worker;
+use crate::store::entities::read_entities;
+use crate::store::{lock_entities, record_positions};
+
+impl Worker {
+    /// Compares an event with its entity, and places it if it goes to an application's handlers.
+    pub(super) async fn order_forward(&self, prepared: &Arc<Prepared>) -> Result<ForwardOrder> {
+        if let Some(groups) = self.forward_groups.get(&prepared.source.id) {
+            let max_len = || ready(self.claims.limits.apply_len);
+            let run = |events| async { self.order_all(events).await.unwrap_or_default() };
+            if let Some(order) = groups.orders.join(prepared.clone(), max_len, run).await {
+                return Ok(order);
+            }
+        }
+        // Alone, so that only a faulty event fails.
+        let mut alone = self.order_all(vec![prepared.clone()]).await?;
+        Ok(alone.pop().unwrap_or_default())
+    }
+
+    async fn order_all(&self, events: Vec<Arc<Prepared>>) -> Result<Vec<ForwardOrder>> {
+        let (store, order) = (&self.claims.store, OrderForwards(events));
+        if order.writes() {
+            store.write(order).await
+        } else {
+            store.read(order).await
+        }
+    }
+}
+
+impl Raised {
+    /// Returns `None` if the event cannot be sent, because its body is gone.
+    fn new(prepared: Prepared, status: Option<Status>, placed: Placed) -> Option<Self> {
+        let is_in_flight = match status {
+            Some(Status::Received) => prepared.event.waited_for.is_none(),
+            status => status == Some(Status::Processing),
+        };
+        prepared.payload.is_some().then_some(Self {
+            prepared,
+            placed,
+            is_in_flight,
+        })
+    }
+}
+
+/// Orders events of one source, each as if it came after the one before.
+struct OrderForwards(Vec<Arc<Prepared>>);
+
+impl OrderForwards {
+    /// Returns whether keys depend on other events. Those in flight then have to find each other.
+    fn writes(&self) -> bool {
+        let needs_history = |prepared: &Arc<Prepared>| {
+            is_for_app(prepared) && prepared.source.mapping.orders_by_history()
+        };
+        self.0.iter().any(needs_history)
+    }
+}
+
+fn is_for_app(prepared: &Prepared) -> bool {
+    let forward = prepared.source.forward.as_ref();
+    forward.is_some_and(|forward| forward.app().is_some())
+}
+
+impl Transaction for OrderForwards {
+    type Output = Vec<ForwardOrder>;
+    const STEP: &'static str = "order an event before it is forwarded";
+
+    fn runs_only_own_statements(&self) -> bool {
+        true
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ForwardOrder>> {
+        let keys: Vec<_> = self
+            .0
+            .iter()
+            .map(|prepared| prepared.event.entity())
+            .collect();
+        let (entities, writes) = (keys.iter().flatten().cloned(), self.writes());
+        let states = if writes {
+            let now = conn.now_ms().await.step(Self::STEP)?;
+            lock_entities(conn, entities, now).await?
+        } else {
+            read_entities(conn, entities).await?
+        };
+        let position = |index: usize| {
+            let event = &self.0[index].event;
+            Some((
+                keys[index].as_ref().filter(|_| writes)?,
+                event.position.version,
+                event.seq,
+            ))
+        };
+        // An entity's second event is recorded at its own turn. Otherwise the first would raise an event that was never sent.
+        let mut seen = HashSet::new();
+        let is_first: Vec<bool> = keys.iter().map(|key| seen.insert(key)).collect();
+        let firsts: Vec<_> = (0..keys.len())
+            .filter(|index| is_first[*index])
+            .filter_map(position)
+            .collect();
+        record_positions(conn, firsts.into_iter()).await?;
+        let mut orders = Vec::with_capacity(keys.len());
+        for (index, prepared) in self.0.iter().enumerate() {
+            let later = position(index).filter(|_| !is_first[index]);
+            record_positions(conn, later.into_iter()).await?;
+            let entity = keys[index].as_ref().map(|key| (key, states[key].clone()));
+            let compared = Compared::with(conn, prepared, entity).await?;
+            orders.push(order(conn, prepared, &compared).await?);
+        }
+        Ok(orders)
+    }
+}
+
+async fn order(
+    conn: &mut Conn<'_>,
+    prepared: &Prepared,
+    compared: &Compared,
+) -> Result<ForwardOrder> {
+    let is_late = compared.comparison.is_late();
+    if !is_for_app(prepared) {
+        return Ok(ForwardOrder {
+            is_late,
+            ..ForwardOrder::default()
+        });
+    }
+    let placing = Placing {
+        prepared,
+        compared,
+        occasion: Occasion::Forward,
+    };
+    let placement = placing.place(conn).await?;
+    let mut raised = raise_overtakers(conn, prepared).await?;
+    for (other, placed) in placement.raised {
+        let stored = prepare_stored(conn, &prepared.source, other.seq, |_| false).await?;
+        raised.extend(stored.and_then(|stored| Raised::new(stored, other.status, placed)));
+    }
+    let placed = Placed {
+        sort_key: placement.sort_key,
+        replayed_at: forced_replay(conn, &prepared.event, None).await?,
+        is_latest_only: false,
+    };
+    Ok(ForwardOrder {
+        is_late,
+        placed,
+        raised,
+    })
+}
+
+/// Gives new keys to the events that overtook one without a time.
+///
+/// Say a restore was forwarded before the deletion that it undoes. Its key is then lower than the deletion's, and must be raised.
+async fn raise_overtakers(conn: &mut Conn<'_>, untimed: &Prepared) -> Result<Vec<Raised>> {
+    let (event, source) = (&untimed.event, &untimed.source);
+    let Some(key) = event.entity().filter(|_| untimed.remapped.is_untimed) else {
+        return Ok(Vec::new());
+    };
+    let mut raised = Vec::new();
+    for other in overtakers(conn, &key, event.seq).await? {
+        if let Some(prepared) = prepare_stored(conn, source, other.seq, |_| false).await? {
+            let compared = Compared::read(conn, &prepared).await?;
+            if compared.comparison.is_late() {
+                continue;
+            }
+            let placing = Placing {
+                prepared: &prepared,
+                compared: &compared,
+                occasion: Occasion::Forward,
+            };
+            let placed = Placed {
+                sort_key: placing.place(conn).await?.sort_key,
+                replayed_at: None,
+                is_latest_only: true,
+            };
+            raised.extend(Raised::new(prepared, other.status, placed));
+        }
+    }
+    Ok(raised)
+}

@@ -1,0 +1,151 @@
+//! Lets concurrent tasks share one transaction.
+//!
+//! A task that finds no transaction running starts one at once, so a calm load waits for nothing. Tasks that arrive
+//! meanwhile form the next group, and the first of them runs it for all. There is no background task to start or stop.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, oneshot};
+
+/// How long a task waits for a running group before it starts another one beside it.
+const PATIENCE: Duration = Duration::from_millis(20);
+
+/// The tasks that wait to have an item `T` turned into a result `R`. Each waits with one item, which bounds the queue.
+pub(crate) struct Group<T, R> {
+    waiting: Mutex<Waiting<T, R>>,
+    turn: Semaphore,
+    /// Turns for the groups that run beside a slow one.
+    spare_turns: Semaphore,
+}
+
+struct Waiting<T, R> {
+    items: VecDeque<(T, oneshot::Sender<R>)>,
+    /// How many items have ever left the queue.
+    taken: usize,
+}
+
+impl<T, R> Group<T, R> {
+    /// Creates a queue of which `at_once` groups may run at the same time.
+    pub(crate) fn new(at_once: usize) -> Self {
+        Self {
+            waiting: Mutex::new(Waiting {
+                items: VecDeque::new(),
+                taken: 0,
+            }),
+            turn: Semaphore::new(1),
+            spare_turns: Semaphore::new(at_once.saturating_sub(1)),
+        }
+    }
+
+    /// Returns the result for `item`, or `None` if its group yielded none.
+    ///
+    /// If this task has to run a group, it awaits `gather` for the group's largest size. `run` returns the results in the order of its items.
+    pub(crate) async fn join<G, F>(
+        &self,
+        item: T,
+        gather: impl Fn() -> G,
+        run: impl Fn(Vec<T>) -> F,
+    ) -> Option<R>
+    where
+        G: Future<Output = usize>,
+        F: Future<Output = Vec<R>>,
+    {
+        let (sender, mut result) = oneshot::channel();
+        let place = {
+            let mut waiting = self.lock();
+            waiting.items.push_back((item, sender));
+            waiting.taken + waiting.items.len()
+        };
+        let spare_turn = async {
+            tokio::time::sleep(PATIENCE).await;
+            self.spare_turns.acquire().await
+        };
+        let turn = tokio::select! {
+            biased;
+            result = &mut result => return result.ok(),
+            turn = self.turn.acquire() => turn,
+            turn = spare_turn => turn,
+        };
+        while self.lock().taken < place {
+            let max_len = tokio::select! {
+                biased;
+                result = &mut result => return result.ok(),
+                max_len = gather() => max_len,
+            };
+            let (items, senders): (Vec<_>, Vec<_>) = self.take(max_len).into_iter().unzip();
+            if items.is_empty() {
+                break;
+            }
+            for (sender, result) in senders.into_iter().zip(run(items).await) {
+                let _ = sender.send(result);
+            }
+        }
+        drop(turn);
+        result.await.ok()
+    }
+
+    fn take(&self, max_len: usize) -> Vec<(T, oneshot::Sender<R>)> {
+        let mut waiting = self.lock();
+        let len = waiting.items.len().min(max_len.max(1));
+        waiting.taken += len;
+        waiting.items.drain(..len).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting<T, R>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use futures_util::future::join_all;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn tasks_that_arrive_during_a_run_share_the_next_ones() {
+        let (group, runs) = (Group::new(1), Mutex::new(Vec::new()));
+        let double = |items: Vec<u32>| async {
+            runs.lock().unwrap().push(items.clone());
+            tokio::task::yield_now().await;
+            items.into_iter().map(|item| 2 * item).collect()
+        };
+        let results = join_all((1..=6).map(|item| group.join(item, || ready(3), double))).await;
+        assert_eq!(results, [2, 4, 6, 8, 10, 12].map(Some));
+        assert_eq!(
+            runs.into_inner().unwrap(),
+            [vec![1], vec![2, 3, 4], vec![5, 6]]
+        );
+    }
+
+    #[tokio::test]
+    async fn a_group_that_hangs_holds_up_no_later_one() {
+        let group = Group::new(2);
+        let run = |items: Vec<&'static str>| async move {
+            if items == ["hangs"] {
+                std::future::pending::<()>().await;
+            }
+            items
+        };
+        tokio::select! {
+            biased;
+            _ = group.join("hangs", || ready(9), run) => unreachable!(),
+            result = group.join("later", || ready(9), run) => assert_eq!(result, Some("later")),
+        }
+    }
+
+    #[tokio::test]
+    async fn a_run_without_results_ends_every_wait() {
+        let group = Group::<u32, u32>::new(1);
+        let fail = |_| async {
+            tokio::task::yield_now().await;
+            Vec::new()
+        };
+        let results = join_all((1..=3).map(|item| group.join(item, || ready(9), fail))).await;
+        assert_eq!(results, [None; 3]);
+    }
+}
