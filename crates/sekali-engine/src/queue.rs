@@ -2,8 +2,8 @@
 
 pub(crate) mod claims;
 pub(crate) mod congestion;
-#[cfg(feature = "redis-lock")]
 pub(crate) mod group;
+#[cfg(feature = "redis-lock")]
 pub mod lock;
 pub(crate) mod poller;
 pub(crate) mod wake;
