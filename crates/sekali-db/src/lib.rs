@@ -275,7 +275,11 @@ impl Store {
     /// Returns how the bodies of new events are stored.
     #[doc(hidden)]
     pub fn compression(&self) -> Compression {
-        self.inner.options.compression
+        match &self.inner.backend {
+            Backend::Sqlite(_) | Backend::Sandbox(_) => self.inner.options.compression,
+            Backend::Postgres(store) => store.compression,
+            Backend::MySql(store) => store.compression,
+        }
     }
 
     /// Returns the supervisor of the tasks that use this store.

@@ -17,7 +17,7 @@ use sqlx::Connection as _;
 
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::{Priority, Transaction};
+use crate::{Compression, Priority, Transaction};
 
 pub(crate) mod driver;
 pub(crate) mod durability;
@@ -56,6 +56,8 @@ pub(crate) struct NetworkStore<DB: Driver> {
     shared: DB::Shared,
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
+    /// The configured compression, if every node can read it.
+    pub(crate) compression: Compression,
     pub(crate) max_packet: Option<usize>,
     /// Whether the server was a member of a MySQL cluster when the store was opened.
     pub(crate) is_cluster: bool,

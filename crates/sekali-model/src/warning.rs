@@ -144,6 +144,8 @@ pub enum WarningCode {
     HandlersOnOldRevision,
     /// A private value is part of an id, and ids are not hidden.
     PrivateInId,
+    /// A setting waits until no node of an earlier version runs.
+    UnfinishedUpgrade,
 }
 
 impl WarningCode {
@@ -194,7 +196,8 @@ impl WarningCode {
             | Self::MissingGrant
             | Self::ListCutShort
             | Self::HandlersOnOldRevision
-            | Self::PrivateInId => edition >= Edition::Second,
+            | Self::PrivateInId
+            | Self::UnfinishedUpgrade => edition >= Edition::Second,
         }
     }
 }

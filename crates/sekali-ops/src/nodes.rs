@@ -18,6 +18,7 @@ pub const GONE_AFTER_MS: i64 = 25_000;
 const LISTED_MS: i64 = 3_600_000;
 /// The id of the row that a migration writes for nodes that may still run without reporting.
 const OLDER_NODES: &str = "older";
+const DELETE: &str = "delete from webhook_nodes where id = ?";
 /// The size of the write that shows whether a disk has room. It is larger than nearly all deliveries.
 pub const PROBE_BYTES: usize = 256 << 10;
 
@@ -164,7 +165,7 @@ pub struct Node {
 pub struct Nodes {
     /// The nodes by name, with those that ended lately.
     pub all: Vec<Node>,
-    /// Whether the database was migrated from a release whose nodes do not report, and no newer node has started since.
+    /// Whether the database was migrated from a release whose nodes do not report, and the upgrade is not finished.
     may_have_older: bool,
     /// When the newest delivery arrived.
     last_delivery_at: Option<i64>,
@@ -377,17 +378,25 @@ async fn succeed(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<(
         let is_replaced = node.report.name == report.name && node.state != NodeState::Running;
         is_alone || is_replaced || now - node.seen_at > LISTED_MS
     });
-    let ids: Vec<&str> = ended
-        .map(|node| &*node.report.id)
-        .chain([OLDER_NODES])
-        .collect();
-    for id in ids {
-        let deleted = conn
-            .execute("delete from webhook_nodes where id = ?", &[id.into()])
-            .await;
+    for node in ended {
+        let deleted = conn.execute(DELETE, &[Value::Text(&node.report.id)]).await;
         deleted.step(Join::STEP)?;
     }
     Ok(())
+}
+
+/// Records the operator's word that no node of an earlier version runs any more.
+#[derive(Clone, Copy, Debug)]
+pub struct FinishUpgrade;
+
+impl Transaction for FinishUpgrade {
+    type Output = u64;
+    const STEP: &'static str = "finish the upgrade";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        let deleted = conn.execute(DELETE, &[OLDER_NODES.into()]).await;
+        deleted.step(Self::STEP)
+    }
 }
 
 /// Marks a node as stopped.

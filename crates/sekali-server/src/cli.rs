@@ -145,6 +145,9 @@ enum Command {
     Migrate {
         #[command(flatten)]
         config: ConfigArgs,
+        /// Declare that no node of an earlier version runs any more, so that store.compression can take effect
+        #[arg(long)]
+        finish: bool,
     },
     /// Import the event ids of your earlier handler, so that retries are duplicates
     ///
@@ -266,7 +269,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Reload(reload) => reload.run().await,
         Command::Refusals(refusals) => refusals.run().await,
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
-        Command::Migrate { config } => store::migrate(config.load()?).await,
+        Command::Migrate { config, finish } => store::migrate(config.load()?, finish).await,
         Command::ImportKeys(import) => import.run().await,
         Command::Test(test) => test.run().await,
         Command::Storm(storm) => storm.run().await,

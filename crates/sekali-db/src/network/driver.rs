@@ -120,6 +120,12 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         db: &mut Self::Connection,
     ) -> impl Future<Output = Result<Option<i64>, DbError>> + Send;
 
+    /// Returns whether a query has a row. Leaves nothing in the session.
+    fn finds(
+        db: &mut Self::Connection,
+        sql: &'static str,
+    ) -> impl Future<Output = sqlx::Result<bool>> + Send;
+
     /// Brings the schema up to date.
     fn migrate(db: &mut Self::Connection) -> impl Future<Output = Result<()>> + Send;
 

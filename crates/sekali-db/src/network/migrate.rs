@@ -41,9 +41,17 @@ pub(super) async fn run<DB: Driver>(db: &mut DB::Connection) -> Result<()> {
 /// The schemas whose nodes do not report in `webhook_nodes`. They keep running after a migration.
 const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
 
-/// Stands for those nodes, so that the verdict does not take their silence for an outage.
+/// Stands for those nodes until `sekali migrate --finish`. The verdict does not take their silence for an outage, and no
+/// body is stored in a form that they cannot read.
 const NOTE_OLDER_NODES: &str =
     "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
+/// Finds that row.
+pub(super) const FIND_OLDER_NODES: &str = "select 1 from webhook_nodes where id = 'older'";
+
+/// Returns whether the row is due before this migration: as soon as its table exists, since a later migration may be interrupted.
+fn notes_older_nodes(found: i64, version: i64) -> bool {
+    RELEASED_WITHOUT_REPORTS.contains(&found) && version == RELEASED_WITHOUT_REPORTS.end + 1
+}
 
 pub(super) async fn postgres(db: &mut PgConnection) -> Result<()> {
     migrate_postgres(db).await.step(STEP)
@@ -84,6 +92,9 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
         .skip(usize::try_from(current).unwrap_or(0))
     {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
+        if notes_older_nodes(current, version) {
+            db.execute(NOTE_OLDER_NODES).await?;
+        }
         let record_version =
             sqlx::query("insert into webhook_schema (version) values ($1)").bind(version);
         if sql.starts_with(CONCURRENTLY) {
@@ -103,9 +114,6 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
         transaction.execute(sqlx::raw_sql(*sql)).await?;
         record_version.execute(&mut *transaction).await?;
         transaction.commit().await?;
-    }
-    if RELEASED_WITHOUT_REPORTS.contains(&current) {
-        db.execute(NOTE_OLDER_NODES).await?;
     }
     Ok(())
 }
@@ -226,6 +234,10 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         .enumerate()
         .skip(usize::try_from(current).unwrap_or(0))
     {
+        let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
+        if notes_older_nodes(current, version) {
+            db.execute(NOTE_OLDER_NODES).await?;
+        }
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {
                 if statement.contains("add column") {
@@ -237,13 +249,9 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         } else {
             db.execute(sqlx::raw_sql(*sql)).await?;
         }
-        let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
         let record_version =
             sqlx::query("insert ignore into webhook_schema (version) values (?)").bind(version);
         record_version.execute(&mut *db).await?;
-    }
-    if RELEASED_WITHOUT_REPORTS.contains(&current) {
-        db.execute(NOTE_OLDER_NODES).await?;
     }
     Ok(())
 }

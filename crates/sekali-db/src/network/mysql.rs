@@ -144,6 +144,10 @@ impl Driver for MySql {
         migrate::mysql_schema_version(db).await
     }
 
+    async fn finds(db: &mut MySqlConnection, sql: &'static str) -> sqlx::Result<bool> {
+        Ok(!db.fetch_all(sql).await?.is_empty())
+    }
+
     async fn migrate(db: &mut MySqlConnection) -> Result<()> {
         migrate::mysql(db).await
     }

@@ -14,7 +14,7 @@ use super::pool::ConnectionPool;
 use super::reach::{Connected, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Database, Pooler, Schema, StoreSettings};
+use crate::{Compression, Database, Pooler, Schema, StoreSettings};
 
 /// The size of admission's pool. More connections would make batches smaller without making them cheaper.
 const ADMISSION_CONNECTIONS: usize = 2;
@@ -79,6 +79,7 @@ impl<DB: Driver> NetworkStore<DB> {
         if migrate::is_needed::<DB>(&mut db, settings.schema).await? {
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
         }
+        let compression = Self::compression(&mut db, settings.compression, &mut warnings).await;
         // An error while closing does not matter.
         let _ = db.close().await;
         Ok(Self {
@@ -87,9 +88,32 @@ impl<DB: Driver> NetworkStore<DB> {
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),
             warnings,
+            compression,
             is_cluster: !server.traits().is_alone,
             max_packet: server.get("max_allowed_packet").parse().ok(),
         })
+    }
+
+    /// Returns the wanted compression, unless a node of 0.1.1 may still run. That would send a frame as if it were the body.
+    async fn compression(
+        db: &mut DB::Connection,
+        wanted: Compression,
+        warnings: &mut Vec<Warning>,
+    ) -> Compression {
+        if wanted == Compression::None {
+            return wanted;
+        }
+        match DB::finds(db, migrate::FIND_OLDER_NODES).await {
+            Ok(false) => return wanted,
+            Ok(true) => warnings.push(Warning::new(
+                WarningCode::UnfinishedUpgrade,
+                "store.compression has no effect yet, because nodes from before the upgrade cannot read compressed bodies; \
+                 once none of them runs, run `sekali migrate --finish` and restart",
+            )),
+            // The role has the grants of 0.1.1, which is a warning of its own, or it stores no events.
+            Err(_) => {}
+        }
+        Compression::None
     }
 
     /// Migrates over the direct URL if there is one. The lock that orders migrations belongs to a session.

@@ -158,6 +158,10 @@ impl Driver for Postgres {
         migrate::postgres_schema_version(db).await
     }
 
+    async fn finds(db: &mut PgConnection, sql: &'static str) -> sqlx::Result<bool> {
+        Ok(!db.fetch_all(sql).await?.is_empty())
+    }
+
     async fn migrate(db: &mut PgConnection) -> Result<()> {
         migrate::postgres(db).await
     }

@@ -35,6 +35,16 @@ pub(super) struct ForwardGroups {
     pub(super) calls: InFlight,
 }
 
+impl Default for ForwardGroups {
+    fn default() -> Self {
+        Self {
+            orders: Group::new(AT_ONCE),
+            commits: Group::new(AT_ONCE),
+            calls: InFlight::default(),
+        }
+    }
+}
+
 impl ForwardGroups {
     /// Waits until half of the calls have ended, if there are many.
     pub(super) async fn gather(&self) {
@@ -49,15 +59,10 @@ impl ForwardGroups {
 
 impl AllForwardGroups {
     pub(crate) fn of(sources: &Sources) -> Self {
-        let groups = || ForwardGroups {
-            orders: Group::new(AT_ONCE),
-            commits: Group::new(AT_ONCE),
-            calls: InFlight::default(),
-        };
         let forwarding = sources.iter().filter(|source| source.forward.is_some());
         Self(Arc::new(
             forwarding
-                .map(|source| (source.id.clone(), groups()))
+                .map(|source| (source.id.clone(), ForwardGroups::default()))
                 .collect(),
         ))
     }
@@ -83,4 +88,27 @@ pub(super) struct Raised {
     pub(super) prepared: Prepared,
     pub(super) placed: Placed,
     pub(super) is_in_flight: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_commit_waits_only_for_half_of_many_calls() {
+        let groups = ForwardGroups::default();
+        let mut calls: Vec<_> = (1..MANY_CALLS).map(|_| groups.calls.enter(1)).collect();
+        assert!(groups.gather().now_or_never().is_some());
+
+        calls.push(groups.calls.enter(1));
+        let mut gathering = std::pin::pin!(groups.gather());
+        assert!(gathering.as_mut().now_or_never().is_none());
+        calls.truncate(MANY_CALLS / 2);
+        assert!(gathering.now_or_never().is_some());
+
+        let _hanging = groups.calls.enter(MANY_CALLS);
+        groups.gather().await;
+    }
 }

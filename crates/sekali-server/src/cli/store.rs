@@ -1,19 +1,28 @@
 //! `sekali migrate` and `prune`: commands that work on the whole database.
 
 use clap::Args;
+use sekali_model::warning::WarningCode;
+use sekali_ops::nodes::FinishUpgrade;
 use sekali_ops::prune::Cursor;
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::config::Config;
 use crate::run;
 
-/// Migrates the database and runs the setup SQL.
-pub(crate) async fn migrate(config: Config) -> anyhow::Result<u8> {
+/// Migrates the database and runs the setup SQL. With `finish`, also records that no older node runs.
+pub(crate) async fn migrate(config: Config, finish: bool) -> anyhow::Result<u8> {
     let store = run::migrate_store(&config, false).await?;
     for warning in store.warnings() {
-        output::note(&format!("warning: {warning}"));
+        if !finish || warning.code != WarningCode::UnfinishedUpgrade {
+            output::note(&format!("warning: {warning}"));
+        }
     }
     output::line(&format!("database {}: schema up to date", store.database()));
+    if finish && store.write(FinishUpgrade).await? > 0 {
+        output::line(
+            "upgrade finished; nodes with store.compression compress from their next start",
+        );
+    }
     Ok(DONE)
 }
 

@@ -1,12 +1,12 @@
 //! With `store.compression`, bodies take less space, and everything that reads one still gets its exact bytes.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::Value;
 
+use crate::released::databases::load;
 use crate::support::{
-    Application, Kind, ORDERS, Server, Start, TestStore, assert_has, eventually, hook,
+    Application, Connection, Kind, ORDERS, Server, Start, TestStore, assert_has, eventually, hook,
     on_each_store, order,
 };
 
@@ -14,6 +14,7 @@ on_each_store! {
     every_reader_gets_the_exact_bytes;
     a_node_without_the_setting_reads_what_another_compressed;
     a_damaged_body_is_neither_applied_nor_sent;
+    it_waits_until_an_upgrade_is_finished;
 }
 
 const TABLES: &str = "create table if not exists orders (entity_id varchar(99) primary key, status text, version bigint, last_event_id text)";
@@ -47,6 +48,11 @@ fn bodies(application: &Application) -> Vec<String> {
     asked.iter().map(|asked| asked["body"].clone()).collect()
 }
 
+/// Lists how each body is stored.
+fn forms(store: &TestStore) -> String {
+    store.query("select coalesce(encoding, 'raw') from webhook_payloads order by seq")
+}
+
 fn every_reader_gets_the_exact_bytes(store: &TestStore) {
     // The first attempt may come from memory. The second one is read.
     let is_first = AtomicBool::new(true);
@@ -57,7 +63,13 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
             204
         }
     });
-    let server = receiver(store, &application, ZSTD, "").serve();
+    let server = receiver(
+        store,
+        &application,
+        ZSTD,
+        "[admin]\n listen = '127.0.0.1:0'",
+    )
+    .serve();
     let body = large("o-1", 1, "paid");
     accept(&server, "e-1", &body);
     eventually("it is sent twice", || application.asked().len() == 2);
@@ -95,6 +107,16 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
         "o-1@example.test",
     );
 
+    let token = server.run(&["token", "create", "ada", "--role", "operator"]);
+    let bearer = format!("Bearer {}", String::from_utf8_lossy(&token.stdout).trim());
+    let mut console = Connection::open(&server.admin_address());
+    let shown = console.ask(
+        "GET /api/v1/events/e-1?body=true",
+        &[("Authorization", &bearer)],
+        "",
+    );
+    assert_has(&shown.text(), "o-1@example.test");
+
     let duplicate = hook("e-1", body.replace('\t', " ")).send(&server);
     assert_eq!(duplicate.says(), "200 duplicate");
     let variant = hook("e-1", large("o-1", 1, "refunded")).send(&server);
@@ -104,12 +126,21 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
     server.start.succeeds(&["rebuild", "orders"]);
     assert_eq!(store.query("select status from orders"), "paid");
 
+    server.reload();
     accept(&server, "e-2", &large("o-2", 1, "paid"));
+    assert_eq!(forms(store), "zstd\nzstd");
     let found = server
         .start
         .succeeds(&["entities", "search", "O-2@example.test"]);
     assert_has(&found, "o-2");
     assert!(!found.contains("o-1"), "{found}");
+
+    eventually("all are sent", || application.asked().len() == 4);
+    let short = receiver(store, &application, ZSTD, "[retention]\npayloads = '1ms'");
+    eventually("both are pruned", || {
+        short.succeeds(&["prune"]);
+        forms(store).is_empty()
+    });
 }
 
 fn a_node_without_the_setting_reads_what_another_compressed(store: &TestStore) {
@@ -131,22 +162,39 @@ fn a_node_without_the_setting_reads_what_another_compressed(store: &TestStore) {
         store.query("select status from orders order by entity_id"),
         "paid\nshort\nplain"
     );
-    let forms = "select coalesce(encoding, 'raw') from webhook_payloads order by seq";
-    assert_eq!(store.query(forms), "zstd\nraw\nraw");
+    assert_eq!(forms(store), "zstd\nraw\nraw");
+}
+
+fn it_waits_until_an_upgrade_is_finished(store: &TestStore) {
+    load("0.1.0", store);
+    let application = Application::answering(0, |_| 204);
+    let start = || receiver(store, &application, ZSTD, "");
+    let form_on_a_new_node = |id: &str| {
+        let server = start().serve();
+        accept(&server, id, &large(id, 1, "paid"));
+        let is_warned = server.log().contains("sekali migrate --finish");
+        (forms(store).lines().last().unwrap().to_owned(), is_warned)
+    };
+    // No old node can serve a SQLite file beside a new one.
+    if store.kind.is_some() {
+        for id in ["on-the-first-node", "on-the-second-node"] {
+            assert_eq!(form_on_a_new_node(id), ("raw".to_owned(), true));
+        }
+        assert_has(&start().succeeds(&["check"]), "[unfinished_upgrade]");
+        let said = start().succeeds(&["migrate", "--finish"]);
+        assert_has(&said, "upgrade finished");
+        assert!(!said.contains("warning"), "{said}");
+    }
+    assert_eq!(form_on_a_new_node("later"), ("zstd".to_owned(), false));
+    assert!(
+        !start()
+            .succeeds(&["migrate", "--finish"])
+            .contains("finished")
+    );
 }
 
 fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
-    let is_down = Arc::new(AtomicBool::new(true));
-    let application = Application::answering(0, {
-        let is_down = is_down.clone();
-        move |_| {
-            if is_down.load(Ordering::SeqCst) {
-                500
-            } else {
-                204
-            }
-        }
-    });
+    let application = Application::answering(0, |_| 500);
     let server = receiver(store, &application, ZSTD, "").serve();
     let body = large("o-1", 1, "paid");
     accept(&server, "e-1", &body);
@@ -165,7 +213,6 @@ fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
     eventually("the message is given up", || {
         reason("webhook_outbox") == "dead_letter|payload_damaged"
     });
-    is_down.store(false, Ordering::SeqCst);
     assert!(bodies(&application).iter().all(|sent| *sent == body));
 
     server

@@ -78,3 +78,18 @@ fn a_synchronous_source_forwards_once_and_keeps_the_answer() {
     assert_eq!(applied(&server), ["evt_1"]);
     assert_eq!(application.asked().len(), 1);
 }
+
+#[test]
+fn a_filled_event_is_compressed_and_its_late_webhook_is_a_duplicate() {
+    let api = StandIn::start(&STRIPE);
+    let start = prepare(&api.source(&format!("{START}{RECORD}")));
+    let server = api.connect(start.store("url = 'sqlite:sekali.db'\ncompression = 'zstd'"));
+    let mut event = api.event(1);
+    event.body["data"]["object"]["description"] = "many words ".repeat(300).into();
+    api.account().record(event.clone());
+    assert_eq!(missing(&server, &["--fill"]), "evt_1 reconciled");
+    let forms = server.column("select encoding from webhook_payloads", &[]);
+    assert_eq!(forms, ["zstd"]);
+    assert_eq!(api.send(&event).says(), "200 duplicate");
+    assert_eq!(applied(&server), ["evt_1"]);
+}

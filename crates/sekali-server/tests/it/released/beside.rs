@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::handlers::model::{Model, Route, settle};
 use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::post;
-use crate::support::{Kind, Server, TestStore, hook};
+use crate::support::{Application, Kind, Server, Start, TestStore, eventually, hook};
 
 const CONFIG: &str = r#"
 [[source]]
@@ -127,6 +127,28 @@ fn rows_stay_right_on_mariadb() {
     rows_stay_right(&TestStore::on(Kind::MARIADB));
 }
 
+#[test]
+#[ignore = "./soak released runs it"]
+fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
+    for kind in [Kind::Postgres, Kind::MARIADB] {
+        let (store, application) = (TestStore::on(kind), Application::answering(0, |_| 204));
+        let config = format!(
+            "{CONFIG}[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'http'\n \
+            url = 'http://127.0.0.1:{}/'\nsecret = 'env:ORDERS_SECRET'",
+            application.port()
+        );
+        let _old = old_node(&store, &config);
+        let new = Start::new(&format!("[worker]\ncount = 0\n{config}"))
+            .store(&format!("{}\ncompression = 'zstd'", store.settings))
+            .file("schema.sql", TABLE)
+            .serve();
+        let name = "a long name ".repeat(300);
+        send(&new, ("customer", "a", 1), json!({ "name": name }));
+        eventually("it is sent", || application.asked().len() == 1);
+        assert!(application.asked()[0]["body"].contains(&name));
+    }
+}
+
 /// The old node's file cannot name the handlers. It leaves their messages alone, and a replay sends what it applied.
 #[test]
 #[ignore = "./soak released runs it"]
@@ -177,7 +199,7 @@ fn an_old_node_is_a_note_and_leaves_new_alerts_alone_on_postgres() {
         .send(&new);
     let alerts =
         || store.query("select event_type from webhook_inbox where source = 'sekali' order by seq");
-    crate::support::eventually("it is raised", || !alerts().is_empty());
+    eventually("it is raised", || !alerts().is_empty());
     std::thread::sleep(std::time::Duration::from_secs(4));
     assert_eq!(alerts(), "wrong_signatures.raised");
 }
