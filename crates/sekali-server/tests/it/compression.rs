@@ -109,7 +109,7 @@ fn every_reader_gets_the_exact_bytes(store: &TestStore) {
 
     let token = server.run(&["token", "create", "ada", "--role", "operator"]);
     let bearer = format!("Bearer {}", String::from_utf8_lossy(&token.stdout).trim());
-    let mut console = Connection::open(&server.admin_address());
+    let console = Connection::open(&server.admin_address());
     let shown = console.ask(
         "GET /api/v1/events/e-1?body=true",
         &[("Authorization", &bearer)],

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use crate::forwarded::APPLICATION_SECRET;
 use crate::handlers::model::{Model, Route, settle};
 use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::post;
@@ -51,7 +52,9 @@ fn send(node: &Server, (kind, entity, at): (&str, &str, i64), mut body: Value) {
     reason = "the binary is named in the environment"
 )]
 fn old_node(store: &TestStore, config: &str) -> Server {
-    let mut old = store.receiver(config, TABLE);
+    let mut old = store
+        .receiver(config, TABLE)
+        .env("APP_SECRET", APPLICATION_SECRET);
     old.program = std::env::var_os("SEKALI_RELEASED").expect("SEKALI_RELEASED names the binary");
     old.serve()
 }
@@ -134,13 +137,14 @@ fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
         let (store, application) = (TestStore::on(kind), Application::answering(0, |_| 204));
         let config = format!(
             "{CONFIG}[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'http'\n \
-            url = 'http://127.0.0.1:{}/'\nsecret = 'env:ORDERS_SECRET'",
+            url = 'http://127.0.0.1:{}/'\nsecret = 'env:APP_SECRET'",
             application.port()
         );
         let _old = old_node(&store, &config);
         let new = Start::new(&format!("[worker]\ncount = 0\n{config}"))
             .store(&format!("{}\ncompression = 'zstd'", store.settings))
             .file("schema.sql", TABLE)
+            .env("APP_SECRET", APPLICATION_SECRET)
             .serve();
         let name = "a long name ".repeat(300);
         send(&new, ("customer", "a", 1), json!({ "name": name }));
