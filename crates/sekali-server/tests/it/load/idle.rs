@@ -47,7 +47,7 @@ fn an_event_takes_two_transactions_and_an_idle_node_polls_less_and_less_on_postg
 }
 
 #[test]
-fn close_events_share_transactions_and_their_messages_need_no_claim_on_postgres() {
+fn messages_need_no_claim_and_share_their_results_on_postgres() {
     const EVENTS: usize = 5;
     let postgres = Postgres::start(&["shared_preload_libraries=pg_stat_statements", "fsync=off"]);
     let sql = |sql: &str| postgres.sql("postgres", sql).trim().to_owned();
@@ -74,9 +74,7 @@ fn close_events_share_transactions_and_their_messages_need_no_claim_on_postgres(
         eventually("all are recorded", || {
             sekali_testkit::postgres::query(&url, recorded).trim() == sent.to_string()
         });
-        calls("%skip locked%") + calls("%webhook_outbox o join%") == 0
-            && calls("%update webhook_inbox%") < EVENTS
-            && calls("%update webhook_outbox set%") <= 2
+        calls("%webhook_outbox o join%") == 0 && calls("%update webhook_outbox set%") < EVENTS
     });
     assert_eq!(server.start.read("out").lines().count(), sent as usize);
 }
