@@ -17,11 +17,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use sekali_model::clock::Clock;
 use sekali_model::supervisor::Supervisor;
 use sekali_model::warning::Warning;
 use sqlx::ConnectOptions as _;
 
+use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::error::{Error, Result};
 
 /// The savepoint that starts every MySQL transaction. If it is missing later, the transaction has ended early.
@@ -31,6 +33,7 @@ macro_rules! savepoint {
     };
 }
 
+mod boxed;
 mod conn;
 mod convert;
 mod direct;
@@ -232,6 +235,8 @@ enum Priority {
     /// Admission's pool, but the normal queue. On SQLite, admission's queue interrupts a slow effect.
     Report,
     Normal,
+    /// The normal pool. On SQLite, a reader's connection and no queue.
+    Read,
 }
 
 impl Store {
@@ -321,33 +326,48 @@ impl Store {
             .await
     }
 
+    /// Runs a read-only transaction, concurrently with writes.
+    pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+        self.run(transaction, Priority::Read, CommitMode::Autocommit)
+            .await
+    }
+
     async fn run<T: Transaction>(
         &self,
         transaction: T,
         priority: Priority,
         mode: CommitMode,
     ) -> Result<T::Output> {
-        match &self.inner.backend {
-            Backend::Sqlite(store) => store.run(transaction, priority).await,
-            Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
-            Backend::MySql(store) => store.run(&transaction, priority, mode).await,
-            Backend::Sandbox(session) => {
-                session
-                    .run(&transaction, mode == CommitMode::Autocommit)
-                    .await
-            }
-        }
+        let output = self
+            .run_boxed(BoxedTransaction::new(transaction), priority, mode)
+            .await?;
+        Ok(*output
+            .downcast()
+            .expect("a backend returns the output of the transaction that it ran"))
     }
 
-    /// Runs a read-only transaction, concurrently with writes.
-    pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        match &self.inner.backend {
-            Backend::Sqlite(store) => store.read(transaction).await,
-            Backend::Postgres(_) | Backend::MySql(_) | Backend::Sandbox(_) => {
-                self.run(transaction, Priority::Normal, CommitMode::Autocommit)
-                    .await
+    /// The future is boxed, because that of an `async fn` is compiled again in each crate that awaits it.
+    fn run_boxed(
+        &self,
+        transaction: BoxedTransaction,
+        priority: Priority,
+        mode: CommitMode,
+    ) -> BoxFuture<'_, Result<BoxedOutput>> {
+        Box::pin(async move {
+            match &self.inner.backend {
+                Backend::Sqlite(store) if priority == Priority::Read => {
+                    store.read(transaction).await
+                }
+                Backend::Sqlite(store) => store.run(transaction, priority).await,
+                Backend::Postgres(store) => store.run(&transaction, priority, mode).await,
+                Backend::MySql(store) => store.run(&transaction, priority, mode).await,
+                Backend::Sandbox(session) => {
+                    session
+                        .run(&transaction, mode == CommitMode::Autocommit)
+                        .await
+                }
             }
-        }
+        })
     }
 
     /// Returns whether the database supports [`rows::Native`] statements.

@@ -15,9 +15,10 @@ use sekali_model::reason::Reason;
 use sekali_model::warning::Warning;
 use sqlx::Connection as _;
 
+use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::ConnectionState;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use crate::{Compression, Priority, Transaction};
+use crate::{Compression, Priority};
 
 pub(crate) mod driver;
 pub(crate) mod durability;
@@ -38,7 +39,7 @@ use pool::{ConnectionPool, PooledConnection};
 /// The maximum number of runs of a transaction that conflicts with others.
 const MAX_TRIES: u32 = 10;
 
-/// How the statements of a [`Transaction`] commit.
+/// How the statements of a transaction commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitMode {
     /// They commit or roll back as a whole.
@@ -74,18 +75,18 @@ impl<DB: Driver> NetworkStore<DB> {
         self.normal.session().is_pooled
     }
 
-    pub(crate) async fn run<T: Transaction>(
+    pub(crate) async fn run(
         &self,
-        transaction: &T,
+        transaction: &BoxedTransaction,
         priority: Priority,
         mode: CommitMode,
-    ) -> Result<T::Output> {
+    ) -> Result<BoxedOutput> {
         let pool = match priority {
             Priority::Admission | Priority::Report => &self.admission,
-            Priority::Normal => &self.normal,
+            Priority::Normal | Priority::Read => &self.normal,
         };
         let mut tries = Tries::default();
-        let deadline = Instant::now() + transaction.within();
+        let deadline = Instant::now() + transaction.within;
         loop {
             match self.run_once(pool, transaction, mode).await {
                 Err(error) if tries.should_retry(&error) && Instant::now() < deadline => {
@@ -96,24 +97,24 @@ impl<DB: Driver> NetworkStore<DB> {
         }
     }
 
-    async fn run_once<T: Transaction>(
+    async fn run_once(
         &self,
         pool: &ConnectionPool<DB>,
-        transaction: &T,
+        transaction: &BoxedTransaction,
         mode: CommitMode,
-    ) -> Result<T::Output> {
-        let limit = transaction.within();
+    ) -> Result<BoxedOutput> {
+        let limit = transaction.within;
         let deadline = Instant::now() + limit;
         loop {
-            let mut pooled = pool.acquire().await.step(T::STEP)?;
+            let mut pooled = pool.acquire().await.step(transaction.step)?;
             let work = self.run_on_connection(pool.session(), &mut pooled, transaction, mode);
             let left = deadline.saturating_duration_since(Instant::now());
             let result = match tokio::time::timeout(left, work).await {
                 Ok(Ok(result)) => result,
                 // The reused connection was dead. Nothing has run yet, so try another.
                 Ok(Err(_)) if !pooled.is_new => continue,
-                Ok(Err(error)) => Err(error).step(T::STEP),
-                Err(_) => Err(DbError::TooSlow(limit)).step(T::STEP),
+                Ok(Err(error)) => Err(error).step(transaction.step),
+                Err(_) => Err(DbError::TooSlow(limit)).step(transaction.step),
             };
             match &result {
                 // The statement is still running on the server and holds its locks.
@@ -130,18 +131,18 @@ impl<DB: Driver> NetworkStore<DB> {
     }
 
     /// Runs a transaction on one connection. The outer error means that the transaction could not begin.
-    async fn run_on_connection<T: Transaction>(
+    async fn run_on_connection(
         &self,
         session: &Session,
         pooled: &mut PooledConnection<DB>,
-        transaction: &T,
+        transaction: &BoxedTransaction,
         mode: CommitMode,
-    ) -> Result<Result<T::Output>, DbError> {
+    ) -> Result<Result<BoxedOutput>, DbError> {
         let session = &Session {
             server: pooled.server(),
             ..session.clone()
         };
-        let is_plain = session.server.is_alone && transaction.runs_only_own_statements();
+        let is_plain = session.server.is_alone && transaction.runs_only_own_statements;
         let mode = match mode {
             CommitMode::Atomic if is_plain => CommitMode::Plain,
             mode => mode,
@@ -161,7 +162,7 @@ impl<DB: Driver> NetworkStore<DB> {
         let now = if autocommits {
             None
         } else {
-            DB::begin(db, session, mode, transaction.statement_timeout()).await?
+            DB::begin(db, session, mode, transaction.statement_timeout).await?
         };
         let mut conn = DB::conn(
             &mut *db,
@@ -175,7 +176,7 @@ impl<DB: Driver> NetworkStore<DB> {
         let result = match result {
             Ok(output) => DB::commit(db, session, mode)
                 .await
-                .step(T::STEP)
+                .step(transaction.step)
                 .map(|()| output),
             Err(error) => Err(error),
         };

@@ -16,8 +16,9 @@ use std::sync::Arc;
 use sekali_model::clock::Clock;
 use tokio::sync::{Mutex, MutexGuard};
 
+use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Backend, Database, DirectConnection, Store, StoreSettings, TextRows, Transaction};
+use crate::{Backend, Database, DirectConnection, Store, StoreSettings, TextRows};
 
 mod mysql;
 mod postgres;
@@ -227,25 +228,25 @@ impl SharedSession {
     }
 
     /// Runs one of the engine's transactions.
-    pub(crate) async fn run<T: Transaction>(
+    pub(crate) async fn run(
         &self,
-        transaction: &T,
+        transaction: &BoxedTransaction,
         is_read_only: bool,
-    ) -> Result<T::Output> {
-        let mut session = self.enter(T::STEP).await?;
-        let limit = transaction.within();
+    ) -> Result<BoxedOutput> {
+        let mut session = self.enter(transaction.step).await?;
+        let limit = transaction.within;
         let work = Box::pin(session.run(transaction, is_read_only));
         let ended = tokio::time::timeout(limit, work).await;
-        ended.unwrap_or_else(|_| Err(DbError::TooSlow(limit)).step(T::STEP))
+        ended.unwrap_or_else(|_| Err(DbError::TooSlow(limit)).step(transaction.step))
     }
 }
 
 impl Session {
-    async fn run<T: Transaction>(
+    async fn run(
         &mut self,
-        transaction: &T,
+        transaction: &BoxedTransaction,
         is_read_only: bool,
-    ) -> Result<T::Output> {
+    ) -> Result<BoxedOutput> {
         let brackets = match &self.undo {
             Undo::Sqlite(_) => sqlite::BRACKETS,
             Undo::Postgres(outer) => outer.brackets(),
@@ -253,7 +254,7 @@ impl Session {
         };
         let mut conn = self.db.conn();
         if let Some(begin) = brackets.begin.filter(|_| !is_read_only) {
-            conn.script(begin).await.step(T::STEP)?;
+            conn.script(begin).await.step(transaction.step)?;
         }
         let mut result = transaction.run(&mut conn).await;
         conn.unguard();
@@ -261,7 +262,7 @@ impl Session {
             && !is_read_only
             && let Err(source) = conn.script(brackets.commit).await
         {
-            let step = T::STEP;
+            let step = transaction.step;
             result = Err(Error::Store { step, source });
         }
         // SQLite refuses a rollback only if it has already rolled back.

@@ -16,11 +16,12 @@ use rusqlite::{Connection, OpenFlags};
 use sekali_model::clock::Clock;
 use tokio::sync::{Semaphore, oneshot};
 
+use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
 use crate::migrations::{SCHEMA_VERSION, SQLITE};
-use crate::{Priority, StoreSettings, Transaction};
+use crate::{Priority, StoreSettings};
 
 pub(crate) mod backup;
 mod checkpoint;
@@ -88,22 +89,22 @@ impl SqliteStore {
         })
     }
 
-    pub(crate) async fn run<T: Transaction>(
+    pub(crate) async fn run(
         &self,
-        transaction: T,
+        transaction: BoxedTransaction,
         priority: Priority,
-    ) -> Result<T::Output> {
+    ) -> Result<BoxedOutput> {
         self.writer.run(transaction, priority).await
     }
 
     /// Runs a read-only transaction, concurrently with the writer.
-    pub(crate) async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
+    pub(crate) async fn read(&self, transaction: BoxedTransaction) -> Result<BoxedOutput> {
         let (readers, path, clock) = (self.readers.clone(), self.path.clone(), self.clock.clone());
         let files = self.writer.files.clone();
         let permit = self.free_readers.clone().acquire_owned().await;
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            files.check().step(T::STEP)?;
+            files.check().step(transaction.step)?;
             let all = || readers.lock().unwrap_or_else(PoisonError::into_inner);
             let idle = all().pop();
             let mut db = match idle {
@@ -171,13 +172,13 @@ impl WriterThread {
         })
     }
 
-    async fn run<T: Transaction>(&self, transaction: T, priority: Priority) -> Result<T::Output> {
+    async fn run(&self, transaction: BoxedTransaction, priority: Priority) -> Result<BoxedOutput> {
         let (answer, waiting) = oneshot::channel();
         let files = self.files.clone();
         let job: WriterJob = Box::new(move |conn| {
             // Check before the transaction too. Otherwise the log would carry the changes into a file that replaced the
             // database.
-            let check = || files.check().step(T::STEP);
+            let check = || files.check().step(transaction.step);
             let output = check().and_then(|()| transact(conn, &transaction));
             // A caller that went away does not undo what was committed.
             let _ = answer.send(output.and_then(|output| check().map(|()| output)));
@@ -279,11 +280,11 @@ fn serve(db: &mut Connection, queues: &JobQueues, progress: &Progress, options: 
 }
 
 /// Runs one transaction, then commits it or rolls it back.
-fn transact<T: Transaction>(conn: &mut Conn<'_>, transaction: &T) -> Result<T::Output> {
+fn transact(conn: &mut Conn<'_>, transaction: &BoxedTransaction) -> Result<BoxedOutput> {
     writer(conn)
         .execute_batch("begin immediate")
         .map_err(DbError::from)
-        .step(T::STEP)?;
+        .step(transaction.step)?;
     let output = ready(transaction.run(conn));
     conn.unguard();
     let db = writer(conn);
@@ -291,7 +292,7 @@ fn transact<T: Transaction>(conn: &mut Conn<'_>, transaction: &T) -> Result<T::O
         Ok(output) => db
             .execute_batch("commit")
             .map_err(DbError::from)
-            .step(T::STEP)
+            .step(transaction.step)
             .map(|()| output),
         Err(error) => Err(error),
     };
@@ -312,14 +313,14 @@ fn writer<'c>(conn: &'c mut Conn<'_>) -> &'c mut Connection {
 }
 
 /// Runs a transaction that only reads, on a reader's connection.
-fn run_read<T: Transaction>(
+fn run_read(
     db: &mut Connection,
     clock: &Clock,
-    transaction: &T,
-) -> Result<T::Output> {
+    transaction: &BoxedTransaction,
+) -> Result<BoxedOutput> {
     db.execute_batch("begin")
         .map_err(DbError::from)
-        .step(T::STEP)?;
+        .step(transaction.step)?;
     let guard = Arc::new(StatementGuard::default());
     let output = ready(transaction.run(&mut Conn::Sqlite {
         db,
@@ -328,7 +329,7 @@ fn run_read<T: Transaction>(
     }));
     db.execute_batch("rollback")
         .map_err(DbError::from)
-        .step(T::STEP)?;
+        .step(transaction.step)?;
     output
 }
 

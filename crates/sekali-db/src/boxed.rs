@@ -1,0 +1,64 @@
+//! A [`Transaction`] without its type.
+//!
+//! There are some two hundred kinds of transaction, and four backends. A backend that is generic over the transaction
+//! is compiled once for each kind. With this type it is compiled once, for a few allocations in each transaction.
+
+use std::any::Any;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use crate::error::Result;
+use crate::{Conn, StatementBatch, Transaction};
+
+/// The output of a [`BoxedTransaction`]. The code that boxed the transaction knows its type.
+pub(crate) type BoxedOutput = Box<dyn Any + Send>;
+
+/// What a backend runs. The fields are those of [`Transaction`].
+pub(crate) struct BoxedTransaction {
+    pub(crate) step: &'static str,
+    pub(crate) within: Duration,
+    pub(crate) statement_timeout: Duration,
+    pub(crate) runs_only_own_statements: bool,
+    statements: Box<dyn Statements>,
+}
+
+impl BoxedTransaction {
+    pub(crate) fn new<T: Transaction>(transaction: T) -> Self {
+        Self {
+            step: T::STEP,
+            within: transaction.within(),
+            statement_timeout: transaction.statement_timeout(),
+            runs_only_own_statements: transaction.runs_only_own_statements(),
+            statements: Box::new(transaction),
+        }
+    }
+
+    pub(crate) fn statement_batches(&self) -> Vec<&StatementBatch> {
+        self.statements.batches()
+    }
+
+    pub(crate) async fn run(&self, conn: &mut Conn<'_>) -> Result<BoxedOutput> {
+        self.statements.run_boxed(conn).await
+    }
+}
+
+/// The methods of [`Transaction`] that keep it from being a trait object, with boxed results.
+trait Statements: Send + Sync {
+    fn batches(&self) -> Vec<&StatementBatch>;
+
+    fn run_boxed<'a>(&'a self, conn: &'a mut Conn<'_>) -> BoxFuture<'a, Result<BoxedOutput>>;
+}
+
+impl<T: Transaction> Statements for T {
+    fn batches(&self) -> Vec<&StatementBatch> {
+        self.statement_batches().collect()
+    }
+
+    fn run_boxed<'a>(&'a self, conn: &'a mut Conn<'_>) -> BoxFuture<'a, Result<BoxedOutput>> {
+        Box::pin(async move {
+            let output: BoxedOutput = Box::new(self.run(conn).await?);
+            Ok(output)
+        })
+    }
+}
