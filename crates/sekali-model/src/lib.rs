@@ -25,4 +25,5 @@ pub mod reason;
 pub mod retry;
 pub mod retry_after;
 pub mod supervisor;
+pub mod timings;
 pub mod warning;

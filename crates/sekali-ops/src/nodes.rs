@@ -6,14 +6,11 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_model::timings;
 use serde::{Deserialize, Serialize};
 
 use crate::outages::{Outage, OutageKind, REPORT_TIMEOUT};
 
-/// The time between two heartbeats.
-pub const HEARTBEAT: Duration = Duration::from_secs(10);
-/// A node is gone after two missed heartbeats. A shorter time without a server is a restart, and not an outage.
-pub const GONE_AFTER_MS: i64 = 25_000;
 /// How long a node that is gone stays in the list.
 const LISTED_MS: i64 = 3_600_000;
 /// The id of the row that a migration writes for nodes that may still run without reporting.
@@ -198,7 +195,7 @@ impl Nodes {
             + if last.state == NodeState::Stopped {
                 0
             } else {
-                GONE_AFTER_MS
+                timings::GONE_AFTER.ms()
             };
         self.last_delivery_at.is_some_and(|at| at > ended_by)
     }
@@ -246,7 +243,7 @@ impl Transaction for ReadNodes {
                     report: NodeReport { id, ..report },
                     state: match stopped_at {
                         Some(_) => NodeState::Stopped,
-                        None if now - seen_at < GONE_AFTER_MS => NodeState::Running,
+                        None if now - seen_at < timings::GONE_AFTER.ms() => NodeState::Running,
                         None => NodeState::Gone,
                     },
                     seen_at: stopped_at.unwrap_or(seen_at),
@@ -359,7 +356,7 @@ impl Transaction for Join {
 async fn succeed(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<()> {
     let nodes = ReadNodes.run(conn).await?;
     if let Some(last) = nodes.last_receiver()
-        && now - last.seen_at >= GONE_AFTER_MS
+        && now - last.seen_at >= timings::GONE_AFTER.ms()
         && !nodes.may_have_unreported()
     {
         let outage = Outage {

@@ -17,6 +17,7 @@ use sekali_engine::engine::AlertEmitter;
 use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::reason::Outcome;
+use sekali_model::timings;
 use sekali_ops::health::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
 use sekali_ops::reports::{Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
@@ -77,8 +78,6 @@ type ActiveConditions = BTreeMap<(ProblemKind, String), HealthProblem>;
 /// The number and content of the latest alert, by kind and subject.
 type SentAlerts = BTreeMap<(ProblemKind, String), (i64, Option<Alert>)>;
 
-/// The time between two checks while the node is active, unless `alerts.every` is shorter.
-const ACTIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Those checks pause for this many times as long as the last one took, since counting a long queue is expensive.
 const PAUSE_FACTOR: u32 = 10;
 
@@ -98,7 +97,13 @@ impl Alerts {
         let every = self.settings.every.0;
         let (mut checked_at, mut took) = (Instant::now(), Duration::ZERO);
         loop {
-            tokio::time::sleep(ACTIVE_INTERVAL.max(took * PAUSE_FACTOR).min(every)).await;
+            tokio::time::sleep(
+                timings::ALERT_INTERVAL
+                    .get()
+                    .max(took * PAUSE_FACTOR)
+                    .min(every),
+            )
+            .await;
             if checked_at.elapsed() < every && !self.node.is_active() {
                 continue;
             }

@@ -19,5 +19,18 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
     sekali_engine::sources::effect::FilterSandbox::default().enable();
+    if cfg!(debug_assertions) {
+        speed_up_for_tests();
+    }
     cli::main()
+}
+
+/// Lets a test see a problem reported without waiting half a minute for it.
+fn speed_up_for_tests() {
+    if let Some(factor) = config::environment("SEKALI_TEST_SPEED") {
+        let factor = factor
+            .parse()
+            .expect("SEKALI_TEST_SPEED is a positive whole number");
+        sekali_model::timings::speed_up(factor);
+    }
 }

@@ -13,9 +13,8 @@ use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::{Outcome, Reason};
-use sekali_ops::nodes::{
-    HEARTBEAT, Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat,
-};
+use sekali_model::timings;
+use sekali_ops::nodes::{Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat};
 use sekali_ops::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
 use tokio::sync::watch;
 
@@ -23,10 +22,6 @@ use crate::role::Role;
 
 /// How often the node looks for something new to report.
 const TICK: Duration = Duration::from_secs(1);
-/// A failure to store is over once nothing has failed for this long, and a probe succeeds.
-const CALM_MS: i64 = 5_000;
-/// A shorter failure that refused no delivery is not recorded.
-const MIN_OUTAGE_MS: i64 = 10_000;
 /// How long a node counts as active after traffic or a change.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
@@ -172,7 +167,10 @@ impl Node {
             let is_wanted = self.is_heartbeat_wanted.swap(false, Ordering::Relaxed)
                 || report.store_failure.is_some();
             let mut written = Ok(());
-            if is_wanted || report != sent || sent_at.elapsed() + TICK / 2 >= HEARTBEAT {
+            if is_wanted
+                || report != sent
+                || sent_at.elapsed() + TICK / 2 >= timings::HEARTBEAT.get()
+            {
                 (sent, sent_at) = (report, Instant::now());
                 written = if_granted(self.try_heartbeat(store).await).map(drop);
             }
@@ -239,8 +237,9 @@ impl Node {
             };
             if_granted(store.report(record).await)
         };
-        let is_calm =
-            |outage: &Outage| is_stopping || Clock::System.now_ms() - outage.last_at >= CALM_MS;
+        let is_calm = |outage: &Outage| {
+            is_stopping || Clock::System.now_ms() - outage.last_at >= timings::CALM_AFTER.ms()
+        };
         let all_lost: Vec<Outage> = self.unrecorded().lost.values().cloned().collect();
         for lost in all_lost {
             let is_recorded = record(&lost).await?.is_some();
@@ -258,7 +257,7 @@ impl Node {
         if !is_stopping {
             probe(store, &node_id).await?;
         }
-        if failure.refused > 0 || failure.last_at - failure.first_at >= MIN_OUTAGE_MS {
+        if failure.refused > 0 || failure.last_at - failure.first_at >= timings::MIN_OUTAGE.ms() {
             record(&failure).await?;
         }
         self.unrecorded()

@@ -8,6 +8,7 @@ use std::time::Duration;
 use sekali_db::error::Result;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
+use sekali_model::timings;
 
 use crate::queue::claims::QueueConsumer;
 use crate::queue::wake::Wake;
@@ -16,8 +17,6 @@ use crate::store::{ReadDue, RecordStall, is_idle};
 /// The watchdog checks once per five polls of the workers, within these bounds.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_INTERVAL: Duration = Duration::from_secs(5);
-/// How long one event has to stay its source's oldest before the workers' error is recorded on it.
-const STUCK_AFTER_MS: i64 = 15_000;
 
 /// Watches the queue of events.
 #[derive(Clone)]
@@ -90,7 +89,7 @@ impl Watchdog {
             oldest_since.insert(due.oldest, since);
             if let Some(error) = &error
                 && !due.is_held
-                && now - since >= STUCK_AFTER_MS
+                && now - since >= timings::STUCK_AFTER.ms()
                 && due.error.as_ref() != Some(error)
             {
                 due.error = Some(error.clone());

@@ -12,13 +12,12 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
+use sekali_model::timings;
 use serde::Serialize;
 
 use super::chunks::parse_seqs;
 use super::claim::WORKER_TIMEOUT;
 
-/// How long events may be due without any attempt ending.
-const STALLED_AFTER_MS: i64 = 20_000;
 /// Prefix of an `error_message` that describes a store failure rather than the event.
 pub(crate) const STALL_PREFIX: &str = "stalled: ";
 
@@ -91,7 +90,8 @@ pub(crate) struct DueEvents {
 impl DueEvents {
     /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old it is.
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
-        let is_stalled = self.error.is_some() || (is_idle && self.due_for_ms >= STALLED_AFTER_MS);
+        let is_stalled =
+            self.error.is_some() || (is_idle && self.due_for_ms >= timings::STALLED_AFTER.ms());
         is_stalled.then(|| Stall {
             source: self.source.clone(),
             events: self.count,
@@ -215,7 +215,7 @@ impl Transaction for ReadIdle {
             })
             .await
             .step(Self::STEP)?;
-        Ok(ended_at.is_none_or(|at| now - at >= STALLED_AFTER_MS))
+        Ok(ended_at.is_none_or(|at| now - at >= timings::STALLED_AFTER.ms()))
     }
 }
 

@@ -3,14 +3,13 @@
 use sekali_engine::store::Stall;
 use sekali_model::clock::millis;
 use sekali_model::reason::Status;
+use sekali_model::timings;
 
 use super::{Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, unreachable_since};
 use crate::display::format::{counted, duration};
 use crate::reports::{AlertCondition, AlertConditions, Failing};
 use crate::traffic::Series;
 
-/// A destination that has failed for this long is a problem.
-const UNREACHABLE_AFTER_MS: i64 = 20_000;
 /// Five failed attempts make a destination a problem sooner, if it has not answered for this long. Failures alone are not
 /// enough, because a busy destination always has a few retries waiting.
 const RECENT_ANSWER_MS: i64 = 5_000;
@@ -140,8 +139,8 @@ impl Health {
             .map_or(0, |queue| queue.pending);
         let keeps_failing =
             retried.is_some() && answered_at < Some(self.traffic.now_ms - RECENT_ANSWER_MS);
-        (lasted >= UNREACHABLE_AFTER_MS || keeps_failing || is_alerted(kind, id)).then(|| {
-            HealthProblem {
+        (lasted >= timings::UNREACHABLE_AFTER.ms() || keeps_failing || is_alerted(kind, id)).then(
+            || HealthProblem {
                 detail: Some(format!(
                     "{} waiting; start it, or find the cause with `sekali destinations test {id}`",
                     counted(waiting, "message")
@@ -153,8 +152,8 @@ impl Health {
                     retried.map_or(since, |messages| messages.latest_at),
                     format!("{id} unreachable for {}", duration(lasted)),
                 )
-            }
-        })
+            },
+        )
     }
 }
 

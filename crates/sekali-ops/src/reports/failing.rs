@@ -6,9 +6,8 @@ use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::Reason;
+use sekali_model::timings;
 
-/// Younger events and messages do not count. With the default delays, they have had five attempts by this age.
-const MIN_AGE_MS: i64 = 20_000;
 /// This many that have failed only once count as well, if nothing has succeeded since.
 const MIN_FAILED_ONCE: i64 = 3;
 
@@ -61,7 +60,7 @@ impl Transaction for ReadFailing {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let before = conn.now_ms().await.step(Self::STEP)? - MIN_AGE_MS;
+        let before = conn.now_ms().await.step(Self::STEP)? - timings::FAILING_AFTER.ms();
         Ok([
             EVENTS.failing(conn, before).await.step(Self::STEP)?,
             MESSAGES.failing(conn, before).await.step(Self::STEP)?,

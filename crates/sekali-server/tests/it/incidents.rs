@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::outages::disk::SmallDisk;
 use crate::reconcile::{READ_KEY, STRIPE, StandIn};
 use crate::support::{
-    Application, Database, Kind, TestStore, asked, assert_has, hook, on_each_server, order,
+    Application, Database, Kind, Start, TestStore, asked, assert_has, hook, on_each_server, order,
 };
 
 mod watched;
@@ -132,7 +132,7 @@ fn the_database_restarts_on_postgres() {
     let mut watched = Watched::start_with(
         &database.url("receiver"),
         &SOURCE.replace("[source.map]", "sender_retries = false\n[source.map]"),
-        |start| start,
+        Start::with_short_timings,
     );
     database.crash();
     watched.expect_from_commands("store_unavailable", "the database cannot be read");
@@ -248,11 +248,9 @@ fn an_api_key_has_expired() {
     let shop = api.source(
         "reconcile.every = '1s'\nreconcile.margin = '1s'\nreconcile.start = '2020-01-01T00:00:00Z'",
     );
-    let mut watched = Watched::start_with(
-        &store.url,
-        &format!("{SOURCE}{shop}"),
-        crate::reconcile::with_secrets,
-    );
+    let mut watched = Watched::start_with(&store.url, &format!("{SOURCE}{shop}"), |start| {
+        crate::reconcile::with_secrets(start).with_short_timings()
+    });
     api.set_keys(&[]);
     watched.expect("reconcile_failed", "shop", "401");
     api.set_keys(&[READ_KEY]);
@@ -290,7 +288,9 @@ fn healthy_traffic_with_deploys_and_single_retries_raises_no_alarm_on_postgres()
     });
     let store = TestStore::on(Kind::Postgres);
     // With this delay, several messages always wait for their retry.
-    let mut watched = Watched::start(&store.url, &to_billing(&application, "retry.base = '10s'"));
+    let billing = to_billing(&application, "retry.base = '10s'");
+    // The real timings, because those must raise no alarm.
+    let mut watched = Watched::start_with(&store.url, &format!("{SOURCE}{billing}"), |start| start);
     let (path, first) = (
         watched.server.folder().join("sekali.toml"),
         watched.server.start.read("sekali.toml"),

@@ -42,7 +42,7 @@ pub(super) struct Watched {
 impl Watched {
     /// Starts a healthy server. `more` follows its source.
     pub(super) fn start(url: &str, more: &str) -> Self {
-        Self::start_with(url, &format!("{SOURCE}{more}"), |start| start)
+        Self::start_with(url, &format!("{SOURCE}{more}"), Start::with_short_timings)
     }
 
     pub(super) fn start_with(url: &str, sources: &str, prepare: impl Fn(Start) -> Start) -> Self {

@@ -73,6 +73,11 @@ impl Start {
         self
     }
 
+    /// Makes the binary report problems four times as soon. On a busy machine, it may then also report false ones.
+    pub(crate) fn with_short_timings(self) -> Self {
+        self.env("SEKALI_TEST_SPEED", "4")
+    }
+
     /// Leaves a variable out of the environment.
     pub(crate) fn without_env(mut self, name: &str) -> Self {
         self.env.retain(|(known, _)| known != name);

@@ -1,0 +1,56 @@
+//! How long a fault must last until Sekali reports it, and how often Sekali looks for one.
+//!
+//! These times depend on each other, so a test of the binary can only shorten all of them by one factor. They change
+//! what people are told, never what is stored or applied. Leases, timeouts and retries do not belong here.
+
+use std::num::NonZeroU32;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use crate::clock::millis;
+
+/// The time between two heartbeats of a node.
+pub const HEARTBEAT: Timing = Timing::seconds(10);
+/// A node is gone after two missed heartbeats. A shorter time without a server is a restart, and not an outage.
+pub const GONE_AFTER: Timing = Timing::seconds(25);
+/// How long one event has to stay its source's oldest before the workers' error is recorded on it.
+pub const STUCK_AFTER: Timing = Timing::seconds(15);
+/// How long events may be due without any attempt ending.
+pub const STALLED_AFTER: Timing = Timing::seconds(20);
+/// Younger events and messages do not count as failing. With the default delays, they have had five attempts by then.
+pub const FAILING_AFTER: Timing = Timing::seconds(20);
+/// A destination that has failed for this long is a problem.
+pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
+/// A failure to store is over once nothing has failed for this long, and a probe succeeds.
+pub const CALM_AFTER: Timing = Timing::seconds(5);
+/// A shorter failure to store is not recorded, if it refused no delivery.
+pub const MIN_OUTAGE: Timing = Timing::seconds(10);
+/// The time between two checks for alerts while a node is active, unless `alerts.every` is shorter.
+pub const ALERT_INTERVAL: Timing = Timing::seconds(5);
+
+static SPEED: OnceLock<NonZeroU32> = OnceLock::new();
+
+/// Divides all timings of this process by `factor`. Only the first call has an effect.
+pub fn speed_up(factor: NonZeroU32) {
+    SPEED.get_or_init(|| factor);
+}
+
+/// A duration that [`speed_up`] shortens.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing(Duration);
+
+impl Timing {
+    const fn seconds(seconds: u64) -> Self {
+        Self(Duration::from_secs(seconds))
+    }
+
+    /// Returns the duration.
+    pub fn get(self) -> Duration {
+        self.0 / SPEED.get().map_or(1, |factor| factor.get())
+    }
+
+    /// Returns the duration in milliseconds.
+    pub fn ms(self) -> i64 {
+        millis(self.get())
+    }
+}
