@@ -30,7 +30,7 @@ part_of() {
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;
     it::nodes::on_postgres::*) part=postgres ;;
-    lock::* | *redis* | *nats* | *rabbitmq* | *sqs*) part=brokers ;;
+    it::own_store::lock::* | *redis* | *nats* | *rabbitmq* | *sqs*) part=brokers ;;
     *in_php* | *in_python* | *in_node* | *the_guide*) part=guides ;;
     it::guide::* | it::examples::* | it::released::*example* | it::switch::handlers::*) part=guides ;;
     *on_postgres*) part=postgres ;;

@@ -24,6 +24,7 @@ mod named_rows;
 mod operators;
 mod order;
 mod outbox;
+mod own_store;
 mod panics;
 mod partial;
 mod payments;

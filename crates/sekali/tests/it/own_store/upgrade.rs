@@ -1,8 +1,6 @@
 //! An upgrade from the first schema, with events in every state. Pending events continue, and finished ones stay
 //! finished.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -192,7 +190,7 @@ async fn wait_until_done(store: &Store, kind: &str, events: usize) {
 async fn events_of_the_first_schema_continue_on_sqlite() {
     assert_events_continue(
         "sqlite",
-        include_str!("../../sekali-db/migrations/sqlite/0001_inbox.sql"),
+        include_str!("../../../../sekali-db/migrations/sqlite/0001_inbox.sql"),
     )
     .await;
 }
@@ -201,7 +199,7 @@ async fn events_of_the_first_schema_continue_on_sqlite() {
 async fn events_of_the_first_schema_continue_on_postgres() {
     assert_events_continue(
         "postgres",
-        include_str!("../../sekali-db/migrations/postgres/0001_inbox.sql"),
+        include_str!("../../../../sekali-db/migrations/postgres/0001_inbox.sql"),
     )
     .await;
 }
@@ -210,7 +208,7 @@ async fn events_of_the_first_schema_continue_on_postgres() {
 async fn events_of_the_first_schema_continue_on_mariadb() {
     assert_events_continue(
         "mysql",
-        include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql"),
+        include_str!("../../../../sekali-db/migrations/mysql/0001_inbox.sql"),
     )
     .await;
 }

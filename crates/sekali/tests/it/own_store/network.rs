@@ -1,7 +1,5 @@
 //! Database servers: durability checks, connection and transaction timeouts, and notifications between nodes.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};

@@ -1,7 +1,5 @@
 //! The schema is the same on all three databases, is created once however many nodes start, and has readable views.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali::{Database, Error, Result, Schema, Store, StoreOptions, chain};
@@ -9,7 +7,7 @@ use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
 use tempfile::TempDir;
 
-const MYSQL: &str = include_str!("../../sekali-db/migrations/mysql/0001_inbox.sql");
+const MYSQL: &str = include_str!("../../../../sekali-db/migrations/mysql/0001_inbox.sql");
 /// Words that MySQL 8 and 9 reserve, but MariaDB allows in at least some positions.
 const RESERVED: &str = "cube cume_dist dense_rank empty except first_value function grouping groups intersect json_table \
     lag last_value lateral lead library manual nth_value ntile of optimizer_costs over parallel percent_rank qualify rank \

@@ -1,7 +1,5 @@
 //! The library embedded in an axum application: the webhook router and the idempotency layer.
 
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -22,17 +20,17 @@ use serde_json::{Value, json};
 use sha2::Sha256;
 use tower::ServiceExt as _;
 
-#[path = "../examples/payments.rs"]
+#[path = "../../../examples/payments.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
 mod example;
 
 #[rustfmt::skip]
-#[path = "../../../fixtures/released/0.1.0/embedding.rs"]
+#[path = "../../../../../fixtures/released/0.1.0/embedding.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
 mod example_of_0_1_0;
 
 #[rustfmt::skip]
-#[path = "../../../fixtures/released/0.1.1/embedding.rs"]
+#[path = "../../../../../fixtures/released/0.1.1/embedding.rs"]
 #[expect(dead_code, reason = "the test calls `start`, not `main`")]
 mod example_of_0_1_1;
 

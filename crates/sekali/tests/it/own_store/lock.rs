@@ -1,8 +1,5 @@
 //! The lock against a real Redis, both healthy and failing.
 
-#![cfg(feature = "redis-lock")]
-#![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
-
 use std::time::{Duration, Instant};
 
 use sekali::lock::{Acquired, Lock, LockGuard, LockKey, LockOptions};
