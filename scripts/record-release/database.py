@@ -86,16 +86,12 @@ def wait_until(what: str, holds: Callable[[], bool]) -> None:
 class Release:
     """The released binary with its configuration, in a folder of its own."""
 
-    def __init__(self, binary: Path, given: Path, url: str, folder: Path) -> None:
-        self.binary, self.folder = binary, folder
+    def __init__(self, binary: Path, config: str, url: str, folder: Path) -> None:
+        self.binary, self.url, self.folder = binary, url, folder
         self.port, self.admin_port = free_port(), free_port()
-        shutil.copy(given / "schema.sql", folder)
-        shutil.copy(TLS / "ca.pem", folder)
-        config = (given / "sekali.toml").read_text()
-        config = config.replace(":8000", f":{stand_in(has_tls=False)}").replace(":8443", f":{stand_in(has_tls=True)}")
         self.config = (
             f"server = {{ listen = '127.0.0.1:{self.port}', internal_listen = '127.0.0.1:0' }}\n"
-            f"store = {{ url = '{url}', setup = 'schema.sql', allow_unsafe_durability = true }}\n"
+            f"store = {{ url = '{url}', compression = 'zstd', allow_unsafe_durability = true }}\n"
             f"admin.listen = '127.0.0.1:{self.admin_port}'\n{config}"
         )
 
@@ -125,12 +121,23 @@ class Release:
         body, now = json.dumps(fields, separators=(",", ":")), str(int(time.time()))
         signature = hmac.new(SECRETS["ORDERS_SECRET"].encode(), f"{now}.{body}".encode(), "sha256").hexdigest()
         signed = {"X-Webhook-Id": event_id, "X-Webhook-Timestamp": now, "X-Webhook-Signature": f"v1={signature}"}
-        request(self.port, "POST", f"/hooks/{source}", body, {"Content-Type": "application/json", **signed})
+        unsigned = {"Content-Type": "application/json", "X-Title": f"title of {event_id}"}
+        request(self.port, "POST", f"/hooks/{source}", body, signed | unsigned)
+
+    def apply(self, source: str, event_id: str, **fields: object) -> None:
+        self.send(source, event_id, id=event_id, **fields)
+        self.wait_for(source, 1, "--id", event_id, "--status", "processed")
 
     def wait_for(self, source: str, count: int, *selection: str) -> None:
         """Waits until that many events of a source match the flags of `events list`."""
         command = ("events", "list", "--source", source, *selection)
         wait_until(f"{count} of {command}", lambda: len(self.ask(*command)) == count)
+
+    def wait_for_message(self, event_id: str, status: str) -> None:
+        def statuses() -> list[str]:
+            return [message["status"] for message in self.ask("events", "show", event_id)["messages"]]
+
+        wait_until(f"the message of {event_id} is {status}", lambda: statuses() == [status])
 
     def retry_in_console(self, destination: str) -> None:
         token = self.run("token", "create", "ops", "--role", "operator").strip()
@@ -139,6 +146,10 @@ class Release:
         page = request(self.admin_port, "GET", f"/destinations/{destination}", "", cookie).read().decode()
         form = dict(re.findall(r'name="(form|once)" value="([^"]*)"', page))
         request(self.admin_port, "POST", f"/destinations/{destination}/redrive", urlencode(form), cookie)
+
+
+def at(second: int) -> str:
+    return f"2026-01-01T00:00:{second:02}Z"
 
 
 def send_order(release: Release, number: int) -> None:
@@ -165,39 +176,78 @@ def write_finished_rows(release: Release) -> None:
         release.wait_for(source, 1, "--status", "processed")
     release.run("import-keys", "billing", "--query", "select 'evt_0' as event_id")
 
-    release.send("scoped", "k1", id="k1")
-    release.wait_for("scoped", 1, "--status", "processed")
+    release.apply("scoped", "k1")
 
-    release.send("books", "overtaken", id="overtaken", type="book", entity="b-1", author="a-unknown", pages=1)
-    release.wait_for("books", 1, "--reason", "waiting_for_row")
-    release.send("books", "author", id="author", type="author", entity="a-1")
-    release.wait_for("books", 1, "--status", "processed")
-    release.send("books", "later", id="later", type="book", entity="b-1", author="a-1", pages=2)
+    release.apply("books", "author", type="author", entity="a-1")
     release.send("books", "refused", id="refused", type="book", entity="b-2", author="a-1", pages=0)
-    release.wait_for("books", 2, "--status", "dead_letter")
-
-    def message_is(status: str) -> bool:
-        return [message["status"] for message in release.ask("events", "show", "m1")["messages"]] == [status]
+    release.send("hasty", "timed-out", id="timed-out")
+    for source in ("books", "hasty"):
+        release.wait_for(source, 1, "--status", "dead_letter")
 
     StandIn.status = 500
-    release.send("mail", "m1", id="m1")
-    wait_until("the message is a dead letter", lambda: message_is("dead_letter"))
+    release.apply("mail", "m1")
+    release.wait_for_message("m1", "dead_letter")
     StandIn.status = 200
     release.retry_in_console("mailer")
-    wait_until("the message is sent", lambda: message_is("processed"))
+    release.wait_for_message("m1", "processed")
+
+
+def write_order_of_rows(release: Release) -> None:
+    release.apply("shop", "ann-1", type="user", entity="ann", at=at(1), name="first", plan="free")
+    release.apply("shop", "sub-5", type="subscription", entity="sub", at=at(5), user="ann", plan="pro")
+    release.apply("shop", "cart-1", type="cart", entity="cart", at=at(1), items=["a", "b"])
+    release.apply("shop", "cart-5", type="cart", entity="cart", at=at(5), items=["b", "c"])
+    release.apply("shop", "bank-1", type="payment", entity="bank", at=at(1), order="o-1", status="pending")
+    release.apply("shop", "card-5", type="payment", entity="card", at=at(5), order="o-1", status="paid")
+
+    release.apply("shop", "forgotten-1", type="user", entity="forgotten", at=at(1), name="private", plan="free")
+    release.run("entities", "erase", "shop", "forgotten", "--yes")
+    execute(release.url, "delete from users where id = 'forgotten'")
+
+
+def write_unfinished_rows(release: Release) -> None:
+    release.send("books", "waiting", id="waiting", type="book", entity="b-1", author="a-2", pages=1)
+    release.wait_for("books", 1, "--reason", "waiting_for_row")
+
+    execute(release.url, "alter table notes rename column title to heading")
+    release.send("notes", "held", id="held", type="note", entity="n-1", at=at(1))
+    release.wait_for("notes", 1, "--status", "received", "--reason", "effect_failed")
+
+    StandIn.status = 503
+    release.apply("shop", "ticket-5", type="ticket", entity="ticket", at=at(5))
+    release.wait_for_message("ticket-5", "failed")
+    for source, event_id in (("scoped", "k2"), ("percent", "k 3")):
+        release.send(source, event_id, id=event_id)
+        release.wait_for(source, 1, "--status", "failed")
 
 
 def write_rows(release: Release) -> None:
     with release.serving(workers=2):
         write_finished_rows(release)
-        StandIn.status = 503
-        for source, event_id in (("scoped", "k2"), ("percent", "k 3")):
-            release.send(source, event_id, id=event_id)
-            release.wait_for(source, 1, "--status", "failed")
+        write_order_of_rows(release)
+        write_unfinished_rows(release)
     with release.serving(workers=0):
         for number in (3, 4):
             send_order(release, number)
         reconcile(release, 2)
+        release.send("mail", "large", id="large", text="long " * 1000)
+
+
+def mysql_arguments(url: str) -> list[str]:
+    parts = urlsplit(url)
+    login = [f"-h{parts.hostname}", f"-P{parts.port or 3306}", f"-u{parts.username}", f"-p{parts.password}"]
+    return ["--no-defaults", *login, parts.path[1:]]
+
+
+def execute(url: str, sql: str) -> None:
+    parts = urlsplit(url)
+    if parts.scheme == "sqlite":
+        with closing(sqlite3.connect(parts.path)) as database:
+            database.executescript(sql)
+    elif parts.scheme == "postgres":
+        subprocess.check_output(["psql", "--no-psqlrc", "--command", sql, url])
+    else:
+        subprocess.check_output(["mariadb", *mysql_arguments(url), "--execute", sql])
 
 
 def dump(url: str) -> str:
@@ -210,8 +260,7 @@ def dump(url: str) -> str:
     if parts.scheme == "postgres":
         command = ["pg_dump", "--inserts", "--no-owner", "--no-privileges", url]
     else:
-        login = [f"-h{parts.hostname}", f"-P{parts.port or 3306}", f"-u{parts.username}", f"-p{parts.password}"]
-        command = ["mariadb-dump", "--no-defaults", "--compact", "--hex-blob", *login, parts.path[1:]]
+        command = ["mariadb-dump", *mysql_arguments(url), "--compact", "--hex-blob"]
     noise = re.compile(r"$|--|\\|SET |/\*M?!\d+ ?(SET|DEFINER|\\-)")
     lines = subprocess.check_output(command, text=True).splitlines()
     return "".join(f"{line}\n" for line in lines if not noise.match(line))
@@ -220,7 +269,11 @@ def dump(url: str) -> str:
 def main(binary: str, given: str, url: str) -> None:
     with tempfile.TemporaryDirectory() as folder:
         url = f"sqlite:{folder}/sekali.db" if url == "sqlite:" else url
-        write_rows(Release(Path(binary).resolve(), Path(given), url, Path(folder)))
+        execute(url, Path(given, "schema.sql").read_text())
+        shutil.copy(TLS / "ca.pem", folder)
+        config = re.sub(r":800\d\b", f":{stand_in(has_tls=False)}", Path(given, "sekali.toml").read_text())
+        config = config.replace(":8443", f":{stand_in(has_tls=True)}")
+        write_rows(Release(Path(binary).resolve(), config, url, Path(folder)))
         sys.stdout.write(dump(url))
 
 

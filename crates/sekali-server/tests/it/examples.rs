@@ -5,7 +5,7 @@ use crate::payments::{self, payment};
 use crate::research;
 use crate::support::{Server, TestStore, at_once, on_each_store};
 
-const CURRENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
+pub(crate) const CURRENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples");
 
 on_each_store! {
     the_examples_work;
@@ -13,6 +13,24 @@ on_each_store! {
 
 pub(crate) fn the_examples_work(store: &TestStore) {
     run_all(store, CURRENT);
+}
+
+/// Returns what [`run_all`] reads from a folder, without the lines that are comments.
+pub(crate) fn lines_in(folder: &str) -> Vec<String> {
+    let files = [
+        "research-sync/sekali.toml",
+        "research-sync/schema.sql",
+        "payments/sekali.toml",
+        "payments/schema.sql",
+        "response-caching/sekali.toml",
+    ];
+    files
+        .map(|file| std::fs::read_to_string(format!("{folder}/{file}")).unwrap())
+        .iter()
+        .flat_map(|text| text.lines())
+        .filter(|line| !line.starts_with('#') && !line.starts_with("--"))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Runs the examples in a folder, one after the other.
@@ -37,7 +55,7 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
         );
         server
     };
-    research_sync(store, &serve("research-sync"), folder == CURRENT);
+    research_sync(store, &serve("research-sync"));
     twins_pay_once(store, &serve("payments"));
     answers_are_stored(&application, &serve("response-caching"));
 }
@@ -63,7 +81,7 @@ fn lists_in_documents(store: &TestStore) -> String {
     rows.join("\n")
 }
 
-fn research_sync(store: &TestStore, server: &Server, has_lists: bool) {
+fn research_sync(store: &TestStore, server: &Server) {
     let send = format!(
         "send --secret env:RESEARCH_WEBHOOK_SECRET events.jsonl --shuffle 1 --duplicates 1 --concurrency 8 --url {}",
         server.url("/hooks/research")
@@ -77,7 +95,11 @@ fn research_sync(store: &TestStore, server: &Server, has_lists: bool) {
     assert_eq!(expected.len(), 26);
     let documents = "select entity_id, current_source_version, last_event_id, source_content_hash from research_documents order by 1";
     assert_eq!(store.query(documents), expected.join("\n"));
-    if has_lists {
+    if server
+        .start
+        .read("sekali.toml")
+        .contains("research_authors")
+    {
         let rows = |column, table| {
             store.query(&format!(
                 "select entity_id, {column} from {table} order by entity_id, position"

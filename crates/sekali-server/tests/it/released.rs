@@ -1,6 +1,7 @@
 //! The interfaces of every release still work. `fixtures/released` describes them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::Value;
 
@@ -13,9 +14,10 @@ use crate::support::{
 
 mod beside;
 pub(crate) mod databases;
+mod rows;
 
 /// The folders of `fixtures/released`.
-pub(crate) const RELEASES: [&str; 2] = ["0.1.0", "0.1.1"];
+const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
 
@@ -25,6 +27,14 @@ pub(crate) fn released(release: &str, file: &str) -> String {
     let text = std::fs::read_to_string(format!("{FOLDER}/{release}/{file}")).unwrap();
     assert!(!text.is_empty(), "{release}/{file} is empty");
     text
+}
+
+/// Lists the releases that have a recording of their own. The others lacked that interface, or left it as it was.
+pub(crate) fn releases_with(file: &str) -> Vec<&'static str> {
+    let mut releases = RELEASES.to_vec();
+    releases.retain(|release| Path::new(FOLDER).join(release).join(file).exists());
+    assert!(!releases.is_empty(), "no release has {file}");
+    releases
 }
 
 /// Fails if a line of a release is missing today.
@@ -88,8 +98,7 @@ fn warning_codes_can_still_be_accepted() {
     let accepting =
         |codes: &[&str]| Start::new(&format!("{ORDERS}\n[check]\naccept = {codes:?}\n"));
     accepting(&["never"]).fails(&["check"]);
-    // 0.1.0 had no codes.
-    for release in &RELEASES[1..] {
+    for release in releases_with("warnings.txt") {
         let codes = released(release, "warnings.txt");
         accepting(&codes.lines().collect::<Vec<_>>()).succeeds(&["check"]);
     }
@@ -235,10 +244,16 @@ fn answers_and_commands_have_their_json_fields() {
             json_fields(&value.unwrap(), &format!("{name}: "), &mut lines);
         }
     };
+    // The node answers with its next report, so the other commands run meanwhile.
+    let reload = server.start.command(&["reload", "--json"]).spawn().unwrap();
     server.edit("create table handled (event_id text); insert into handled values ('old')");
     server.start.succeeds(&["token", "create", "ops"]);
     // Their exit codes say whether they found a problem.
-    for command in ["status --json", "doctor --json"] {
+    for command in [
+        "status --json",
+        "doctor --json",
+        "entities erase --matching o-2 --json",
+    ] {
         let output = server.run(&command.split(' ').collect::<Vec<_>>());
         add(command, &output.stdout);
     }
@@ -247,6 +262,10 @@ fn answers_and_commands_have_their_json_fields() {
         "events show first --json",
         "events export --source orders",
         "entities list orders --json",
+        "entities show orders o-1 --json",
+        "entities search o-1 --json",
+        "refusals list --json",
+        "providers stripe --json",
         "destinations list --json",
         "messages list --json",
         "prune --json",
@@ -257,10 +276,23 @@ fn answers_and_commands_have_their_json_fields() {
         "events redrive --all --dry-run --json",
         "messages redrive --to log --all --dry-run --json",
         "messages discard --to log --all --dry-run --json",
+        "entities erase orders o-1 --yes --json",
     ] {
         let output = server.run(&command.split(' ').collect::<Vec<_>>());
         assert!(output.status.success(), "{command}: {output:?}");
         add(command, &output.stdout);
+    }
+    let events = server.folder().join("events.jsonl");
+    std::fs::write(events, order("o-4", 1, "new")).unwrap();
+    let storm = format!(
+        "{} --reset-command true --destroy nothing --check-command true --within 100ms --only forged",
+        server.url("/hooks/orders")
+    );
+    for (command, arguments) in [("test", "--database sqlite:test.db"), ("storm", &storm)] {
+        let line = format!("{command} {arguments} --source orders --json events.jsonl");
+        let output = server.run(&line.split(' ').collect::<Vec<_>>());
+        assert_ne!(output.status.code(), Some(2), "{line}: {output:?}");
+        add(&format!("{command} --json"), &output.stdout);
     }
     let new = hook("new", order("o-3", 1, "new"));
     for delivery in [
@@ -271,6 +303,7 @@ fn answers_and_commands_have_their_json_fields() {
         let reply = delivery.send(&server);
         add(&reply.says(), reply.text().as_bytes());
     }
+    add("reload --json", &reload.wait_with_output().unwrap().stdout);
     assert_kept("output.txt", &lines);
 }
 
@@ -292,11 +325,13 @@ fn json_fields(value: &Value, at: &str, lines: &mut Lines) {
 
 #[test]
 fn the_example_configurations_still_work() {
+    // Today's examples have a test of their own.
+    let mut tested = BTreeSet::from([examples::lines_in(examples::CURRENT)]);
     for release in RELEASES {
-        examples::run_all(
-            &TestStore::sqlite(),
-            &format!("{FOLDER}/{release}/examples"),
-        );
+        let folder = format!("{FOLDER}/{release}/examples");
+        if tested.insert(examples::lines_in(&folder)) {
+            examples::run_all(&TestStore::sqlite(), &folder);
+        }
         let config = released(release, "examples/handing-on/sekali.toml");
         let printed = Start::new("")
             .file("sekali.toml", config)

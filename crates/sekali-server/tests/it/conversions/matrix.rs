@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use super::{source, upsert};
-use crate::released::RELEASES;
+use crate::released::releases_with;
 use crate::support::{Kind, TestStore, assert_has, eventually, hook, on_each_store};
 
 const STORES: [&str; 4] = ["sqlite", "postgres", "mariadb", "mysql"];
@@ -54,8 +54,8 @@ fn cases(file: &str, store: usize) -> Vec<Case> {
 fn what_the_releases_wrote_correctly_stays_the_same() {
     for (store, name) in STORES.iter().enumerate() {
         let today = cases("conversions.txt", store);
-        let released = RELEASES
-            .iter()
+        let released = releases_with("conversions.txt")
+            .into_iter()
             .flat_map(|release| cases(&format!("released/{release}/conversions.txt"), store));
         for old in released {
             let new = today

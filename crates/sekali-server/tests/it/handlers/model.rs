@@ -95,6 +95,10 @@ impl Model {
         Self { server, state }
     }
 
+    pub(crate) fn port(&self) -> u16 {
+        self.server.port()
+    }
+
     /// Returns a config file with one source that has these keys and tables. A message's destination comes last.
     pub(crate) fn config(&self, route: Route, source: &str) -> String {
         // The space keeps `Start` from taking it for the store's URL.

@@ -6,16 +6,18 @@ use sekali_testkit::mysql::Flavor;
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
 
-use super::released;
+use super::{released, rows};
 use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
+use crate::handlers::model::{Model, settle};
 use crate::support::{
-    Application, CA, Kind, ORDERS, Server, TestStore, hook, on_each_store, order,
+    Application, CA, Kind, ORDERS, Server, Start, TestStore, assert_has, hook, on_each_store, order,
 };
 
 on_each_store! {
     a_database_of_0_1_0_keeps_working;
     a_database_of_0_1_1_keeps_working;
+    a_database_of_0_1_2_keeps_working;
 }
 
 fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
@@ -36,63 +38,80 @@ fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
 fn a_database_of_0_1_1_keeps_working(store: &TestStore) {
     load("0.1.1", store);
     let application = Application::start(Duration::ZERO);
-    // Without these settings, only the stored events know the form of their keys.
-    let config = released("0.1.1", "databases/sekali.toml")
-        .replace("forward.idempotency_key = \"scoped\"", "")
-        .replace("forward.header_encoding = \"percent\"", "")
-        .replace(":8000", &format!(":{}", application.port()));
-    let server = store
-        .receiver(&config, "")
-        .env("APPLICATION_SECRET", APPLICATION_SECRET)
-        .file("ca.pem", CA)
-        .serve();
+    let server = receiver(store, &config("0.1.1", &application)).serve();
     assert_orders_continue(store, &server);
+    assert_facts_are_read(store, &server, &application);
 
-    let show = |id: &str| -> Value {
-        serde_json::from_slice(&server.run(&["events", "show", id, "--json"]).stdout).unwrap()
-    };
-    assert_eq!(
-        ["e1", "evt_0", "evt_1", "evt_2"].map(|id| show(id)["event"]["origin"].take()),
-        ["webhook", "imported", "reconciled", "reconciled"]
-    );
-    assert_eq!(
-        store.query("select id from customers order by 1"),
-        "cus_1\ncus_2"
-    );
-    assert_eq!(
-        store.query("select event_id from applied order by 1"),
-        "evt_1\nevt_2",
-        "an event without an id only writes rows"
-    );
-
-    let mut keys: Vec<_> = application
-        .asked()
-        .iter()
-        .map(|request| request["idempotency-key"].clone())
-        .collect();
-    keys.sort();
-    let scoped = hex::encode(Sha256::digest("scoped\n\nk2"));
-    assert_eq!(keys, [&scoped, "k%203"]);
-
-    let retried = show("m1");
-    let sends = retried["sends"].as_array().unwrap();
-    assert_eq!(
-        sends.iter().map(|send| &send["status"]).collect::<Vec<_>>(),
-        ["dead_letter", "processed"],
-        "the note of a retry is not a send"
-    );
     for id in ["overtaken", "refused"] {
-        let event = &show(id)["event"];
-        assert_eq!(
-            [&event["status"], &event["reason"]],
-            ["dead_letter", "constraint"]
-        );
+        assert_eq!(state(&server, id), ["dead_letter", "constraint"]);
     }
     let said = server
         .start
         .succeeds(&["events", "redrive", "--reason", "constraint"]);
     assert!(said.contains(overtaken::NOTE), "{said}");
     assert_eq!(overtaken::redrives(store), "refused");
+}
+
+fn a_database_of_0_1_2_keeps_working(store: &TestStore) {
+    load("0.1.2", store);
+    let application = Application::start(Duration::ZERO);
+    let mailer = Application::start(Duration::ZERO);
+    let handlers = Model::start();
+    let config = config("0.1.2", &application)
+        .replace(":8001", &format!(":{}", mailer.port()))
+        .replace(":8002", &format!(":{}", handlers.port()));
+
+    // It starts although `notes` lacks a column, because the effect once fitted. Workers would postpone the events.
+    let mut idle = receiver(store, &format!("worker.count = 0\n{config}")).serve();
+    assert_eq!(state(&idle, "held"), ["received", "effect_failed"]);
+    assert_eq!(state(&idle, "waiting"), ["received", "waiting_for_row"]);
+    let status = idle.start.fails(&["status"]);
+    assert_has(&status, "upsert notes no longer fits its table");
+    idle.terminate();
+    idle.wait_ended();
+
+    store.run("alter table notes rename column heading to title");
+    store.run("insert into authors values ('a-2')");
+    let server = receiver(store, &config).serve();
+    assert_orders_continue(store, &server);
+    assert_facts_are_read(store, &server, &application);
+    assert_eq!(store.query("select title from notes"), "title of held");
+    assert_eq!(store.query("select id, author from books"), "b-1|a-2");
+    for id in ["timed-out", "refused"] {
+        assert_eq!(state(&server, id), ["dead_letter", "constraint"]);
+    }
+
+    settle(store);
+    let compressed = "select count(*) from webhook_payloads where encoding = 'zstd'";
+    assert_eq!(store.query(compressed), "1");
+    let large = format!(r#"{{"id":"large","text":"{}"}}"#, "long ".repeat(1000));
+    assert_eq!(mailer.asked()[0]["body"], large);
+
+    rows::assert_order_continues(store, &server, &handlers);
+}
+
+/// Returns a release's configuration with other forms of keys, so that only the stored events know theirs.
+fn config(release: &str, application: &Application) -> String {
+    released(release, "databases/sekali.toml")
+        .replace("key = \"scoped\"", "key = \"event_id\"")
+        .replace("encoding = \"percent\"", "encoding = \"utf8\"")
+        .replace(":8000", &format!(":{}", application.port()))
+}
+
+fn receiver(store: &TestStore, config: &str) -> Start {
+    store
+        .receiver(config, "")
+        .env("APPLICATION_SECRET", APPLICATION_SECRET)
+        .file("ca.pem", CA)
+}
+
+pub(super) fn show(server: &Server, id: &str) -> Value {
+    serde_json::from_slice(&server.run(&["events", "show", id, "--json"]).stdout).unwrap()
+}
+
+fn state(server: &Server, id: &str) -> [Value; 2] {
+    let event = &show(server, id)["event"];
+    [event["status"].clone(), event["reason"].clone()]
 }
 
 pub(crate) fn load(release: &str, store: &TestStore) {
@@ -124,4 +143,38 @@ fn assert_orders_continue(store: &TestStore, server: &Server) {
     let applied = "select count(*) from webhook_attempts a join webhook_inbox i on i.seq = a.inbox_seq \
         where a.status = 'processed' and i.source = 'orders'";
     assert_eq!(store.query(applied), "4");
+}
+
+/// Checks the facts that 0.1.1 kept in markers, and later releases also in columns.
+fn assert_facts_are_read(store: &TestStore, server: &Server, application: &Application) {
+    assert_eq!(
+        ["e1", "evt_0", "evt_1", "evt_2"].map(|id| show(server, id)["event"]["origin"].take()),
+        ["webhook", "imported", "reconciled", "reconciled"]
+    );
+    assert_eq!(
+        store.query("select id from customers order by 1"),
+        "cus_1\ncus_2"
+    );
+    assert_eq!(
+        store.query("select event_id from applied order by 1"),
+        "evt_1\nevt_2",
+        "an event without an id only writes rows"
+    );
+
+    let mut keys: Vec<_> = application
+        .asked()
+        .iter()
+        .map(|request| request["idempotency-key"].clone())
+        .collect();
+    keys.sort();
+    let scoped = hex::encode(Sha256::digest("scoped\n\nk2"));
+    assert_eq!(keys, [&scoped, "k%203"]);
+
+    let retried = show(server, "m1");
+    let sends = retried["sends"].as_array().unwrap();
+    assert_eq!(
+        sends.iter().map(|send| &send["status"]).collect::<Vec<_>>(),
+        ["dead_letter", "processed"],
+        "the note of a retry is not a send"
+    );
 }
