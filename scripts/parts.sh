@@ -26,7 +26,7 @@ part_of() {
     unit::*) part=sqlite ;;
 
     it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::*) part=libraries ;;
-    it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::*) part=libraries ;;
+    it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::* | it::handlers::released::*) part=libraries ;;
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;
     it::nodes::on_postgres::*) part=postgres ;;

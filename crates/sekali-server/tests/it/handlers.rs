@@ -10,6 +10,7 @@ mod libraries;
 pub(crate) mod model;
 pub(crate) mod operations;
 mod order;
+mod released;
 mod stack;
 mod starters;
 mod storm;

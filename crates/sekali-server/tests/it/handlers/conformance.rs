@@ -89,16 +89,16 @@ fn conforms(stack: Stack, database: &TestStore) {
     }
 }
 
-fn receiver(config: &str) -> Start {
+pub(super) fn receiver(config: &str) -> Start {
     Start::new(config).env("SEKALI_APP_SECRET", SECRET)
 }
 
 /// Returns a payment of 10. Unless a case says otherwise, its balance has the event's id.
-fn payment(id: &str, then: &str) -> Value {
+pub(super) fn payment(id: &str, then: &str) -> Value {
     json!({ "id": id, "type": "pay", "entity": id, "at": "2026-01-01T00:00:00Z", "amount": 10, "then": then })
 }
 
-fn state(entity: &str, second: usize) -> Value {
+pub(super) fn state(entity: &str, second: usize) -> Value {
     let (id, at) = (
         format!("{entity}-{second}"),
         format!("2026-01-01T00:00:{second:02}Z"),
@@ -107,7 +107,7 @@ fn state(entity: &str, second: usize) -> Value {
 }
 
 /// Waits until an event's last message has a status, and returns its attempts and what it says.
-fn message(sekali: &Server, id: &str, status: &str) -> String {
+pub(super) fn message(sekali: &Server, id: &str, status: &str) -> String {
     let last = "select o.processing_status || ' ' || o.attempts || ' ' || coalesce(o.error_message, '') \
         from webhook_outbox o join webhook_inbox i on i.seq = o.inbox_seq where i.event_id = ? order by o.seq desc limit 1";
     let mut seen = String::new();
