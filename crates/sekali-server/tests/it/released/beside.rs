@@ -1,12 +1,14 @@
-//! A node of 0.1.1 beside a new one, on one database. `./soak released` builds that node and runs these tests.
+//! A released node beside a new one, on one database. `./soak released` runs these tests with each release since 0.1.1.
 
 use serde_json::{Value, json};
 
+use super::databases::show;
+use crate::facts::overtaken;
 use crate::forwarded::APPLICATION_SECRET;
 use crate::handlers::model::{Model, Route, settle};
 use crate::handlers::operations::{SOURCE, event};
 use crate::handlers::post;
-use crate::support::{Application, Kind, Server, Start, TestStore, eventually, hook};
+use crate::support::{Application, Kind, Server, Start, TestStore, assert_has, eventually, hook};
 
 const CONFIG: &str = r#"
 [[source]]
@@ -153,7 +155,7 @@ fn an_old_node_sends_the_exact_bytes_that_a_node_with_compression_received() {
     }
 }
 
-/// The old node's file cannot name the handlers. It leaves their messages alone, and a replay sends what it applied.
+/// The old node's file does not name the handlers. It leaves their messages alone, and a replay sends what it applied.
 #[test]
 #[ignore = "./soak released runs it"]
 fn handlers_catch_up_on_what_an_old_node_applied() {
@@ -182,8 +184,8 @@ fn handlers_catch_up_on_what_an_old_node_applied() {
 }
 
 #[test]
-#[ignore = "needs the binary of 0.1.1"]
-fn an_old_node_is_a_note_and_leaves_new_alerts_alone_on_postgres() {
+#[ignore = "./soak released runs it"]
+fn an_old_node_is_no_problem_and_leaves_new_alerts_alone_on_postgres() {
     let (store, config) = (
         TestStore::on(Kind::Postgres),
         format!("{CONFIG}{}", crate::alerts::ALERTS),
@@ -192,9 +194,14 @@ fn an_old_node_is_a_note_and_leaves_new_alerts_alone_on_postgres() {
     let start = store.receiver(&config, TABLE);
     start.succeeds(&["migrate"]);
     send(&old, ("customer", "a", 1), json!({ "name": "first" }));
-    crate::support::assert_has(
-        &start.succeeds(&["status"]),
-        "All is well\nnote: no node reports",
+    let status = start.succeeds(&["status"]);
+    assert_has(&status, "All is well");
+    // 0.1.1, whose nodes do not report, printed the version before its own.
+    let is_silent = old.start.succeeds(&["--version"]) == "sekali 0.1.0\n";
+    assert_eq!(
+        status.contains("note: no node reports"),
+        is_silent,
+        "{status}"
     );
 
     let new = start.serve();
@@ -206,4 +213,36 @@ fn an_old_node_is_a_note_and_leaves_new_alerts_alone_on_postgres() {
     eventually("it is raised", || !alerts().is_empty());
     std::thread::sleep(std::time::Duration::from_secs(4));
     assert_eq!(alerts(), "wrong_signatures.raised");
+}
+
+#[test]
+#[ignore = "./soak released runs it"]
+fn a_detail_code_ends_when_an_old_node_applies_the_event() {
+    for kind in [Kind::Postgres, Kind::MARIADB] {
+        let store = TestStore::on(kind);
+        store.run(overtaken::TABLE);
+        let config = overtaken::NOTES.replace("retry =", "wait_for_row = '100ms'\nretry =");
+        // Without the source, the old node leaves the event to the new one.
+        let old = old_node(&store, CONFIG);
+        let mut new = store.receiver(&config, "").serve();
+        let child = json!({ "id": "child", "entity": "child", "parent": "absent" });
+        hook("child", child.to_string()).to("notes").send(&new);
+        store.wait_applied();
+        new.terminate();
+        new.wait_ended();
+        assert_eq!(
+            show(&new, "child")["event"]["status_detail"],
+            "wait_timed_out"
+        );
+
+        store.run("insert into notes (id) values ('absent')");
+        let with_source = old.start.read("sekali.toml") + &config;
+        std::fs::write(old.folder().join("sekali.toml"), with_source).unwrap();
+        old.reload();
+        new.start.succeeds(&["events", "redrive", "child"]);
+        store.wait_applied();
+        let event = &show(&new, "child")["event"];
+        assert_eq!(event["status"], "processed");
+        assert_eq!(event["status_detail"], Value::Null);
+    }
 }
