@@ -9,7 +9,10 @@ use tempfile::TempDir;
 use crate::process::{Process, as_user, copy_of, folder};
 use crate::server::{Server, database_name};
 
+mod session;
 mod standby;
+
+pub use session::Session;
 
 const USER: &str = "postgres";
 
@@ -26,8 +29,16 @@ pub enum Program {}
 /// A server that cannot be started fails the test.
 pub fn server() -> &'static Postgres {
     static SERVER: OnceLock<Postgres> = OnceLock::new();
-    // The data does not outlive the process, so durability is not needed.
-    SERVER.get_or_init(|| Postgres::start(&["fsync=off", "full_page_writes=off"]))
+    // The data does not outlive the process, so durability is not needed. Autovacuum would visit each of hundreds of
+    // databases every minute.
+    SERVER.get_or_init(|| {
+        Postgres::start(&[
+            "fsync=off",
+            "full_page_writes=off",
+            "autovacuum=off",
+            "shared_buffers=32MB",
+        ])
+    })
 }
 
 impl Postgres {
@@ -100,8 +111,20 @@ impl Postgres {
     ///
     /// Panics if the database cannot be created.
     pub fn database(&self) -> String {
+        self.copy_of("template1")
+    }
+
+    /// Creates a copy of a database that has no connections, and returns its URL.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the database cannot be created.
+    pub fn copy_of(&self, template: &str) -> String {
         let name = database_name();
-        self.sql("postgres", &format!("create database {name}"));
+        self.sql(
+            "postgres",
+            &format!("create database {name} template {template}"),
+        );
         self.url(&name)
     }
 

@@ -1,6 +1,6 @@
 //! The test rig: an engine with its own database and a manual clock.
 
-use std::sync::{Arc, LazyLock, Mutex};
+use std::sync::{Arc, LazyLock, Mutex, Once};
 use std::time::{Duration, Instant};
 
 use sekali::db::{Pooler, Setup};
@@ -116,7 +116,7 @@ pub(crate) struct Rig {
     test_db: TestDatabase,
 }
 
-/// An empty database for one test.
+/// A database without events, for one test.
 pub(crate) struct TestDatabase {
     pub(crate) database: Database,
     /// The directory of the SQLite file.
@@ -131,7 +131,7 @@ impl TestDatabase {
                 let dir = TempDir::new().unwrap();
                 (Database::Sqlite(dir.path().join("test.db")), Some(dir))
             }
-            "postgres" => (Database::Postgres(postgres::server().database()), None),
+            "postgres" => (Database::Postgres(migrated_postgres()), None),
             "mariadb" => (
                 Database::MySql(mysql::server(Flavor::MariaDb).database()),
                 None,
@@ -147,6 +147,25 @@ impl TestDatabase {
             _dir: dir,
         }
     }
+}
+
+/// Returns the URL of a new database that has Sekali's tables. Copying them is cheaper than running the migrations.
+fn migrated_postgres() -> String {
+    const TEMPLATE: &str = "migrated";
+    static CREATE: Once = Once::new();
+    let server = postgres::server();
+    CREATE.call_once(|| {
+        server.sql("postgres", &format!("create database {TEMPLATE}"));
+        let mut settings = StoreSettings::serving(Database::Postgres(server.url(TEMPLATE)));
+        settings.allow_unsafe_durability = true;
+        // The connections end with their runtime, which cannot run inside the test's.
+        let migrate = || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            runtime.block_on(async { drop(Store::open(settings).await.unwrap()) });
+        };
+        std::thread::spawn(migrate).join().unwrap();
+    });
+    server.copy_of(TEMPLATE)
 }
 
 /// Returns the name of the store under test.

@@ -1,5 +1,7 @@
 //! A database on a server that all tests share. It is quick to make, but a test may not stop its server.
 
+use std::sync::Mutex;
+
 use sekali_testkit::{mysql, postgres};
 use tempfile::TempDir;
 
@@ -26,6 +28,8 @@ pub(crate) struct TestStore {
     pub(crate) url: String,
     /// The lines of `[store]` with which a receiver reaches it.
     pub(crate) settings: String,
+    /// The connection of the last `select` on PostgreSQL.
+    session: Mutex<Option<postgres::Session>>,
     _folder: Option<TempDir>,
 }
 
@@ -37,6 +41,7 @@ impl TestStore {
             kind: None,
             settings: format!("url = {url:?}"),
             url,
+            session: Mutex::default(),
             _folder: Some(folder),
         }
     }
@@ -50,6 +55,7 @@ impl TestStore {
             kind: Some(kind),
             settings: format!("url = {url:?}\nallow_unsafe_durability = true"),
             url,
+            session: Mutex::default(),
             _folder: None,
         }
     }
@@ -78,7 +84,7 @@ impl TestStore {
     pub(crate) fn query(&self, sql: &str) -> String {
         let text = match self.kind {
             None => self.query_file(sql).unwrap(),
-            Some(Kind::Postgres) => postgres::query(&self.url, sql),
+            Some(Kind::Postgres) => self.query_postgres(sql),
             Some(Kind::MySql(_)) => mysql::query(&self.url, sql)
                 .replace('\t', "|")
                 .replace("NULL", ""),
@@ -90,6 +96,19 @@ impl TestStore {
     pub(crate) fn wait_applied(&self) {
         let pending = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
         eventually("nothing is pending", || self.query(pending) == "0");
+    }
+
+    /// Selects share a connection. Any other statement ends it, since it may change what a new session starts with.
+    fn query_postgres(&self, sql: &str) -> String {
+        let kept = self.session.lock().unwrap().take();
+        if sql.starts_with("select ") {
+            let mut session = kept.unwrap_or_else(|| postgres::Session::open(&self.url));
+            if let Some(answer) = session.query(sql) {
+                *self.session.lock().unwrap() = Some(session);
+                return answer;
+            }
+        }
+        postgres::query(&self.url, sql)
     }
 
     fn file(&self) -> rusqlite::Connection {
