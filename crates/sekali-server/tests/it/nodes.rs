@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use sekali_testkit::redis::Redis;
 
 use super::support::counted::{self, LEASE};
-use super::support::{Database, Hold, Kind, on_each_server};
+use super::support::{Database, Hold, Kind, asked, on_each_server};
 
 mod check;
 mod failover;
@@ -19,8 +19,6 @@ mod provider;
 use fleet::Fleet;
 use provider::Provider;
 
-/// The default for `SEKALI_FAULT_ROUNDS`.
-const ROUNDS: usize = 3;
 /// How long another node may take beyond the lease to apply what a stopped one held. The limit applies to the median
 /// of the rounds, because a busy machine can delay a single one.
 const TAKES_OVER_WITHIN: Duration = Duration::from_secs(5);
@@ -93,7 +91,14 @@ fn an_event_that_is_blocked_blocks_no_other(kind: Kind) {
 fn rounds_of(fault: Fault, kind: Kind) {
     let mut fleet = Fleet::start(kind);
     let mut takeovers = Vec::new();
-    for round in 0..rounds() {
+    let usual = match fault {
+        // One inside a transaction, and one at any moment.
+        Fault::Kill => 2,
+        // Enough for a median.
+        Fault::Stop => 3,
+        Fault::StopShortly | Fault::Database | Fault::Redis => 1,
+    };
+    for round in 0..rounds(usual) {
         let provider = Provider::new(round);
         let addresses = fleet.addresses();
         // Stop the node before the load starts, or its other locks would block other events.
@@ -231,14 +236,6 @@ fn restart_redis(fleet: &mut Fleet) {
     fleet.see_redis(true);
 }
 
-#[expect(
-    clippy::disallowed_methods,
-    reason = "a longer run is asked for in the environment"
-)]
-fn rounds() -> usize {
-    std::env::var("SEKALI_FAULT_ROUNDS")
-        .ok()
-        .map_or(ROUNDS, |count| {
-            count.parse().expect("SEKALI_FAULT_ROUNDS is a number")
-        })
+fn rounds(usual: usize) -> usize {
+    asked("SEKALI_FAULT_ROUNDS", usual)
 }

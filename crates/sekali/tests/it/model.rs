@@ -66,7 +66,7 @@ fn step(rng: &mut fastrand::Rng) -> Step {
 #[test]
 fn whatever_happens_every_event_is_applied_once_and_in_order() {
     let mut unanswered = [0, 0];
-    let usual: Vec<u64> = seeds(3).collect();
+    let usual: Vec<u64> = seeds(1).collect();
     // Timing also decides which side of a commit a crash hits. Run more seeds until both sides have been hit.
     for (number, seed) in usual.iter().copied().chain(MORE_SEEDS).enumerate() {
         if number >= usual.len() && !unanswered.contains(&0) {

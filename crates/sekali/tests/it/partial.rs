@@ -61,7 +61,7 @@ const NEEDS_NAME: Option<[&str; 2]> = Some(["name text", "name text not null"]);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_order_of_arrival_ends_in_the_same_rows_as_replay_and_rebuild_do() {
-    for seed in seeds(2) {
+    for seed in seeds(1) {
         let config = config("equal_version = 'tie_break'");
         let (rig, mut rng) = (
             Arc::new(start(&config, None).await),

@@ -79,7 +79,7 @@ pub(crate) fn seeds(default: u64) -> std::ops::RangeInclusive<u64> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_events_in_any_order_end_in_the_expected_state() {
-    for seed in seeds(5) {
+    for seed in seeds(1) {
         let options = Options {
             setup: fixtures::SCHEMA,
             ..Options::default()

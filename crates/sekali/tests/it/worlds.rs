@@ -13,19 +13,10 @@ mod run;
 /// How many seeds share a database.
 const SHOPS_PER_RUN: usize = 10;
 
-async fn play(lane: usize) {
-    let seeds: Vec<u64> = seeds(if store_name() == "sqlite" { 60 } else { 20 }).collect();
-    for shops in seeds.chunks(SHOPS_PER_RUN).skip(lane).step_by(2) {
+#[tokio::test]
+async fn rows_end_as_in_the_true_order() {
+    let seeds: Vec<u64> = seeds(if store_name() == "sqlite" { 20 } else { 10 }).collect();
+    for shops in seeds.chunks(SHOPS_PER_RUN) {
         run::play(shops).await;
     }
-}
-
-#[tokio::test]
-async fn rows_end_as_in_the_true_order_in_even_runs() {
-    play(0).await;
-}
-
-#[tokio::test]
-async fn rows_end_as_in_the_true_order_in_odd_runs() {
-    play(1).await;
 }

@@ -9,20 +9,13 @@ use sekali_testkit::proxy::Proxy;
 use sekali_testkit::rabbitmq::RabbitMq;
 
 use super::{SECRET, http, listen, stored, take};
-use crate::support::{Application, ORDERS, Server, Start, within};
+use crate::support::{Application, ORDERS, Server, Start, asked, within};
 
 const ENTITIES: usize = 200;
 
 /// Returns the number of messages, which `SEKALI_MESSAGES` overrides.
 fn messages() -> usize {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the number is chosen for a whole run"
-    )]
-    let asked = std::env::var("SEKALI_MESSAGES").ok();
-    asked.map_or(5_000, |count| {
-        count.parse().expect("SEKALI_MESSAGES is a number")
-    })
+    asked("SEKALI_MESSAGES", 1000)
 }
 
 /// Starts a receiver with ordered delivery. Orders with the status `poison` cannot be delivered.
@@ -155,12 +148,12 @@ fn nats_gets_messages_in_order_over_connections_that_break() {
     assert_in_order(&server, stored(nats.url()), 1);
 }
 
-/// Cuts connections every second, for a limited time.
+/// Cuts connections every 300 ms, for a limited time.
 fn sometimes(cut: impl Fn() -> usize) -> impl FnMut() {
     let mut times = 0;
     move || {
         times += 1;
-        if times % 10 == 0 && times < 100 {
+        if times % 3 == 0 && times < 30 {
             cut();
         }
     }

@@ -17,7 +17,7 @@ fn a_standby_takes_the_place_of_a_killed_primary_and_nothing_is_lost_on_postgres
     let mut fleet = Fleet::on(database, |database, node| {
         database.url_at(Fleet::user(node), proxy.port())
     });
-    for round in 0..rounds() {
+    for round in 0..rounds(3) {
         let standby = fleet.database.standby();
         let (provider, addresses) = (Provider::new(round), fleet.addresses());
         std::thread::scope(|scope| {
@@ -47,7 +47,7 @@ fn killing_a_cluster_member_loses_nothing_on_mariadb() {
     let mut fleet = Fleet::on(database, |database, node| {
         database.url_of(Fleet::user(node), node)
     });
-    for round in 0..rounds() {
+    for round in 0..rounds(3) {
         let (provider, addresses) = (Provider::new(round), fleet.addresses());
         let member = round % NODES;
         std::thread::scope(|scope| {
