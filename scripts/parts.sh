@@ -12,12 +12,6 @@ part_of() {
     case $1 in
     # Each fills an inbox for a minute or more.
     *_in_a_full_inbox) part=soak ;;
-    # On MySQL these scenarios would add minutes. They run on the other two servers.
-    it::alerts::on_mysql::* | it::queue::on_mysql::* | it::outages::*on_mysql::* | it::incidents::on_mysql::*) part=soak ;;
-    *::shared_database::on_mysql::* | *::mixed::on_mysql::*) part=soak ;;
-    it::nodes::on_mysql::kills_*) part=mysql ;;
-    it::nodes::on_mysql::*) part=soak ;;
-
     *under_kills*on_mysql* | *under_kills*in_p*) part=soak ;;
 
     *on_mysql*) part=mysql ;;
@@ -37,6 +31,36 @@ part_of() {
     *) part=sqlite ;;
     esac
 }
+
+# repeats_a_rule PART CRATE::NAME: succeeds for a test that runs in this part only with --whole-matrix.
+#
+# Rules are the same code on every database, so SQLite and PostgreSQL test them. MariaDB and MySQL test SQL and locks,
+# and the model tests combine the rules on them. A test that is not listed here runs on all four.
+repeats_a_rule() {
+    [[ $1 == mariadb || $1 == mysql ]] || return 1
+    # Such a test was written for this server.
+    [[ $2 != *_on_"$1" ]] || return 1
+    local module modules=("${rules[@]}")
+    if [ "$1" = mysql ]; then modules+=("${alike_on_mariadb[@]}"); fi
+    for module in "${modules[@]}"; do
+        if [[ ${2/::on_$1/} == "$module"* ]]; then return 0; fi
+    done
+    return 1
+}
+
+rules=(
+    sekali::{effect_settings,fairness,mutations,order,panics,partial,permutations,presets,providers,ties,unusable}::
+    sekali::{version_gaps,waking,rows::order,rows::rebuild}::
+    sekali-server::{forwarded,handlers::order,handlers::storm,incidents,load::mixed,onboarding::payments}::
+    sekali-server::{facts::overtaken,retries,storm::itself,test_command::faults}::
+    sekali-server::{ordering::states::every_order,nodes::restarts_of_redis,deploys::reload_names}
+)
+# Slow scenarios with faults, and libraries, which use one driver and the same statements for both servers.
+alike_on_mariadb=(
+    sekali-server::{alerts,queue,outages,duplicates::shared_database}::
+    sekali-server::nodes::{a_,an_,restarts_}
+    sekali-server::handlers::conformance::{sqlalchemy,async_sqlalchemy,dbapi,drizzle,prisma,laravel}
+)
 
 # The scenarios that run on every database server use Redis as a lock, and move the clocks of nodes.
 scenarios="util-linux redis-server faketime"
