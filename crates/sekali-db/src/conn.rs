@@ -291,6 +291,14 @@ impl Conn<'_> {
 
     /// Runs statements that create, alter or lock tables. On MySQL, each of them also commits all earlier work.
     pub async fn change_tables(&mut self, sql: &str) -> Result<(), DbError> {
+        if let Self::Postgres { wire, .. } = self
+            && let Some(path) = wire.session.and_then(|session| session.search_path.clone())
+        {
+            // New tables belong in the user's schema, and the statements may set a search path of their own.
+            self.script(&path.users_first()).await?;
+            self.script(sql).await?;
+            return self.script(&path.for_both()).await;
+        }
         self.script(sql).await?;
         match self {
             Self::MySql { db, .. } => mysql::script(db, savepoint!()).await,

@@ -42,6 +42,7 @@ mod exact;
 mod foreign;
 mod guard;
 mod migrations;
+mod namespace;
 mod network;
 pub mod rows;
 mod sandbox;
@@ -57,11 +58,12 @@ pub use direct::DirectConnection;
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
+pub use namespace::Survey;
 use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
-pub use settings::{Compression, Pooler, Safeguard, Schema, StoreSettings};
+pub use settings::{Compression, OtherTables, Pooler, Safeguard, Schema, StoreSettings};
 pub use sql::{ChangeKind, Loss, ParameterKind, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
@@ -250,6 +252,7 @@ impl Store {
                 "transaction pooling is only supported for PostgreSQL; remove this setting";
             return Err(Error::config("store.pooler", problem));
         }
+        namespace::check_settings(&options)?;
         let backend = match &options.database {
             Database::Sqlite(path) => Backend::Sqlite(sqlite::SqliteStore::open(path, &options)?),
             Database::Postgres(url) => {

@@ -4,3 +4,22 @@
 //! never changes.
 
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
+
+/// Returns the names of Sekali's tables and views, which are the same on every database.
+pub(crate) fn relations() -> impl Iterator<Item = &'static str> {
+    created("table")
+        .chain(created("view"))
+        .chain(["webhook_schema"])
+}
+
+/// Returns the names of the objects of one kind, such as `function`, that PostgreSQL's migrations create.
+pub(crate) fn created(kind: &'static str) -> impl Iterator<Item = &'static str> {
+    let lines = POSTGRES.iter().flat_map(|sql| sql.lines());
+    lines.filter_map(move |line| {
+        let rest = line.strip_prefix("create ")?.strip_prefix(kind)?;
+        rest.trim_start_matches(" if not exists")
+            .trim_start()
+            .split([' ', '('])
+            .next()
+    })
+}

@@ -61,14 +61,16 @@ struct Brackets<'s> {
 
 impl Sandbox {
     /// Connects, and changes nothing. Until [`Self::begin`], only the methods that read tables may be used.
-    pub async fn open(database: Database, clock: Clock) -> Result<Self> {
+    ///
+    /// `namespace` is `store.schema`. Only PostgreSQL uses it, so a test may run on another kind of database than the store.
+    pub async fn open(database: Database, namespace: Option<&str>, clock: Clock) -> Result<Self> {
         let (mut db, undo) = match &database {
             Database::Sqlite(path) => {
                 sqlite::Copies::open(path).map(|(db, undo)| (db, Undo::Sqlite(undo)))?
             }
             Database::Postgres(_) => {
                 let mut db = server::connect(&database).await?;
-                let undo = postgres::Outer::open(&mut db).await?;
+                let undo = postgres::Outer::open(&mut db, namespace).await?;
                 (db, Undo::Postgres(undo))
             }
             Database::MySql(_) => {

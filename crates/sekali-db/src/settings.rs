@@ -35,6 +35,11 @@ pub struct StoreSettings {
     pub direct: Option<Database>,
     /// How the bodies of new events are stored.
     pub compression: Compression,
+    /// The PostgreSQL schema that holds Sekali's tables. By default, the role's search path decides.
+    pub postgres_schema: Option<String>,
+    /// What to do if Sekali's tables are in another PostgreSQL schema.
+    #[doc(hidden)]
+    pub other_tables: OtherTables,
 }
 
 impl StoreSettings {
@@ -52,6 +57,8 @@ impl StoreSettings {
             pooler: Pooler::default(),
             direct: None,
             compression: Compression::default(),
+            postgres_schema: None,
+            other_tables: OtherTables::Refuse,
         }
     }
 
@@ -75,6 +82,17 @@ pub enum Schema {
     Expect,
     /// Accepts a missing or outdated schema.
     Any,
+}
+
+/// How opening a store treats Sekali's tables in another PostgreSQL schema than the configured one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum OtherTables {
+    /// Fails instead of creating a second set.
+    Refuse,
+    /// Leaves them to another installation.
+    Ignore,
+    /// Moves those of this schema to the configured one.
+    MoveFrom(String),
 }
 
 /// How a connection pooler shares the server's connections among its clients.

@@ -146,6 +146,8 @@ pub enum WarningCode {
     PrivateInId,
     /// A setting waits until no node of an earlier version runs.
     UnfinishedUpgrade,
+    /// A table on the search path has the name of one of Sekali's tables in `store.schema`.
+    HiddenTable,
 }
 
 impl WarningCode {
@@ -198,6 +200,7 @@ impl WarningCode {
             | Self::HandlersOnOldRevision
             | Self::PrivateInId
             | Self::UnfinishedUpgrade => edition >= Edition::Second,
+            Self::HiddenTable => false,
         }
     }
 }

@@ -142,13 +142,7 @@ enum Command {
         config: ConfigArgs,
     },
     /// Migrate the database and run the SQL in store.setup
-    Migrate {
-        #[command(flatten)]
-        config: ConfigArgs,
-        /// Declare that no node of an earlier version runs any more, so that store.compression can take effect
-        #[arg(long)]
-        finish: bool,
-    },
+    Migrate(store::MigrateArgs),
     /// Import the event ids of your earlier handler, so that retries are duplicates
     ///
     /// Reads these columns, of which only the id is required: event_id (or idempotency_key), tenant, event_type, status,
@@ -269,7 +263,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Reload(reload) => reload.run().await,
         Command::Refusals(refusals) => refusals.run().await,
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
-        Command::Migrate { config, finish } => store::migrate(config.load()?, finish).await,
+        Command::Migrate(migrate) => migrate.run().await,
         Command::ImportKeys(import) => import.run().await,
         Command::Test(test) => test.run().await,
         Command::Storm(storm) => storm.run().await,

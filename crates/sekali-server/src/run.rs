@@ -136,6 +136,15 @@ pub(crate) async fn open_store_unmigrated(config: &Config) -> anyhow::Result<Sto
 pub(crate) async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::serving)?;
     settings.exclusive = exclusive;
+    migrate_store_with(config, settings).await
+}
+
+/// Does the same with settings that the caller has adjusted.
+pub(crate) async fn migrate_store_with(
+    config: &Config,
+    mut settings: StoreSettings,
+) -> anyhow::Result<Store> {
+    let exclusive = settings.exclusive;
     if let Some(within) = config.store.connect_within {
         settings.connect_within = within.into();
     }

@@ -1,15 +1,17 @@
 //! The operations that differ between PostgreSQL and MySQL.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use sqlx::Connection;
 
 use super::CommitMode;
 use super::durability::{Durability, ServerSettings};
-use crate::StatementBatch;
 use crate::conn::{Conn, ConnectionState};
 use crate::error::{DbError, Result};
+use crate::namespace::SearchPath;
 use crate::statement_batch::SessionFunctions;
+use crate::{StatementBatch, StoreSettings};
 
 /// The options with which a driver connects.
 pub(crate) type Options<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
@@ -29,6 +31,8 @@ pub(crate) struct Session {
     pub(crate) durability: Durability,
     /// What the connection's own server is. After a fail-over, that may differ between the connections of a pool.
     pub(crate) server: ServerTraits,
+    /// How statements find Sekali's tables, if `store.schema` is set.
+    pub(crate) search_path: Option<Arc<SearchPath>>,
 }
 
 /// What a MySQL server does to transactions by itself. The default assumes the worst.
@@ -115,19 +119,32 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         shared: &'c Self::Shared,
     ) -> Conn<'c>;
 
+    /// Returns the search path that the settings need, or fails if they miss Sekali's tables. Leaves nothing in the session.
+    fn locate_tables(
+        _db: &mut Self::Connection,
+        _session: &Session,
+        _settings: &StoreSettings,
+    ) -> impl Future<Output = Result<Option<SearchPath>>> + Send {
+        std::future::ready(Ok(None))
+    }
+
     /// Reads the version of the schema, if there is one. Leaves nothing in the session.
     fn schema_version(
         db: &mut Self::Connection,
+        namespace: Option<&str>,
     ) -> impl Future<Output = Result<Option<i64>, DbError>> + Send;
 
     /// Returns whether a query has a row. Leaves nothing in the session.
     fn finds(
         db: &mut Self::Connection,
-        sql: &'static str,
+        sql: String,
     ) -> impl Future<Output = sqlx::Result<bool>> + Send;
 
     /// Brings the schema up to date.
-    fn migrate(db: &mut Self::Connection) -> impl Future<Output = Result<()>> + Send;
+    fn migrate(
+        db: &mut Self::Connection,
+        settings: &StoreSettings,
+    ) -> impl Future<Output = Result<()>> + Send;
 
     /// Returns whether a connection error with this SQLSTATE or MySQL error number may be temporary.
     fn may_be_starting(code: &str, number: Option<u16>) -> bool;

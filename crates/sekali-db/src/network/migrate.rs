@@ -7,9 +7,10 @@ use std::time::{Duration, Instant};
 use sqlx::{AssertSqlSafe, Executor as _, MySqlConnection, PgConnection, Row as _};
 
 use super::driver::Driver;
-use crate::Schema;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::migrations::{MYSQL, POSTGRES, SCHEMA_VERSION};
+use crate::namespace::{self, qualified};
+use crate::{Schema, StoreSettings};
 
 /// Marks a migration whose statements run separately, outside a transaction. Each must be safe to repeat. Such a
 /// migration changes the indexes of a large table without blocking other sessions.
@@ -25,17 +26,27 @@ const TABLE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const LOCK: i64 = 0x5e6a_11b0;
 
 /// Returns whether the schema has to be migrated, or fails if it cannot be used as it is.
-pub(crate) async fn is_needed<DB: Driver>(db: &mut DB::Connection, schema: Schema) -> Result<bool> {
-    needs_migration(schema, DB::schema_version(db).await.step(STEP)?)
+pub(crate) async fn is_needed<DB: Driver>(
+    db: &mut DB::Connection,
+    namespace: Option<&str>,
+    schema: Schema,
+) -> Result<bool> {
+    needs_migration(schema, DB::schema_version(db, namespace).await.step(STEP)?)
 }
 
 /// Brings the schema up to date.
-pub(super) async fn run<DB: Driver>(db: &mut DB::Connection) -> Result<()> {
-    let current = DB::schema_version(db).await.step(STEP)?;
-    DB::migrate(db).await.map_err(|error| match error {
-        Error::Store { source, .. } => migration_error(source, current),
-        other => other,
-    })
+pub(super) async fn run<DB: Driver>(
+    db: &mut DB::Connection,
+    settings: &StoreSettings,
+) -> Result<()> {
+    let namespace = settings.postgres_schema.as_deref();
+    let current = DB::schema_version(db, namespace).await.step(STEP)?;
+    DB::migrate(db, settings)
+        .await
+        .map_err(|error| match error {
+            Error::Store { source, step: STEP } => migration_error(source, current),
+            other => other,
+        })
 }
 
 /// The schemas whose nodes do not report in `webhook_nodes`. They keep running after a migration.
@@ -45,47 +56,69 @@ const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
 /// body is stored in a form that they cannot read.
 const NOTE_OLDER_NODES: &str =
     "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
-/// Finds that row.
-pub(super) const FIND_OLDER_NODES: &str = "select 1 from webhook_nodes where id = 'older'";
+
+/// Returns the query that finds that row.
+pub(super) fn find_older_nodes(namespace: Option<&str>) -> String {
+    let nodes = qualified(namespace, "webhook_nodes");
+    format!("select 1 from {nodes} where id = 'older'")
+}
 
 /// Returns whether the row is due before this migration: as soon as its table exists, since a later migration may be interrupted.
 fn notes_older_nodes(found: i64, version: i64) -> bool {
     RELEASED_WITHOUT_REPORTS.contains(&found) && version == RELEASED_WITHOUT_REPORTS.end + 1
 }
 
-pub(super) async fn postgres(db: &mut PgConnection) -> Result<()> {
-    migrate_postgres(db).await.step(STEP)
+pub(super) async fn postgres(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
+    lock_postgres(db).await.step(STEP)?;
+    let Some(path) = namespace::prepare(db, settings).await? else {
+        return migrate_postgres(db).await.step(STEP);
+    };
+    script(db, path.own_only()).await.step(STEP)?;
+    migrate_postgres(db).await.step(STEP)?;
+    script(db, path.users_only()).await.step(STEP)
+}
+
+/// Runs statements on PostgreSQL, which commit together.
+pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbError> {
+    db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+    Ok(())
 }
 
 /// Brings the schema up to date within the open transaction, which blocks other sessions until it ends.
 pub(crate) async fn postgres_in_transaction(db: &mut PgConnection) -> Result<()> {
-    let current = postgres_schema_version(db).await.step(STEP)?;
+    let current = postgres_schema_version(db, None).await.step(STEP)?;
     if !needs_migration(Schema::Make, current)? {
         return Ok(());
     }
     let missing = &POSTGRES[usize::try_from(current.unwrap_or(0)).unwrap_or(0)..];
     let sql = missing.join(";\n").replace("index concurrently", "index");
-    let migrated = db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await;
-    migrated
-        .map(drop)
-        .map_err(|error| migration_error(error.into(), current))
+    script(db, sql)
+        .await
+        .map_err(|error| migration_error(error, current))
 }
 
-pub(super) async fn postgres_schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
-    let exists = db.fetch_one("select to_regclass('webhook_schema') is not null");
+pub(super) async fn postgres_schema_version(
+    db: &mut PgConnection,
+    namespace: Option<&str>,
+) -> Result<Option<i64>, DbError> {
+    let table = qualified(namespace, "webhook_schema");
+    let sql = format!(
+        "select to_regclass({}) is not null",
+        namespace::literal(&table)
+    );
+    let exists = db.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql)));
     if !exists.await?.try_get::<bool, _>(0)? {
         return Ok(None);
     }
-    let version = db.fetch_one("select max(version) from webhook_schema");
+    let sql = format!("select max(version) from {table}");
+    let version = db.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql)));
     Ok(version.await?.try_get(0)?)
 }
 
 async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
-    db.execute("set lock_timeout = 0").await?;
-    lock_postgres(db).await?;
     db.execute("create table if not exists webhook_schema (version bigint primary key)")
         .await?;
-    let current = postgres_schema_version(db).await?.unwrap_or(0);
+    let current = postgres_schema_version(db, None).await?.unwrap_or(0);
     for (index, sql) in POSTGRES
         .iter()
         .enumerate()
@@ -132,18 +165,20 @@ async fn drop_invalid_indexes(db: &mut PgConnection) -> Result<(), DbError> {
 
 /// Alters a busy table. A session that waits for a table lock blocks all sessions queued behind it, so the statement is
 /// retried with a short lock timeout.
-async fn alter_with_retries(db: &mut PgConnection, statement: &'static str) -> Result<(), DbError> {
+pub(crate) async fn alter_with_retries(
+    db: &mut PgConnection,
+    statement: &str,
+) -> Result<(), DbError> {
     let deadline = Instant::now() + TABLE_LOCK_TIMEOUT;
     db.execute("set lock_timeout = '500ms'").await?;
     loop {
-        let done = db.execute(sqlx::raw_sql(statement)).await;
-        match done.map_err(DbError::Network) {
+        match script(db, statement.to_owned()).await {
             Err(error) if error.kind() == DbErrorKind::Contended && Instant::now() < deadline => {
                 tokio::time::sleep(POLL_INTERVAL * 10).await;
             }
             done => {
                 db.execute("set lock_timeout = 0").await?;
-                return done.map(drop);
+                return done;
             }
         }
     }
@@ -152,6 +187,7 @@ async fn alter_with_retries(db: &mut PgConnection, statement: &'static str) -> R
 /// Takes the migration lock by polling. A blocking call would be an open transaction, and the other node's concurrent
 /// index build would wait for it.
 async fn lock_postgres(db: &mut PgConnection) -> Result<(), DbError> {
+    db.execute("set lock_timeout = 0").await?;
     let deadline = Instant::now() + MIGRATION_LOCK_TIMEOUT;
     loop {
         // The lock is released when the connection closes. The connection is not used for anything else.
@@ -319,7 +355,7 @@ fn needs_migration(schema: Schema, current: Option<i64>) -> Result<bool> {
 }
 
 /// Explains a failed migration. The role that runs the server may lack DDL privileges.
-fn migration_error(error: DbError, current: Option<i64>) -> Error {
+pub(crate) fn migration_error(error: DbError, current: Option<i64>) -> Error {
     if error.kind() != DbErrorKind::Forbidden {
         return Error::Store {
             step: STEP,

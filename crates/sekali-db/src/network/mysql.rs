@@ -13,6 +13,7 @@ use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, Row as _};
 use super::driver::{Driver, Session, whole_seconds};
 use super::durability::{self, ServerSettings};
 use super::{CommitMode, migrate};
+use crate::StoreSettings;
 use crate::conn::{Conn, ConnectionState, lacks_savepoint, script};
 use crate::error::{DbError, Result};
 
@@ -140,15 +141,19 @@ impl Driver for MySql {
         Conn::MySql { db, wire }
     }
 
-    async fn schema_version(db: &mut MySqlConnection) -> Result<Option<i64>, DbError> {
+    async fn schema_version(
+        db: &mut MySqlConnection,
+        _: Option<&str>,
+    ) -> Result<Option<i64>, DbError> {
         migrate::mysql_schema_version(db).await
     }
 
-    async fn finds(db: &mut MySqlConnection, sql: &'static str) -> sqlx::Result<bool> {
-        Ok(!db.fetch_all(sql).await?.is_empty())
+    async fn finds(db: &mut MySqlConnection, sql: String) -> sqlx::Result<bool> {
+        let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+        Ok(!rows.is_empty())
     }
 
-    async fn migrate(db: &mut MySqlConnection) -> Result<()> {
+    async fn migrate(db: &mut MySqlConnection, _: &StoreSettings) -> Result<()> {
         migrate::mysql(db).await
     }
 

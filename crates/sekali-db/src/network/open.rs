@@ -3,6 +3,7 @@
 //! The order matters. Nothing may change the session before it is known that no other client shares it.
 
 use std::mem::discriminant;
+use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_model::warning::{Warning, WarningCode};
@@ -14,7 +15,7 @@ use super::pool::ConnectionPool;
 use super::reach::{Connected, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::{Compression, Database, Pooler, Schema, StoreSettings};
+use crate::{Compression, Database, OtherTables, Pooler, Schema, StoreSettings};
 
 /// The size of admission's pool. More connections would make batches smaller without making them cheaper.
 const ADMISSION_CONNECTIONS: usize = 2;
@@ -51,15 +52,16 @@ impl<DB: Driver> NetworkStore<DB> {
             );
             warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
         }
-        let admission = Session {
+        let mut admission = Session {
             lock_wait: ADMISSION_TIMEOUT,
             idle: ADMISSION_TIMEOUT,
             is_admission: true,
             is_pooled,
             durability: Durability::from(settings),
             server: ServerTraits::default(),
+            search_path: None,
         };
-        let normal = Session {
+        let mut normal = Session {
             // One session of a frozen node may be waiting for another of its sessions. It must give up before the
             // database ends that one. Otherwise it would get the locks and hold them for a second idle timeout.
             lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
@@ -76,10 +78,19 @@ impl<DB: Driver> NetworkStore<DB> {
             .check(&server)
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
         warnings.extend(normal.durability.warnings(&server));
-        if migrate::is_needed::<DB>(&mut db, settings.schema).await? {
+        let mut search_path = DB::locate_tables(&mut db, &normal, settings).await?;
+        let namespace = settings.postgres_schema.as_deref();
+        let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
+        if migrate::is_needed::<DB>(&mut db, namespace, settings.schema).await? || is_move {
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
+            search_path = DB::locate_tables(&mut db, &normal, settings).await?;
         }
-        let compression = Self::compression(&mut db, settings.compression, &mut warnings).await;
+        if let Some(path) = search_path.map(Arc::new) {
+            warnings.extend(path.warning());
+            admission.search_path = Some(path.clone());
+            normal.search_path = Some(path);
+        }
+        let compression = Self::compression(&mut db, settings, &mut warnings).await;
         // An error while closing does not matter.
         let _ = db.close().await;
         Ok(Self {
@@ -97,13 +108,15 @@ impl<DB: Driver> NetworkStore<DB> {
     /// Returns the wanted compression, unless a node of 0.1.1 may still run. That would send a frame as if it were the body.
     async fn compression(
         db: &mut DB::Connection,
-        wanted: Compression,
+        settings: &StoreSettings,
         warnings: &mut Vec<Warning>,
     ) -> Compression {
+        let wanted = settings.compression;
         if wanted == Compression::None {
             return wanted;
         }
-        match DB::finds(db, migrate::FIND_OLDER_NODES).await {
+        let older_nodes = migrate::find_older_nodes(settings.postgres_schema.as_deref());
+        match DB::finds(db, older_nodes).await {
             Ok(false) => return wanted,
             Ok(true) => warnings.push(Warning::new(
                 WarningCode::UnfinishedUpgrade,
@@ -125,7 +138,9 @@ impl<DB: Driver> NetworkStore<DB> {
     ) -> Result<Vec<Warning>> {
         let refuse = |problem: &str| Err(Error::config("store.direct_url", problem));
         let (direct, url) = match &settings.direct {
-            None if !session.is_pooled => return migrate::run::<DB>(db).await.map(|()| Vec::new()),
+            None if !session.is_pooled => {
+                return migrate::run::<DB>(db, settings).await.map(|()| Vec::new());
+            }
             None => {
                 return refuse(&format!(
                     "the schema has to be migrated, but store.url {}; set store.pooler = \"transaction\", and set \
@@ -164,9 +179,9 @@ impl<DB: Driver> NetworkStore<DB> {
             .await
             .map_err(DbError::Network)
             .step(STEP)?;
-        migrate::run::<DB>(&mut direct.db).await?;
+        migrate::run::<DB>(&mut direct.db, settings).await?;
         let _ = direct.db.close().await;
-        if migrate::is_needed::<DB>(db, Schema::Make).await? {
+        if migrate::is_needed::<DB>(db, settings.postgres_schema.as_deref(), Schema::Make).await? {
             return refuse(
                 "the tables that were migrated there are not visible at store.url; both must name one database",
             );

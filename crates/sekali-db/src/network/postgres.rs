@@ -8,10 +8,11 @@ use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres
 use super::driver::{Driver, Session};
 use super::durability::{self, ServerSettings};
 use super::{CommitMode, migrate, pooler, tls};
-use crate::StatementBatch;
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
+use crate::namespace::{SearchPath, Survey};
 use crate::statement_batch::SessionFunctions;
+use crate::{StatementBatch, StoreSettings};
 
 /// Every statement finds its rows by key, a batch at a time. The planner does not yet know that a new table has grown,
 /// and would keep a plan that scans all of it.
@@ -103,6 +104,10 @@ impl Driver for Postgres {
                 settings(session),
                 i32::try_from(statement_timeout.as_millis()).unwrap_or(i32::MAX)
             )
+        } else if let Some(path) = &session.search_path
+            && !session.is_admission
+        {
+            format!("begin; {}", path.own_first_if_hidden())
         } else {
             "begin".to_owned()
         };
@@ -154,16 +159,31 @@ impl Driver for Postgres {
         Conn::Postgres { db, wire, types }
     }
 
-    async fn schema_version(db: &mut PgConnection) -> Result<Option<i64>, DbError> {
-        migrate::postgres_schema_version(db).await
+    async fn locate_tables(
+        db: &mut PgConnection,
+        session: &Session,
+        settings: &StoreSettings,
+    ) -> Result<Option<SearchPath>> {
+        let survey = Survey::read(db).await?;
+        survey.check(settings)?;
+        let key = settings.postgres_schema.as_deref();
+        Ok(key.map(|key| survey.search_path(key, session.is_pooled)))
     }
 
-    async fn finds(db: &mut PgConnection, sql: &'static str) -> sqlx::Result<bool> {
-        Ok(!db.fetch_all(sql).await?.is_empty())
+    async fn schema_version(
+        db: &mut PgConnection,
+        namespace: Option<&str>,
+    ) -> Result<Option<i64>, DbError> {
+        migrate::postgres_schema_version(db, namespace).await
     }
 
-    async fn migrate(db: &mut PgConnection) -> Result<()> {
-        migrate::postgres(db).await
+    async fn finds(db: &mut PgConnection, sql: String) -> sqlx::Result<bool> {
+        let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+        Ok(!rows.is_empty())
+    }
+
+    async fn migrate(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
+        migrate::postgres(db, settings).await
     }
 
     fn may_be_starting(code: &str, _number: Option<u16>) -> bool {
@@ -196,7 +216,12 @@ fn settings(session: &Session) -> String {
              where current_setting('synchronous_commit') in ('off', 'local')"
         );
     }
-    sql
+    match &session.search_path {
+        // Admission runs none of the user's statements.
+        Some(path) if session.is_admission => format!("{sql}; {}", path.own_first()),
+        Some(path) => format!("{sql}; {}", path.for_both()),
+        None => sql,
+    }
 }
 
 /// Ends a transaction with `statement`.

@@ -94,7 +94,7 @@ impl Outer {
         if let DriverConnection::MySql(db) = &mut db.driver {
             // A migration of existing tables could not be undone.
             if self.found.keys().any(|(_, name)| name == "webhook_schema") {
-                migrate::is_needed::<sqlx::MySql>(db, Schema::Expect).await?;
+                migrate::is_needed::<sqlx::MySql>(db, None, Schema::Expect).await?;
             } else {
                 migrate::mysql(db).await?;
             }

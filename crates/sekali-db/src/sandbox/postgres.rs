@@ -1,28 +1,42 @@
 //! The sandbox on PostgreSQL: one transaction, which also holds the new tables and the sequences' new values.
 
-use sqlx::Connection as _;
+use sqlx::{Connection as _, PgConnection};
 
 use super::{Brackets, server, tables};
 use crate::direct::DriverConnection;
 use crate::error::{DbError, Result, StepContext as _};
+use crate::namespace::{self, SearchPath, Survey};
 use crate::network::migrate;
 use crate::{DirectConnection, Setup, Transaction as _};
 
 pub(super) const MARK: &str = "savepoint sekali_mark; savepoint sekali_step";
 pub(super) const REWIND: &str = "rollback to savepoint sekali_mark; savepoint sekali_step";
 const RELEASE: &str = "release savepoint sekali_step; savepoint sekali_step";
+const SET_PATH: &str = "set the search path";
 
 pub(super) struct Outer {
     pub(super) backend: i64,
     /// The statements that take the place of a commit.
     commit: String,
+    /// The path to Sekali's tables, if they follow `store.schema`.
+    search_path: Option<SearchPath>,
 }
 
 impl Outer {
-    pub(super) async fn open(db: &mut DirectConnection) -> Result<Self> {
+    pub(super) async fn open(db: &mut DirectConnection, key: Option<&str>) -> Result<Self> {
+        key.map(namespace::check_name).transpose()?;
+        let mut search_path = None;
+        if let Some(key) = key
+            && let Some(survey) = db.survey().await?
+            && survey.suits_sandbox(key)
+        {
+            let path = search_path.insert(survey.search_path(key, false));
+            db.script(&path.for_both()).await.step(SET_PATH)?;
+        }
         Ok(Self {
             backend: server::lock(db).await?,
             commit: RELEASE.to_owned(),
+            search_path,
         })
     }
 
@@ -47,11 +61,20 @@ impl Outer {
             types.forget();
             let cleared = db.clear_cached_statements().await;
             cleared.map_err(DbError::from).step(STEP)?;
-            migrate::postgres_in_transaction(db).await?;
+            self.migrate(db).await?;
         }
         db.script("savepoint sekali_step").await.step(STEP)?;
         let setup = setup.unwrap_or_default();
         self.script(db, setup).await.step(Setup::STEP)
+    }
+
+    async fn migrate(&self, db: &mut PgConnection) -> Result<()> {
+        if let Some(path) = &self.search_path {
+            let survey = Survey::read(db).await?;
+            namespace::create(db, &survey, path.namespace()).await?;
+            migrate::script(db, path.own_only()).await.step(SET_PATH)?;
+        }
+        migrate::postgres_in_transaction(db).await
     }
 
     /// Runs a user's statements in a block, because that refuses a `commit`. A dump empties the search path, so it is put back.
@@ -65,6 +88,10 @@ impl Outer {
             "do $block{tag}$ declare path text := current_setting('search_path'); begin \
              execute $sql{tag}${sql}$sql{tag}$; perform set_config('search_path', path, false); end $block{tag}$"
         );
+        let block = match &self.search_path {
+            Some(path) => [path.users_first(), block, path.for_both()].join("; "),
+            None => block,
+        };
         db.script(&block).await?;
         self.commit = check_deferred(db).await? + RELEASE;
         db.script(&self.commit).await

@@ -27,6 +27,7 @@ pub(super) async fn connect(database: &Database) -> Result<DirectConnection> {
         is_pooled: false,
         durability: Durability::from(&settings),
         server: ServerTraits::default(),
+        search_path: None,
     };
     let mut connection = DirectConnection::open(database).await?;
     match (&mut connection.driver, database) {

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::Conn;
 use crate::error::DbError;
-use crate::migrations::SQLITE;
+use crate::{Conn, migrations};
 
 /// SQLite allows 500 terms in a compound query.
 const TABLES_PER_QUERY: usize = 200;
@@ -34,11 +33,7 @@ impl TableName {
 /// Returns whether Sekali's migrations create a table or view of this name.
 pub(super) fn is_own(name: &str) -> bool {
     let name = name.rsplit('.').next().unwrap_or(name);
-    let creates = |sql: &&str| {
-        sql.contains(&format!("create table {name} "))
-            || sql.contains(&format!("create view {name} "))
-    };
-    name == "webhook_schema" || SQLITE.iter().any(creates)
+    migrations::relations().any(|own| own == name)
 }
 
 pub(super) async fn list(conn: &mut Conn<'_>) -> Result<Vec<TableName>, DbError> {

@@ -1,29 +1,64 @@
 //! `sekali migrate` and `prune`: commands that work on the whole database.
 
 use clap::Args;
+use sekali_db::{OtherTables, StoreSettings};
 use sekali_model::warning::WarningCode;
 use sekali_ops::nodes::FinishUpgrade;
 use sekali_ops::prune::Cursor;
 
 use super::{ConfigArgs, DONE, audit, output};
-use crate::config::Config;
 use crate::run;
 
-/// Migrates the database and runs the setup SQL. With `finish`, also records that no older node runs.
-pub(crate) async fn migrate(config: Config, finish: bool) -> anyhow::Result<u8> {
-    let store = run::migrate_store(&config, false).await?;
-    for warning in store.warnings() {
-        if !finish || warning.code != WarningCode::UnfinishedUpgrade {
-            output::note(&format!("warning: {warning}"));
+/// Arguments of `migrate`, which also runs the setup SQL.
+#[derive(Debug, Args)]
+pub(crate) struct MigrateArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Declare that no node of an earlier version runs any more, so that store.compression can take effect
+    #[arg(long)]
+    finish: bool,
+    /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the default schema. Stop the nodes first
+    #[arg(long, value_name = "SCHEMA")]
+    move_from: Option<String>,
+    /// Create empty tables although another PostgreSQL schema has Sekali's tables. Events stored there will not count as duplicates
+    #[arg(long, conflicts_with = "move_from")]
+    second_set: bool,
+}
+
+impl MigrateArgs {
+    pub(crate) async fn run(&self) -> anyhow::Result<u8> {
+        let config = self.config.load()?;
+        let mut settings = config.store_settings(StoreSettings::serving)?;
+        settings.exclusive = false;
+        settings.other_tables = match &self.move_from {
+            Some(schema) => OtherTables::MoveFrom(schema.clone()),
+            None if self.second_set => OtherTables::Ignore,
+            None => OtherTables::Refuse,
+        };
+        let store = run::migrate_store_with(&config, settings).await?;
+        for warning in store.warnings() {
+            if !self.finish || warning.code != WarningCode::UnfinishedUpgrade {
+                output::note(&format!("warning: {warning}"));
+            }
         }
+        output::line(&format!("database {}: schema up to date", store.database()));
+        if self.move_from.is_some() {
+            output::line(&format!(
+                "Sekali's tables are in {}; start every node with this configuration",
+                config
+                    .store
+                    .schema
+                    .as_deref()
+                    .unwrap_or("the default schema")
+            ));
+        }
+        if self.finish && store.write(FinishUpgrade).await? > 0 {
+            output::line(
+                "upgrade finished; nodes with store.compression compress from their next start",
+            );
+        }
+        Ok(DONE)
     }
-    output::line(&format!("database {}: schema up to date", store.database()));
-    if finish && store.write(FinishUpgrade).await? > 0 {
-        output::line(
-            "upgrade finished; nodes with store.compression compress from their next start",
-        );
-    }
-    Ok(DONE)
 }
 
 /// Arguments of `prune`, which deletes in small batches so that the server can keep running.

@@ -82,7 +82,8 @@ impl Test {
         let expected = self.expect.as_deref().filter(|_| !self.update);
         let expected = expected.map(expect::read).transpose()?;
         let database = parse_database("--database", &self.database)?;
-        let sandbox = Sandbox::open(database, Clock::manual(0)).await;
+        let schema = subject.config.store.schema.as_deref();
+        let sandbox = Sandbox::open(database, schema, Clock::manual(0)).await;
         let sandbox = sandbox.context("could not open the test database")?;
         let ended = unless_interrupted(self.test(&subject, &sandbox, expected, report)).await;
         let closed = sandbox.close().await;

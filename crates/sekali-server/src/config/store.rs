@@ -18,6 +18,8 @@ use super::{Config, files, resolve_url};
 pub(crate) struct StoreConfig {
     /// The database URL. The path in `sqlite:PATH` is relative to the config file.
     pub(crate) url: Option<String>,
+    /// The PostgreSQL schema that holds Sekali's tables (the role's default schema).
+    pub(crate) schema: Option<String>,
     /// A file of statements that are run at start, such as `create table if not exists`.
     pub(crate) setup: Option<PathBuf>,
     /// How long `serve` and `migrate` wait for a database that cannot be reached yet (30s).
@@ -72,6 +74,7 @@ impl Config {
         settings
             .durable_without
             .clone_from(&self.store.durable_without);
+        settings.postgres_schema.clone_from(&self.store.schema);
         settings.pooler = self.store.pooler;
         settings.compression = self.store.compression;
         if let Some(url) = &self.store.direct_url {

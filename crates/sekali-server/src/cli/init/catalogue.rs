@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use sekali_db::{Database, ListTables, ReadTable, Table, TableColumn, is_same_table};
+use sekali_db::{
+    Database, ListTables, OtherTables, ReadTable, Schema, Store, StoreSettings, Table, TableColumn,
+    is_same_table,
+};
 
 use super::names::{holds, normalize, referent};
 use crate::config::Config;
-use crate::run;
 
 /// The user's tables, by name.
 #[derive(Default)]
@@ -29,7 +31,14 @@ impl Catalogue {
         if matches!(config.database()?, Database::Sqlite(path) if !path.exists()) {
             return Ok(Self::default());
         }
-        let store = run::open_store_unmigrated(config)
+        // Only the user's tables are read, so it does not matter where Sekali's are.
+        let mut settings = config.store_settings(StoreSettings::beside)?;
+        settings.schema = Schema::Any;
+        settings.postgres_schema = None;
+        if let Database::Postgres(_) = settings.database {
+            settings.other_tables = OtherTables::Ignore;
+        }
+        let store = Store::open(settings)
             .await
             .context("could not open the database to read the table's columns")?;
         let mut tables = BTreeMap::new();
@@ -42,6 +51,7 @@ impl Catalogue {
         let schema = |table: &str| table.rsplit_once('.').map(|(schema, _)| schema.to_owned());
         for other in store.read(ListTables).await? {
             if other.starts_with("webhook_")
+                || other.contains(".webhook_")
                 || (tables.contains_key(name) && is_same_table(&other, name))
             {
                 continue;

@@ -97,7 +97,8 @@ async fn usable_database(config: &Config, plan: &InitPlan, written: &[&str]) -> 
         }
         _ => config.store.url.clone().filter(|url| !has_password(url))?,
     };
-    let sandbox = Sandbox::open(config.database().ok()?, Clock::System)
+    let schema = config.store.schema.as_deref();
+    let sandbox = Sandbox::open(config.database().ok()?, schema, Clock::System)
         .await
         .ok()?;
     let is_written = |table: &TableName| {

@@ -1,0 +1,90 @@
+//! The PostgreSQL schema that holds Sekali's tables, which `store.schema` names.
+//!
+//! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what migrations change.
+//!
+//! A [`Survey`] finds every set of Sekali's tables in a database. [`prepare`] creates a set or moves one. Statements do not
+//! name the namespace, but find it through the session's [`SearchPath`].
+//!
+//! A new set knows no event, so it would apply every retry again. It is refused if the key is set and there is any other set,
+//! or if another set was placed by the key. Installations that only differ in their own search paths are left alone.
+
+use crate::direct::DriverConnection;
+use crate::error::{Error, Result};
+use crate::{Database, DirectConnection, OtherTables, StoreSettings};
+
+mod placement;
+mod search_path;
+mod survey;
+
+pub(crate) use placement::{create, prepare};
+pub(crate) use search_path::SearchPath;
+pub use survey::Survey;
+
+/// The setting's name in errors.
+const KEY: &str = "store.schema";
+/// PostgreSQL silently cuts off a longer name.
+const MAX_NAME_LEN: usize = 63;
+/// The constraint on `webhook_schema` that marks a set as placed by the key. Every role can see it, and every dump keeps it.
+/// `grants-postgres.sql` looks for it too.
+const PLACED: &str = "placed_by_store_schema";
+
+impl DirectConnection {
+    /// Finds Sekali's tables in all schemas. Returns `None` if the database is not PostgreSQL.
+    pub async fn survey(&mut self) -> Result<Option<Survey>> {
+        match &mut self.driver {
+            DriverConnection::Postgres(db, _) => Survey::read(db).await.map(Some),
+            DriverConnection::Sqlite(..) | DriverConnection::MySql(_) => Ok(None),
+        }
+    }
+}
+
+/// Refuses settings that cannot work, without connecting.
+pub(crate) fn check_settings(settings: &StoreSettings) -> Result<()> {
+    let name = settings.postgres_schema.as_deref();
+    if let Database::Postgres(_) = settings.database {
+        return name.map_or(Ok(()), check_name);
+    }
+    let setting = match settings.other_tables {
+        OtherTables::Refuse if name.is_none() => return Ok(()),
+        OtherTables::Refuse => KEY,
+        OtherTables::Ignore => "--second-set",
+        OtherTables::MoveFrom(_) => "--move-from",
+    };
+    let problem = "schemas are only supported for PostgreSQL; remove this setting";
+    Err(Error::config(setting, problem))
+}
+
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    let is_word = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    if !is_word || !(1..=MAX_NAME_LEN).contains(&name.len()) {
+        let problem =
+            format!("{name:?} is not a valid name; use 1 to {MAX_NAME_LEN} letters, digits and _");
+        return Err(Error::config(KEY, problem));
+    }
+    if name.starts_with("pg_") || name == "information_schema" {
+        return Err(Error::config(
+            KEY,
+            format!("{name} is reserved by PostgreSQL; choose another name"),
+        ));
+    }
+    Ok(())
+}
+
+/// Names one of Sekali's tables for a connection that has no [`SearchPath`].
+pub(crate) fn qualified(namespace: Option<&str>, table: &str) -> String {
+    match namespace {
+        Some(namespace) => format!("{}.{table}", identifier(namespace)),
+        None => table.to_owned(),
+    }
+}
+
+fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// Quotes a text. Nothing here has parameters, because a prepared statement would stay in a pooler's session.
+pub(crate) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}

@@ -1,0 +1,85 @@
+//! The search path with which a session finds Sekali's tables and the user's.
+
+use sekali_model::warning::{Warning, WarningCode};
+
+use super::{identifier, literal, qualified};
+
+/// The role's own search path, extended by Sekali's namespace. The methods return the statements that set it.
+///
+/// The namespace usually comes last: `public` becomes `public, sekali`. So the user's names resolve as they do without it, and
+/// a new table is still created in `public`. It comes first if a table in `public` would hide one of Sekali's.
+#[derive(Clone, Debug)]
+pub(crate) struct SearchPath {
+    pub(super) namespace: String,
+    /// The role's own path, as SQL. It may be empty.
+    pub(super) users: String,
+    /// The tables on that path that have the name of one of Sekali's, such as `public.webhook_deliveries`.
+    pub(super) namesakes: Vec<String>,
+    /// Whether a setting ends with the transaction, as it must behind a transaction pooler.
+    pub(super) is_local: bool,
+}
+
+impl SearchPath {
+    pub(crate) fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Warns if a name in the user's statements means another table than it does in the user's application.
+    pub(crate) fn warning(&self) -> Option<Warning> {
+        let tables = match &self.namesakes[..] {
+            [] => return None,
+            [table] => table.clone(),
+            [table, others @ ..] => format!("{table} and {} more", others.len()),
+        };
+        let message = format!(
+            "Sekali's tables in the schema {} hide {tables}; if your effects or their triggers use a hidden table or create a \
+             table, name its schema there",
+            self.namespace
+        );
+        Some(Warning::new(WarningCode::HiddenTable, message))
+    }
+
+    /// Sets the path for a session that runs both Sekali's statements and the user's.
+    pub(crate) fn for_both(&self) -> String {
+        if self.namesakes.is_empty() {
+            format!("{}; {}", self.users_first(), self.own_first_if_hidden())
+        } else {
+            self.own_first()
+        }
+    }
+
+    pub(crate) fn users_first(&self) -> String {
+        self.set(&[&self.users, &identifier(&self.namespace)])
+    }
+
+    pub(crate) fn own_first(&self) -> String {
+        self.set(&[&identifier(&self.namespace), &self.users])
+    }
+
+    /// Keeps a running node on its tables if a second set appears before them. An older release creates one unasked.
+    pub(crate) fn own_first_if_hidden(&self) -> String {
+        let own = literal(&qualified(Some(&self.namespace), "webhook_schema"));
+        format!(
+            "{} where to_regclass('webhook_schema') is distinct from to_regclass({own})",
+            self.own_first()
+        )
+    }
+
+    /// Sets the path for migrations, which must neither create nor drop anything elsewhere.
+    pub(crate) fn own_only(&self) -> String {
+        self.set(&[&identifier(&self.namespace)])
+    }
+
+    pub(crate) fn users_only(&self) -> String {
+        self.set(&[&self.users])
+    }
+
+    fn set(&self, parts: &[&str]) -> String {
+        let parts = Vec::from_iter(parts.iter().copied().filter(|part| !part.is_empty()));
+        format!(
+            "select set_config('search_path', {}, {})",
+            literal(&parts.join(", ")),
+            self.is_local
+        )
+    }
+}

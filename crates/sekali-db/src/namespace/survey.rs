@@ -1,0 +1,222 @@
+//! Finds the sets of Sekali's tables in a database, and decides which one a configuration may use. It changes nothing.
+
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
+
+use super::{KEY, PLACED, SearchPath, identifier};
+use crate::error::{DbError, Error, Result, StepContext as _};
+use crate::{OtherTables, StoreSettings, migrations};
+
+/// The namespaces of a database, as one role sees them.
+#[derive(Debug)]
+pub struct Survey {
+    /// Those on the search path come first, in its order.
+    namespaces: Vec<Namespace>,
+    search_path: String,
+    role: String,
+    /// Whether the namespace with the role's name has tables that are not Sekali's.
+    role_has_tables: bool,
+    may_create_namespaces: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Namespace {
+    pub(super) name: String,
+    /// Its tables and views that have the name of one of Sekali's.
+    relations: Vec<String>,
+    /// Whether the key placed the set that it has.
+    pub(super) is_placed: bool,
+    is_on_path: bool,
+    may_use: bool,
+    may_create_tables: bool,
+}
+
+impl Namespace {
+    fn read(row: &PgRow) -> sqlx::Result<Self> {
+        Ok(Self {
+            name: row.try_get("name")?,
+            relations: row.try_get("relations")?,
+            is_placed: row.try_get("is_placed")?,
+            is_on_path: row.try_get("is_on_path")?,
+            may_use: row.try_get("may_use")?,
+            may_create_tables: row.try_get("may_create_tables")?,
+        })
+    }
+
+    fn has_set(&self) -> bool {
+        self.relations.iter().any(|name| name == "webhook_schema")
+    }
+}
+
+impl Survey {
+    /// Reads the catalogue, which needs no privilege. Leaves nothing in the session.
+    pub(crate) async fn read(db: &mut PgConnection) -> Result<Self> {
+        let survey = Self::query(db).await.map_err(DbError::from);
+        survey.step("look for Sekali's tables")
+    }
+
+    async fn query(db: &mut PgConnection) -> sqlx::Result<Self> {
+        let own = Vec::from_iter(migrations::relations()).join("', '");
+        let namespaces = format!(
+            "select nspname::text as name, coalesce(relations, '{{}}') as relations,
+                n.oid in (select connamespace from pg_constraint where conname = '{PLACED}') as is_placed,
+                nspname = any(current_schemas(false)) as is_on_path,
+                has_schema_privilege(n.oid, 'usage') as may_use, has_schema_privilege(n.oid, 'create') as may_create_tables
+            from pg_namespace n left join (
+                select relnamespace, array_agg(relname::text order by relname) as relations
+                from pg_class where relname in ('{own}') group by 1) c on relnamespace = n.oid
+            where nspname !~ '^pg_' order by array_position(current_schemas(false), nspname), nspname"
+        );
+        let session = format!(
+            "select current_setting('search_path') as search_path, current_user::text as role,
+                has_database_privilege(current_database(), 'create') as may_create_namespaces,
+                exists (select from pg_tables where schemaname = current_user and tablename not in ('{own}')) as role_has_tables"
+        );
+        let namespaces = db
+            .fetch_all(sqlx::raw_sql(AssertSqlSafe(namespaces)))
+            .await?;
+        let session = db.fetch_one(sqlx::raw_sql(AssertSqlSafe(session))).await?;
+        Ok(Self {
+            namespaces: namespaces
+                .iter()
+                .map(Namespace::read)
+                .collect::<sqlx::Result<_>>()?,
+            search_path: session.try_get("search_path")?,
+            role: session.try_get("role")?,
+            role_has_tables: session.try_get("role_has_tables")?,
+            may_create_namespaces: session.try_get("may_create_namespaces")?,
+        })
+    }
+
+    /// Returns the name of the role.
+    pub fn role(&self) -> &str {
+        &self.role
+    }
+
+    /// Returns whether any namespace has Sekali's tables.
+    pub fn has_tables(&self) -> bool {
+        self.sets().next().is_some()
+    }
+
+    /// Returns whether the role may create this namespace.
+    pub fn may_create(&self, name: &str) -> bool {
+        self.may_create_namespaces && self.may_create_tables_in(name)
+    }
+
+    /// Returns the namespace of a set beside which a configuration with this key would create a second one.
+    pub fn other_set(&self, key: Option<&str>) -> Option<&str> {
+        if self.set_for(key).is_some() {
+            return None;
+        }
+        let other = self.sets().find(|set| key.is_some() || set.is_placed)?;
+        Some(&other.name)
+    }
+
+    /// Returns whether a sandbox follows the key. A test database may have its tables elsewhere, or allow no new namespace.
+    pub(crate) fn suits_sandbox(&self, key: &str) -> bool {
+        match self.set_for(Some(key)) {
+            Some(set) => set.may_use,
+            None => self.set_for(None).is_none() && self.may_create_tables_in(key),
+        }
+    }
+
+    /// Fails if the settings lead to a second set, or to a namespace that the role may not use.
+    pub(crate) fn check(&self, settings: &StoreSettings) -> Result<()> {
+        let key = settings.postgres_schema.as_deref();
+        // PostgreSQL would skip it on the search path, without an error.
+        if let Some(name) = key
+            && self.find(name).is_some_and(|found| !found.may_use)
+        {
+            let problem = format!(
+                "this database role may not use the schema {name}; run grants-postgres.sql, or `grant usage on schema {} to {}`",
+                identifier(name),
+                identifier(&self.role)
+            );
+            return Err(Error::config(KEY, problem));
+        }
+        match self.other_set(key) {
+            Some(other) if settings.other_tables == OtherTables::Refuse => {
+                let problem = format!(
+                    "Sekali's tables are in the schema {other}, and a second, empty set in {} would apply old events again. To use \
+                     them there, set {KEY} = \"{other}\". To move them, run `sekali migrate --move-from {other}`. If they belong to \
+                     another installation, run `sekali migrate --second-set`",
+                    key.unwrap_or("the default schema")
+                );
+                Err(Error::config(KEY, problem))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the search path for a set in this namespace.
+    pub(crate) fn search_path(&self, namespace: &str, is_local: bool) -> SearchPath {
+        let mut users = Vec::from_iter(self.search_path.split(','));
+        if self.is_on_path_by_accident(namespace) {
+            users.retain(|entry| !names_role(entry));
+        }
+        let namesakes = self
+            .on_path()
+            .filter(|other| other.name != namespace)
+            .flat_map(|other| {
+                other
+                    .relations
+                    .iter()
+                    .map(|table| format!("{}.{table}", other.name))
+            });
+        SearchPath {
+            namespace: namespace.to_owned(),
+            users: users.join(",").trim().to_owned(),
+            namesakes: namesakes.collect(),
+            is_local,
+        }
+    }
+
+    /// Returns the set that a configuration with this key uses.
+    pub(super) fn set_for(&self, key: Option<&str>) -> Option<&Namespace> {
+        self.sets().find(|set| match key {
+            Some(key) => set.name == key,
+            None => set.is_on_path && !(set.is_placed && self.is_on_path_by_accident(&set.name)),
+        })
+    }
+
+    /// Returns the namespace to which the set in `from` returns if there is no key.
+    pub(super) fn default_after(&self, from: &str) -> Option<&str> {
+        self.on_path()
+            .map(|namespace| &*namespace.name)
+            .find(|name| *name != from || !self.is_on_path_by_accident(from))
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<&Namespace> {
+        self.namespaces.iter().find(|found| found.name == name)
+    }
+
+    /// Returns whether Sekali's namespace is on the path only because the role has the same name.
+    ///
+    /// The default path is `"$user", public`. For a role `sekali`, a namespace `sekali` would come first. Then
+    /// `create table if not exists orders` would hide `public.orders` behind an empty table.
+    pub(super) fn is_on_path_by_accident(&self, namespace: &str) -> bool {
+        namespace == self.role
+            && !self.role_has_tables
+            && self.search_path.split(',').any(names_role)
+    }
+
+    fn may_create_tables_in(&self, name: &str) -> bool {
+        match self.find(name) {
+            Some(found) => found.may_use && found.may_create_tables,
+            None => self.may_create_namespaces,
+        }
+    }
+
+    fn sets(&self) -> impl Iterator<Item = &Namespace> {
+        self.namespaces.iter().filter(|found| found.has_set())
+    }
+
+    fn on_path(&self) -> impl Iterator<Item = &Namespace> {
+        self.namespaces.iter().filter(|found| found.is_on_path)
+    }
+}
+
+/// Returns whether an entry of a search path stands for the role's name.
+fn names_role(entry: &str) -> bool {
+    entry.trim_matches([' ', '"']) == "$user"
+}
