@@ -13,6 +13,28 @@ $$;
 revoke create on schema public from public;
 grant usage on schema public to sekali_receiver, sekali_keeper, sekali_reader;
 
+begin;
+
+-- Finds Sekali's tables: on the search path, or else where `store.schema` put them. If the database has several sets of them,
+-- choose one: PGOPTIONS='-c search_path=SCHEMA,public' psql …
+do $$
+declare
+    visible regnamespace := (select relnamespace from pg_class where oid = to_regclass('webhook_schema'));
+    placed regnamespace[] := array(select connamespace from pg_constraint where conname = 'placed_by_store_schema');
+    home regnamespace := coalesce(visible, placed[1]);
+begin
+    if home is null then
+        raise 'Sekali''s tables were not found; run `sekali migrate` first, or put their schema on the search path';
+    elsif visible is null and cardinality(placed) > 1 then
+        raise 'the schemas % all have Sekali''s tables; put one of them on the search path', placed;
+    elsif home <> any(placed) then
+        raise warning 'granting on the tables in %; for another set, put its schema first on the search path', home;
+    end if;
+    perform set_config('search_path', concat_ws(', ', home, nullif(current_setting('search_path'), '')), true);
+    execute format('grant usage on schema %s to sekali_receiver, sekali_keeper, sekali_reader', home);
+end;
+$$;
+
 -- The receiver stores and applies events. It cannot change or delete received content.
 grant select on webhook_schema to sekali_receiver;
 grant select, insert on webhook_inbox, webhook_payloads, webhook_deliveries, webhook_rejections, webhook_variants,
@@ -90,3 +112,5 @@ grant select, update (reason, filter, payload_filter) on webhook_replays to seka
 
 -- The reader sees no bodies.
 grant select on sekali_events, sekali_deliveries to sekali_reader;
+
+commit;
