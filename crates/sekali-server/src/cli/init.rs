@@ -28,6 +28,7 @@ mod object;
 mod plan;
 mod sample;
 mod states;
+mod store_schema;
 mod trial;
 
 #[derive(Clone, Debug, Default, Args)]

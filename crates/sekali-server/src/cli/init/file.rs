@@ -51,6 +51,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     database.store.url.clone_from(&init.store);
     // `init` only reads. `serve` reports unsafe durability settings later.
     database.store.allow_unsafe_durability = true;
+    config += &super::store_schema::line(&database).await;
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => return Ok(GeneratedConfig::template(&config)),
         (None, None, Some(_)) => None,

@@ -95,7 +95,13 @@ impl TestStore {
     /// Waits until no event is pending.
     pub(crate) fn wait_applied(&self) {
         let pending = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
-        eventually("nothing is pending", || self.query(pending) == "0");
+        // `init` gives the tables a schema of their own.
+        let path = match self.kind {
+            Some(Kind::Postgres) => "set search_path = public, sekali;",
+            Some(Kind::MySql(_)) | None => "",
+        };
+        let pending = format!("{path}{pending}");
+        eventually("nothing is pending", || self.query(&pending) == "0");
     }
 
     /// Selects share a connection. Any other statement ends it, since it may change what a new session starts with.
