@@ -2,3 +2,4 @@
 
 mod logins;
 mod poolers;
+mod schemas;

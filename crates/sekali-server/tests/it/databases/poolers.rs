@@ -49,6 +49,21 @@ fn transaction_pooling_works_and_leaves_nothing_for_other_clients() {
 }
 
 #[test]
+fn tables_move_to_their_own_schema_and_the_search_path_does_not_leak() {
+    let pooler = PgBouncer::start(
+        postgres::server(),
+        &[
+            TRANSACTIONS,
+            "default_pool_size = 4",
+            "server_round_robin = 1",
+        ],
+    );
+    let store = behind(&pooler, "pooler = 'transaction'\ndirect_url = 'DIRECT'");
+    super::schemas::moves_there_and_back(&store);
+    assert_nothing_leaked(&pooler, &store);
+}
+
+#[test]
 fn a_transaction_pooler_is_recognised_before_anything_leaks() {
     let pooler = PgBouncer::start(postgres::server(), &[TRANSACTIONS]);
     let store = behind(&pooler, "");
