@@ -90,9 +90,20 @@ def constant(syntax: Syntax, generics: Generics, path: str, inner: Json) -> Chec
     return Check(function(generics, "", "", f"same::<{given}>(&const {{ {path} }});"))
 
 
+def any_value(given: str) -> str:
+    """Returns an argument of a type that cannot be named. The compiler infers no closure, only its parameters."""
+    if closure := re.match(r"impl Fn\w*\((.*?)\)", given):
+        return f"|{', '.join('_' for parameter in closure[1].split(',') if parameter)}| any()"
+    return "any()"
+
+
 def call(syntax: Syntax, outer: Generics, path: str, inner: Json) -> Check:
     """Calls a function from one with the same signature."""
     own = syntax.generics(inner["generics"])
+    if not is_named(own.declared()):
+        # Programs cannot repeat a bound that no path exports. They can pass a type that has it, which may be `i64`.
+        guess = f"let _ = {path}::{angled('i64' for _ in own.types)};"
+        return Check(function(outer, "", "", guess), ())
     generics, inputs, arguments, of_output = outer + own, [], [], syntax
     for number, (name, given) in enumerate(inner["sig"]["inputs"]):
         if name == "self" and "borrowed_ref" in given:
@@ -100,7 +111,7 @@ def call(syntax: Syntax, outer: Generics, path: str, inner: Json) -> Check:
         written = (of_output if name == "self" else syntax).type(given)
         if is_named(written):
             inputs.append(f"a{number}: {written}")
-        arguments.append(f"a{number}" if is_named(written) else "any()")
+        arguments.append(f"a{number}" if is_named(written) else any_value(written))
     turbofish = "::" + angled(name for name, _ in own.types) if own.types else ""
     parameters, body = ", ".join(inputs), f"{path}{turbofish}({', '.join(arguments)})"
     output = of_output.type(inner["sig"]["output"]) if inner["sig"]["output"] else ""

@@ -3,10 +3,13 @@
 
 The program is only type-checked. It stops compiling when a later version breaks one of those items, wherever that
 version defines them. cargo-semver-checks cannot do this, because it does not follow re-exports into other crates.
+
+Lines that the program of an earlier release has are left out, since all programs are checked.
 """
 
 import json
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -76,5 +79,15 @@ def without_wrong_guesses(checks: list[Check]) -> list[Check]:
     return checks
 
 
+def without_recorded(checks: list[Check]) -> list[Check]:
+    recorded = {
+        re.sub(r"fn _\d+", f"fn {NAME}", line, count=1)
+        for file in Path("fixtures/released").glob("*/items.rs")
+        for line in file.read_text().splitlines()
+    }
+    return [check for check in checks if check.line not in recorded]
+
+
 if __name__ == "__main__":
-    sys.stdout.write(program(without_wrong_guesses(list(all_checks(document())))))
+    compiling = without_wrong_guesses(list(all_checks(document())))
+    sys.stdout.write(program(without_recorded(compiling)))

@@ -25,6 +25,7 @@ FOREIGN_ITEMS = {
     "core::sync::atomic::AtomicI64": "std::sync::atomic::AtomicI64",
     "http::request::Parts": "http::request::Parts",
     "serde_core::de::DeserializeOwned": "serde::de::DeserializeOwned",
+    "serde_json::raw::RawValue": "serde_json::value::RawValue",
     "sqlx_core::query::Query": "sqlx::query::Query",
     "tokio::runtime::task::join::JoinHandle": "tokio::task::JoinHandle",
     "tokio::sync::mpsc::bounded::Sender": "tokio::sync::mpsc::Sender",
