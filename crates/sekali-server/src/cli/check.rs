@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use sekali_db::error::Error;
 use sekali_db::{CheckAll, Database, Setup, Store, Transaction as _};
 use sekali_engine::engine::check_retired;
@@ -23,9 +23,9 @@ use crate::{run, telemetry};
 
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
-    /// Fail on any warning that is not listed in `check.accept`. Without `edition = 2`, newer kinds of warning do not count
-    #[arg(long)]
-    strict: bool,
+    /// Fail on warnings that `check.accept` does not list. Alone, it ignores the kinds that newer releases add, so it is safe before `serve`
+    #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true, default_missing_value = "frozen")]
+    strict: Option<Strict>,
     /// List what this edition would change for the file, and the keys that keep today's behaviour
     #[arg(long, value_name = "NUMBER", value_parser = parse_edition)]
     edition: Option<Edition>,
@@ -34,6 +34,16 @@ pub(crate) struct CheckArgs {
     json: bool,
     #[command(flatten)]
     config: ConfigArgs,
+}
+
+/// The kinds of warning that fail a check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Strict {
+    /// Those that failed it in 0.1.2
+    #[value(hide = true)]
+    Frozen,
+    /// Every kind, also those that later releases add. Use it in CI
+    All,
 }
 
 fn parse_edition(text: &str) -> Result<Edition, String> {
@@ -119,8 +129,8 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     if let Some(edition) = args.edition {
         report.edition(edition, &config.edition_changes(edition, &sources));
     }
-    if args.strict {
-        report.require_accepted(config.edition)?;
+    if let Some(strict) = args.strict {
+        report.require_accepted(strict, config.edition)?;
     }
     report.line("the configuration can be used");
     Ok(DONE)
@@ -189,11 +199,12 @@ impl Report {
         }
     }
 
-    fn require_accepted(&self, edition: Edition) -> anyhow::Result<()> {
+    fn require_accepted(&self, strict: Strict, edition: Edition) -> anyhow::Result<()> {
         let codes: BTreeSet<String> = self
             .shown
             .iter()
-            .filter(|warning| warning.code.is_strict(edition) && !self.check.accepts(warning))
+            .filter(|warning| strict == Strict::All || warning.code.is_strict(edition))
+            .filter(|warning| !self.check.accepts(warning))
             .map(|warning| warning.code.to_string())
             .collect();
         anyhow::ensure!(

@@ -97,3 +97,17 @@ fn doctor_stores_no_event_at_an_unsigned_source() {
     beside(&server, &["doctor"]).assert(0, "source open is reachable");
     assert_eq!(server.count("select count(*) from webhook_inbox", &[]), 0);
 }
+
+#[test]
+fn strict_all_also_fails_for_newer_warnings_unless_they_are_accepted() {
+    let config = format!(
+        "{ORDERS}[[source.effect]]\nkind = 'sql'\nstatements = [\"insert into order_writes values ('a', 'b')\"]\n"
+    );
+    let start = Start::new(&config);
+    alone(&start, &["check", "--strict"]).assert(0, "[implicit_order]");
+    alone(&start, &["check", "--strict=all"]).assert(1, "accept = [\"implicit_order\"]");
+    alone(&start, &["check", "--strict=all", "--json"]).assert(1, "\"ok\": false");
+    alone(&start, &["check", "--strict=some"]).assert(2, "all");
+    let accepting = Start::new(&format!("{config}[check]\naccept = ['implicit_order']"));
+    alone(&accepting, &["check", "--strict=all"]).assert(0, "can be used");
+}
