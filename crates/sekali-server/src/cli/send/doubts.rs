@@ -12,6 +12,7 @@ use crate::cli::output;
 pub(super) struct Doubts {
     /// The receiving source, if it is known.
     source: Option<Arc<Source>>,
+    has_other_encoding: bool,
     has_unreadable: bool,
     has_excluded: bool,
 }
@@ -20,12 +21,22 @@ impl Doubts {
     pub(super) fn new(source: Option<Arc<Source>>) -> Self {
         Self {
             source,
+            has_other_encoding: false,
             has_unreadable: false,
             has_excluded: false,
         }
     }
 
     pub(super) fn check(&mut self, headers: &HeaderMap, body: &bytes::Bytes) {
+        if !self.has_other_encoding
+            && let Some(offset) = first_foreign_byte(body)
+        {
+            self.has_other_encoding = true;
+            output::note(&format!(
+                "warning: a body is not UTF-8 (at byte {}), and is sent as it is; save the file as UTF-8, not as UTF-16 or ANSI",
+                offset + 1
+            ));
+        }
         let media_type = headers
             .get(http::header::CONTENT_TYPE)
             .and_then(|value| value.to_str().ok());
@@ -45,5 +56,13 @@ impl Doubts {
             self.has_excluded = true;
             output::note(&format!("warning: {}", source.explain_exclusion(own)));
         }
+    }
+}
+
+/// Finds the first byte that text in UTF-8 would not have. UTF-16 without a byte order mark shows only by its NULs.
+fn first_foreign_byte(body: &[u8]) -> Option<usize> {
+    match str::from_utf8(body) {
+        Ok(text) => text.find('\0'),
+        Err(error) => Some(error.valid_up_to()),
     }
 }

@@ -236,3 +236,25 @@ fn the_receiver_speaks_tls_with_a_certificate_that_may_change() {
         server.log().contains("TLS certificate reloaded")
     });
 }
+
+#[test]
+fn a_file_that_is_not_utf_8_gets_one_warning() {
+    for (events, warnings) in [
+        (
+            &b"{}\n{\"name\": \"Caf\xe9\"}\n{\"name\": \"\xe9\"}\n"[..],
+            1,
+        ),
+        (b"name=Caf\xe9", 1),
+        (b"{\0}\0", 1),
+        ("{\"name\": \"Café\"}".as_bytes(), 0),
+    ] {
+        let printed = Start::new(ORDERS).file("events.jsonl", events).succeeds(&[
+            "send",
+            "--source=orders",
+            "--id-header=none",
+            "--print",
+            "events.jsonl",
+        ]);
+        assert_eq!(printed.matches("not UTF-8").count(), warnings, "{printed}");
+    }
+}
