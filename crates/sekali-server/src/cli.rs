@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::Once;
 
 use anyhow::Context as _;
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
@@ -76,7 +77,12 @@ pub(crate) struct ConfigArgs {
 }
 
 impl ConfigArgs {
+    /// Loads the configuration, and says once which variables came from its `env_file`.
     pub(crate) fn load(&self) -> anyhow::Result<Config> {
+        self.load_quietly().inspect(note_env_file)
+    }
+
+    fn load_quietly(&self) -> anyhow::Result<Config> {
         let path = self
             .config
             .clone()
@@ -87,7 +93,7 @@ impl ConfigArgs {
     /// Reloads the configuration of a running server. An empty file is an error: a pipe is empty on the second read,
     /// and that must not remove every source.
     fn reload(&self) -> anyhow::Result<Config> {
-        let config = self.load()?;
+        let config = self.load_quietly().inspect(log_env_file)?;
         anyhow::ensure!(
             !config.is_empty(),
             "the config file is empty; if it is a pipe, restart to change the configuration"
@@ -103,6 +109,19 @@ impl ConfigArgs {
             output::note(&warning);
         }
         Ok(config)
+    }
+}
+
+fn note_env_file(config: &Config) {
+    static NOTED: Once = Once::new();
+    if let Some(note) = config.resolver.note() {
+        NOTED.call_once(|| output::note(&format!("note: {note}")));
+    }
+}
+
+fn log_env_file(config: &Config) {
+    if let Some(note) = config.resolver.note() {
+        tracing::info!(event = "config.env_file_read", "{note}");
     }
 }
 
@@ -288,9 +307,10 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
 }
 
 async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
-    let config = file.load()?;
+    let config = file.load_quietly()?;
     role.check(&config)?;
     let _log = crate::telemetry::start_logs(&config.log)?;
+    log_env_file(&config);
     let shutdown_signal = run::shutdown_signal()?;
     let reload = Some(run::Reload::new(move || file.reload())?);
     // Open the database before binding: "already served" is a more useful error than "address in use".

@@ -3,9 +3,9 @@
 //! This is the only module that reads the environment. An unknown key is an error that names its line and the closest
 //! known key, so a typo never silently disables a protection.
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -28,13 +28,16 @@ mod admin;
 mod alerts;
 mod destination;
 mod edition;
+mod env_file;
 mod explain;
 pub(crate) mod files;
 mod keys;
+mod listen;
 mod location;
 mod lock;
 mod metrics;
 mod reconcile;
+mod references;
 mod reload;
 mod retention;
 mod store;
@@ -50,9 +53,12 @@ pub(crate) use alerts::AlertsConfig;
 pub(crate) use destination::DestinationConfig;
 use explain::explain;
 pub(crate) use keys::KeysConfig;
+use listen::Listen;
 use location::line_of;
 pub(crate) use lock::LockConfig;
 use metrics::MetricsConfig;
+use references::Resolver;
+pub(crate) use references::{resolve_secret, resolve_url};
 pub(crate) use reload::digest_of;
 pub(crate) use retention::RetentionConfig;
 pub(crate) use store::{StoreConfig, parse_database};
@@ -60,7 +66,6 @@ pub(crate) use tls::TlsConfig;
 pub(crate) use trace::{TraceConfig, TraceFormat};
 pub(crate) use units::{Keep, Size};
 use variables::OrVariable;
-pub(crate) use variables::resolve_url;
 
 /// The file that is read unless another is named.
 pub(crate) const DEFAULT_FILE: &str = "sekali.toml";
@@ -73,9 +78,9 @@ pub(crate) const TEMPLATE: &str = include_str!("config.default.toml");
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServerConfig {
     /// The address that receives webhooks.
-    listen: OrVariable<SocketAddr>,
+    listen: OrVariable<Listen>,
     /// The address that serves metrics. It must not be public.
-    internal_listen: OrVariable<SocketAddr>,
+    internal_listen: OrVariable<Listen>,
     /// The URL that senders call, if it is fixed.
     public_url: Option<OrVariable<PublicUrl>>,
     /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
@@ -103,8 +108,8 @@ pub(crate) struct ServerConfig {
 impl Default for ServerConfig {
     fn default() -> Self {
         Self {
-            listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8686))),
-            internal_listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8687))),
+            listen: OrVariable::Value(Listen::loopback(8686)),
+            internal_listen: OrVariable::Value(Listen::loopback(8687)),
             public_url: None,
             trusted_proxies: Addresses::default(),
             max_body: None,
@@ -120,23 +125,6 @@ impl Default for ServerConfig {
                 burst: Some(200),
             },
         }
-    }
-}
-
-impl ServerConfig {
-    pub(crate) fn listen(&self) -> anyhow::Result<SocketAddr> {
-        self.listen.get("server.listen").copied()
-    }
-
-    pub(crate) fn internal_listen(&self) -> anyhow::Result<SocketAddr> {
-        self.internal_listen.get("server.internal_listen").copied()
-    }
-
-    pub(crate) fn public_url(&self) -> anyhow::Result<Option<&PublicUrl>> {
-        self.public_url
-            .as_ref()
-            .map(|url| url.get("server.public_url"))
-            .transpose()
     }
 }
 
@@ -193,6 +181,8 @@ pub(crate) struct LogConfig {
 pub(crate) struct Config {
     /// The defaults that the file has chosen.
     pub(crate) edition: Edition,
+    /// A file with the variables that this one names and the environment lacks.
+    env_file: Option<PathBuf>,
     pub(crate) server: ServerConfig,
     pub(crate) store: StoreConfig,
     pub(crate) worker: WorkerConfig,
@@ -215,18 +205,20 @@ pub(crate) struct Config {
     pub(crate) retired: Vec<String>,
     pub(crate) source: Vec<SourceDefinition>,
     pub(crate) destination: Vec<DestinationConfig>,
-    /// The config file's folder. Paths in the file are relative to it.
     #[serde(skip)]
-    pub(crate) folder: PathBuf,
+    pub(crate) resolver: Resolver,
+    /// The variable that holds a source's `environment`, by the source's id.
+    #[serde(skip)]
+    environment_variables: BTreeMap<String, String>,
     /// The file's name and text, for line numbers in errors.
     #[serde(skip)]
     file: (String, String),
     /// The digest of the file's settings.
     #[serde(skip)]
     digest: String,
-    /// After a reload, the text that the process started with.
+    /// After a reload, the configuration that the process started with.
     #[serde(skip)]
-    startup_text: Option<String>,
+    startup: Option<Arc<Config>>,
 }
 
 impl Config {
@@ -250,24 +242,35 @@ impl Config {
                 return Err(error).with_context(|| format!("could not read {}", path.display()));
             }
         };
-        let mut config = Self::parse(&text, &path.display().to_string())?;
-        config.folder = path.parent().unwrap_or(Path::new("")).to_owned();
-        Ok(config)
+        Self::parse(&text, path)
     }
 
-    /// Parses and validates the text of a config file.
-    pub(crate) fn parse(text: &str, name: &str) -> anyhow::Result<Self> {
-        let mut config: Self =
-            toml::from_str(text).map_err(|error| anyhow::anyhow!(explain(&error, text, name)))?;
-        config.file = (name.to_owned(), text.to_owned());
+    /// Parses and validates the text of the config file at `path`.
+    pub(crate) fn parse(text: &str, path: impl AsRef<Path>) -> anyhow::Result<Self> {
+        let name = path.as_ref().display().to_string();
+        let folder = path.as_ref().parent().unwrap_or(Path::new(""));
+        let mut config =
+            Self::from_toml(text).map_err(|error| anyhow::anyhow!(explain(&error, text, &name)))?;
+        config.file = (name, text.to_owned());
         config.digest = digest_of(text);
-        config.source.iter_mut().for_each(variables::read_urls);
-        if let Some(trace) = &mut config.trace {
-            variables::read_url(&mut trace.endpoint);
-        }
+        config.resolver = Resolver::new(folder, config.env_file.as_deref(), &config.document());
+        config.read_variables();
         config.check()?;
         config.apply_edition();
         Ok(config)
+    }
+
+    /// Returns the settings as they are written.
+    fn document(&self) -> toml::Value {
+        toml::Value::Table(self.file.1.parse().unwrap_or_default())
+    }
+
+    /// Returns the URL that senders call, if it is fixed.
+    pub(crate) fn public_url(&self) -> anyhow::Result<Option<PublicUrl>> {
+        let written = self.server.public_url.as_ref();
+        written
+            .map(|url| self.value("server.public_url", url))
+            .transpose()
     }
 
     /// Returns whether the file had no bytes at all.
@@ -293,9 +296,12 @@ impl Config {
     /// Prepares this configuration to replace `former` in a reload. Also returns the changed settings that need a
     /// restart.
     pub(crate) fn replacing(mut self, former: &Self) -> (Self, Vec<&'static str>) {
-        let startup_text = former.startup_text.as_ref().unwrap_or(&former.file.1);
-        let needs_restart = reload::needs_restart(&self.file.1, startup_text);
-        self.startup_text = Some(startup_text.clone());
+        let startup = former
+            .startup
+            .clone()
+            .unwrap_or_else(|| Arc::new(former.clone()));
+        let needs_restart = reload::needs_restart(&self, &startup);
+        self.startup = Some(startup);
         // The database sessions and the listeners were opened with these values.
         self.worker.lease = former.worker.lease;
         self.server.drain = former.server.drain;
@@ -350,9 +356,9 @@ impl Config {
 
     /// Validates and builds the sources, and reads their secrets.
     pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
-        let resolve = |reference: &str| resolve_secret(reference, &self.folder);
+        let resolve = |reference: &str| self.resolver.secret(reference);
         let sources = self.source.iter().map(|source| {
-            let source = Source::from_definition(variables::with_urls(source)?, &resolve)?
+            let source = Source::from_definition(self.with_variables(source)?, &resolve)?
                 .hiding(self.private().to_vec());
             Ok(if self.server.max_body.is_some() {
                 source
@@ -368,12 +374,12 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
-    /// Validates and builds the sources for a test, which needs no secret and no variable.
+    /// Validates and builds the sources for a test, which needs no secret and no URL.
     pub(crate) fn sources_without_secrets(&self) -> anyhow::Result<Sources> {
         self.source
             .iter()
             .map(|source| {
-                Source::without_secrets(variables::with_placeholders(source))?
+                Source::without_secrets(self.with_placeholders(source)?)?
                     .with_apps(|id| self.is_app(id))
             })
             .collect::<Result<_, _>>()
@@ -385,8 +391,8 @@ impl Config {
     pub(crate) fn sender(&self, id: Option<&str>) -> anyhow::Result<Source> {
         let mut source = self.source_or_only(id)?.clone();
         (source.forward, source.api, source.reconcile) = (None, None, None);
-        let resolve = |reference: &str| resolve_secret(reference, &self.folder);
-        variables::with_urls(&source)
+        let resolve = |reference: &str| self.resolver.secret(reference);
+        self.with_variables(&source)
             .and_then(|source| Source::from_definition(source, &resolve))
             .map_err(|error| self.placed(error).into())
     }
@@ -441,7 +447,7 @@ impl Config {
     pub(crate) fn receiver(&self, lock: Option<Lock>) -> anyhow::Result<ReceiverOptions> {
         let (server, keys) = (&self.server, &self.keys);
         Ok(ReceiverOptions {
-            public_url: server.public_url()?.cloned(),
+            public_url: self.public_url()?,
             trusted_proxies: server.trusted_proxies.clone(),
             max_body: self.max_body(),
             body_timeout: server.body_timeout.into(),
@@ -464,7 +470,7 @@ impl Config {
         let Some(path) = &self.keys.ca_file else {
             return Ok(None);
         };
-        let path = self.folder.join(path);
+        let path = self.resolver.path(path);
         files::read(&path)
             .with_context(|| format!("keys.ca_file: could not read {}", path.display()))
             .map(Some)
@@ -482,26 +488,6 @@ impl Config {
             ..default
         }
     }
-}
-
-/// Reads the secret that `env:NAME` or `file:PATH` refers to.
-pub(crate) fn resolve_secret(reference: &str, folder: &Path) -> Result<Vec<u8>, String> {
-    if let Some(name) = reference.strip_prefix("env:") {
-        return environment(name)
-            .map(String::into_bytes)
-            .ok_or_else(|| format!("the variable {name} is not set"));
-    }
-    if let Some(path) = reference.strip_prefix("file:") {
-        let path = folder.join(path);
-        let mut secret = files::read(&path)
-            .map_err(|error| format!("could not read {}: {error}", path.display()))?;
-        // Editors and most commands add a trailing newline, which is not part of the secret.
-        if let Some(last) = secret.iter().rposition(|byte| !b"\r\n".contains(byte)) {
-            secret.truncate(last + 1);
-        }
-        return Ok(secret);
-    }
-    Err("put the secret in an environment variable (\"env:NAME\") or in a file (\"file:PATH\"), never in the config file".into())
 }
 
 /// Reads an environment variable.

@@ -56,13 +56,10 @@ impl Listeners {
                 .map(Some),
             None => Ok(None),
         };
-        let public = role
-            .receives()
-            .then(|| config.server.listen())
-            .transpose()?;
+        let public = role.receives().then(|| config.listen()).transpose()?;
         Ok(Self {
             admin: bind(config.admin_listen()?).await?,
-            internal: bind(Some(config.server.internal_listen()?)).await?,
+            internal: bind(Some(config.internal_listen()?)).await?,
             public: bind(public).await?,
         })
     }
@@ -70,7 +67,7 @@ impl Listeners {
     /// Returns the configured addresses that are in use, as they are if the server is already running. Any other
     /// failure to bind is an error.
     pub(crate) async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
-        let always = [config.server.internal_listen()?, config.server.listen()?];
+        let always = [config.internal_listen()?, config.listen()?];
         let (mut in_use, mut held) = (Vec::new(), Vec::<(SocketAddr, TcpListener)>::new());
         for address in config.admin_listen()?.into_iter().chain(always) {
             // The sockets stay open, to detect two listeners configured with the same address.

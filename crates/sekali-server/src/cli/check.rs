@@ -18,7 +18,7 @@ use sekali_ops::reports::row_order_warnings;
 use serde_json::{Value, json};
 
 use super::{ConfigArgs, DONE, output};
-use crate::config::{CheckConfig, Config, LockConfig};
+use crate::config::{CheckConfig, Config};
 use crate::{run, telemetry};
 
 #[derive(Debug, Args)]
@@ -102,10 +102,7 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     report.warn(row_order_warnings(&store, &sources).await);
     for source in sources.iter() {
         describe_source(source, report);
-        if config.server.public_url()?.is_none()
-            && source.public_url.is_none()
-            && source.signs_url()
-        {
+        if config.public_url()?.is_none() && source.public_url.is_none() && source.signs_url() {
             report.line(
                 "  its signatures cover the URL, which is currently inferred from each request: set public_url",
             );
@@ -220,7 +217,11 @@ impl Report {
 async fn check_server(config: &Config, report: &mut Report) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // Validates only the settings. An unreachable Redis is not an error.
-    config.lock.as_ref().map(LockConfig::start).transpose()?;
+    config
+        .lock
+        .as_ref()
+        .map(|lock| lock.start(config))
+        .transpose()?;
     config
         .trace
         .as_ref()

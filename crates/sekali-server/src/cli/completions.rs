@@ -18,7 +18,7 @@ pub(crate) struct Completions {
 
 impl Completions {
     pub(crate) fn run(&self, mut command: Command) -> anyhow::Result<u8> {
-        if let Ok(config) = self.config.load() {
+        if let Ok(config) = self.config.load_quietly() {
             let sources = config.source.iter().map(|source| source.id.clone());
             let destinations = config
                 .destination

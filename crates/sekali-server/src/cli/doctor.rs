@@ -155,17 +155,17 @@ async fn run_checks(
         report(check_disk_space(free));
     }
     if let Some(lock) = &config.lock {
-        report(check_redis(lock).await?);
+        report(check_redis(lock, &config).await?);
     }
     for destination in &config.destination {
-        if let Some(address) = destination.address() {
+        if let Some(address) = destination.address(&config) {
             report(check_connection(&format!("destination {}", destination.id), &address).await);
         }
     }
     for source in sources.received() {
         if let Some(url) = source.public_url.clone() {
             report(check_public_url(source, &url).await);
-        } else if let Some(url) = config.server.public_url()? {
+        } else if let Some(url) = config.public_url()? {
             report(check_public_url(source, &format!("{url}/hooks/{}", source.path)).await);
         }
     }
@@ -411,8 +411,8 @@ fn check_disk_space(free: std::io::Result<u64>) -> DoctorFinding {
     }
 }
 
-async fn check_redis(lock: &LockConfig) -> anyhow::Result<DoctorFinding> {
-    let lock = lock.start()?;
+async fn check_redis(lock: &LockConfig, config: &Config) -> anyhow::Result<DoctorFinding> {
+    let lock = lock.start(config)?;
     let is_up = async {
         while !lock.stats().is_up {
             tokio::time::sleep(Duration::from_millis(50)).await;

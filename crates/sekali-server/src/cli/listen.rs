@@ -4,7 +4,6 @@
 //! answer from the application is printed and acknowledged, even an error. A developer wants to see the error once, not
 //! a day of retries.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow, bail};
@@ -97,8 +96,8 @@ impl Listen {
             resolve_url("URL", &self.from)?,
             resolve_url("--to", &self.to)?,
         );
-        let secret = resolve_secret(&self.secret, Path::new(""))
-            .map_err(|problem| anyhow!("--secret: {problem}"))?;
+        let secret =
+            resolve_secret(&self.secret).map_err(|problem| anyhow!("--secret: {problem}"))?;
         let bearer = [b"Bearer ", secret.as_slice()].concat();
         let signer = match (&self.sign_as, &self.sign_with) {
             (Some(name), Some(secret)) => Some(preset_verifier(name, &self.settings, secret)?.1),

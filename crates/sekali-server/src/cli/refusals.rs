@@ -134,7 +134,7 @@ impl AdmitArgs {
     async fn run(mut self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
-        let public_url = config.server.public_url()?.map(ToString::to_string);
+        let public_url = config.public_url()?.map(|url| url.to_string());
         let actor = audit::actor().with_reason(self.because);
         // Events without a time are ordered by their arrival.
         self.ids.sort_unstable();

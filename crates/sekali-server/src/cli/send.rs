@@ -1,7 +1,7 @@
 //! `sekali send`: signs and sends events as a provider would, optionally duplicated or shuffled.
 
 use std::iter;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -212,11 +212,7 @@ impl Send {
         } else {
             "http"
         };
-        let address = format!(
-            "{scheme}://{}/hooks/{}",
-            config.server.listen()?,
-            source.path
-        );
+        let address = format!("{scheme}://{}/hooks/{}", config.listen()?, source.path);
         let target = SendTarget::parse(&address)?;
         let signer = Signer {
             verifier: verifier.clone(),
@@ -411,7 +407,6 @@ pub(super) fn read_secret(reference: &str) -> anyhow::Result<Secret> {
         "a secret on the command line would stay in the shell's history; put it into a variable (export NAME=…) and write \
          env:NAME, or write file:PATH"
     );
-    let bytes =
-        resolve_secret(reference, Path::new("")).map_err(|problem| anyhow::anyhow!(problem))?;
+    let bytes = resolve_secret(reference).map_err(|problem| anyhow::anyhow!(problem))?;
     Secret::new(bytes).map_err(|problem| anyhow::anyhow!("{reference} {problem}"))
 }

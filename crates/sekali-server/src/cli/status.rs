@@ -20,6 +20,11 @@ pub(crate) struct StatusArgs {
 impl StatusArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
+        for error in config.unknown_environments() {
+            output::note(&format!(
+                "note: events of the wrong environment are not reported: {error}"
+            ));
+        }
         let read = async {
             anyhow::Ok(Health::read_all(&run::open_store(&config).await?, &config.health()).await?)
         };

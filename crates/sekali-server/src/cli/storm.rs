@@ -309,8 +309,7 @@ impl Storm {
         let settings = std::collections::BTreeMap::from_iter(self.settings.clone());
         let definition = json!({ "id": preset, "preset": preset, "edition": 2, "secrets": [secret], "settings": settings });
         let definition: SourceDefinition = serde_json::from_value(definition)?;
-        let resolve = |reference: &str| resolve_secret(reference, std::path::Path::new(""));
-        Source::from_definition(definition, &resolve)
+        Source::from_definition(definition, &resolve_secret)
             .with_context(|| format!("could not use --preset {preset}"))
     }
 }

@@ -177,8 +177,7 @@ impl Verify {
             settings.insert(name, value);
         }
         let secret = self.secret.as_deref().map(|from| {
-            let bytes =
-                resolve_secret(from, Path::new("")).map_err(|problem| anyhow::anyhow!(problem))?;
+            let bytes = resolve_secret(from).map_err(|problem| anyhow::anyhow!(problem))?;
             anyhow::Ok(Secret::new(bytes)?)
         });
         Ok(VerificationSetup {
@@ -279,7 +278,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
         settings: verifier.settings().clone(),
         window: verifier.window(),
         public_url: source.public_url.clone(),
-        server_url: config.server.public_url()?.map(ToString::to_string),
+        server_url: config.public_url()?.map(|url| url.to_string()),
     })
 }
 

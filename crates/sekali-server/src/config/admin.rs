@@ -1,20 +1,18 @@
 //! The `[admin]` table.
 
-use std::net::SocketAddr;
-
 use sekali_console::ConsoleSettings;
 use sekali_ops::health::HealthSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
-use super::{Config, OrVariable};
+use super::{Config, Listen, OrVariable};
 
 /// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminConfig {
     /// The address that serves them. It must not be public.
-    listen: OrVariable<SocketAddr>,
+    pub(super) listen: OrVariable<Listen>,
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
     /// The paths of the body values to hide. `*` matches any name or index.
@@ -24,7 +22,7 @@ pub(crate) struct AdminConfig {
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {
-            listen: OrVariable::Value(SocketAddr::from(([127, 0, 0, 1], 8688))),
+            listen: OrVariable::Value(Listen::loopback(8688)),
             https: false,
             private: Vec::new(),
         }
@@ -32,14 +30,6 @@ impl Default for AdminConfig {
 }
 
 impl Config {
-    /// Returns the address of the console and the API, if they are enabled.
-    pub(crate) fn admin_listen(&self) -> anyhow::Result<Option<SocketAddr>> {
-        self.admin
-            .as_ref()
-            .map(|admin| admin.listen.get("admin.listen").copied())
-            .transpose()
-    }
-
     /// Returns the settings of the console and the API, if they are enabled.
     pub(crate) fn console(&self, health: HealthSettings) -> Option<ConsoleSettings> {
         let admin = self.admin.as_ref()?;
@@ -47,12 +37,7 @@ impl Config {
             sources: self.source.clone(),
             health,
             private: admin.private.clone(),
-            public_url: self
-                .server
-                .public_url()
-                .ok()
-                .flatten()
-                .map(ToString::to_string),
+            public_url: self.public_url().ok().flatten().map(|url| url.to_string()),
             is_https: admin.https || self.tls.is_some(),
         })
     }

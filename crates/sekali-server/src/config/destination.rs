@@ -75,8 +75,8 @@ pub(crate) struct DestinationConfig {
 
 impl DestinationConfig {
     /// Returns the destination's host and port, if it has a URL.
-    pub(crate) fn address(&self) -> Option<String> {
-        self.target().ok()?.address()
+    pub(crate) fn address(&self, config: &Config) -> Option<String> {
+        self.target().ok()?.address(&config.resolver)
     }
 
     /// Returns whether it sends headers over HTTP, and does not say how to encode them.
@@ -167,7 +167,7 @@ impl DestinationConfig {
                 "\"block\" requires order = \"entity\"",
             ));
         }
-        let defaults = target.destination(&self.id, &config.folder, forwarder)?;
+        let defaults = target.destination(&self.id, &config.resolver, forwarder)?;
         let retry = &self.retry;
         Ok(Destination {
             edit: self.edit(config)?,
@@ -216,7 +216,7 @@ impl Config {
             if let Target::Pull(pull) = destination.target().map_err(failed)? {
                 tokens.insert(
                     destination.id.clone(),
-                    pull.token(&self.folder).map_err(failed)?,
+                    pull.token(&self.resolver).map_err(failed)?,
                 );
             }
         }

@@ -92,6 +92,11 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
     let message = error.message();
     let words: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     match words.split_first() {
+        Some((&"env_file", _)) if message.starts_with("unknown field") => {
+            format!(
+                "{location}: env_file is for the whole file; write it at the top, before any [table]"
+            )
+        }
         Some((unknown, known))
             if message.starts_with("unknown field") || message.starts_with("unknown variant") =>
         {

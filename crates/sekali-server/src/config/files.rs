@@ -12,9 +12,9 @@ use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
 use sekali_model::warning::{Warning, WarningCode};
-use toml::Value;
 
 use super::Config;
+use super::references::references;
 
 /// How long a named pipe may be without a writer. A script may start both ends at once.
 const WRITER_WITHIN: Duration = Duration::from_secs(3);
@@ -70,23 +70,15 @@ fn open_pipe(path: &Path) -> io::Result<File> {
 impl Config {
     /// Warns of secret files that every user of the machine can change or replace.
     pub(crate) fn writable_secrets(&self) -> Vec<Warning> {
-        // Searching the whole document covers every setting that takes `file:`.
-        let document = Value::Table(toml::from_str(&self.file.1).unwrap_or_default());
-        let mut paths = BTreeSet::from_iter(file_references(&document));
+        let document = self.document();
+        let mut paths =
+            BTreeSet::from_iter(references("file:", &document).into_iter().map(Path::new));
+        paths.extend(self.env_file.as_deref());
         paths.extend(self.tls.as_ref().map(|tls| tls.key.as_path()));
         paths
             .iter()
-            .filter_map(|path| writable_secret(&self.folder.join(path)))
+            .filter_map(|path| writable_secret(&self.resolver.path(path)))
             .collect()
-    }
-}
-
-fn file_references(value: &Value) -> Vec<&Path> {
-    match value {
-        Value::String(text) => Vec::from_iter(text.strip_prefix("file:").map(Path::new)),
-        Value::Array(values) => values.iter().flat_map(file_references).collect(),
-        Value::Table(table) => table.values().flat_map(file_references).collect(),
-        _ => Vec::new(),
     }
 }
 

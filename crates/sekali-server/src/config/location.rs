@@ -1,4 +1,4 @@
-//! Finds the line on which a setting of a source, destination or alert is written.
+//! Finds the line on which a setting is written.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -8,7 +8,7 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
     let (kind, rest) = field.split_once('.')?;
     let (mut found, rest) = match kind {
-        "alerts" => (root.get_ref().get(kind)?, rest),
+        "admin" | "alerts" | "server" => (root.get_ref().get(kind)?, rest),
         "source" | "destination" => named(root.get_ref().get(kind)?, rest)?,
         _ => return None,
     };

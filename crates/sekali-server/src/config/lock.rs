@@ -4,7 +4,7 @@ use sekali_engine::queue::lock::{Lock, LockOptions};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
-use super::resolve_url;
+use super::Config;
 
 /// The settings of the optional Redis lock.
 #[derive(Clone, Debug, Deserialize)]
@@ -24,8 +24,8 @@ pub(crate) struct LockConfig {
 
 impl LockConfig {
     /// Starts the lock.
-    pub(crate) fn start(&self) -> anyhow::Result<Lock> {
-        let url = resolve_url("lock.url", &self.url)?;
+    pub(crate) fn start(&self, config: &Config) -> anyhow::Result<Lock> {
+        let url = config.resolver.url("lock.url", &self.url)?;
         let defaults = LockOptions::new(url);
         let options = LockOptions {
             ttl: self.ttl.map_or(defaults.ttl, Into::into),

@@ -4,7 +4,7 @@ use sekali_db::error::{Error, Result};
 use sekali_engine::sources::source::Sources;
 use sekali_ops::reconcile::Reconciler;
 
-use super::{Config, resolve_secret};
+use super::Config;
 
 impl Config {
     /// Builds the reconciler of one source.
@@ -16,8 +16,8 @@ impl Config {
                 what: "source",
                 name: id.to_owned(),
             })?;
-        let folder = self.folder.clone();
-        let read_secret = Box::new(move |reference: &str| resolve_secret(reference, &folder));
+        let resolver = self.resolver.clone();
+        let read_secret = Box::new(move |reference: &str| resolver.secret(reference));
         Reconciler::from_definition(
             source.clone(),
             settings,

@@ -3,6 +3,9 @@
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
 
+use super::Config;
+use super::references::references;
+
 /// The settings that are read only at startup.
 const STARTUP_ONLY: &[&str] = &[
     "server.listen",
@@ -21,16 +24,19 @@ const STARTUP_ONLY: &[&str] = &[
     "trace",
 ];
 
-/// Lists the settings that differ between two files and need a restart.
-pub(super) fn needs_restart(new: &str, former: &str) -> Vec<&'static str> {
-    let read = |text: &str| text.parse::<Table>().unwrap_or_default();
-    let (new, former) = (read(new), read(former));
-    let has_console = |table: &Table| table.contains_key("admin");
-    let differs = |setting: &&&str| {
-        find(&new, setting) != find(&former, setting)
-            || (**setting == "admin.listen" && has_console(&new) != has_console(&former))
+/// Lists the settings that differ between two configurations and need a restart.
+pub(super) fn needs_restart(new: &Config, former: &Config) -> Vec<&'static str> {
+    let documents = [new, former].map(Config::document);
+    // `env_file` can give a variable another value.
+    let has_changed =
+        |name: &str| new.resolver.variable(name).ok() != former.resolver.variable(name).ok();
+    let differs = |setting: &&str| {
+        let [now, before] = documents.each_ref().map(|document| find(document, setting));
+        now != before
+            || now.is_some_and(|value| references("env:", value).into_iter().any(has_changed))
+            || (*setting == "admin.listen" && new.admin.is_some() != former.admin.is_some())
     };
-    STARTUP_ONLY.iter().filter(differs).copied().collect()
+    STARTUP_ONLY.iter().copied().filter(differs).collect()
 }
 
 /// Returns a digest of a file's settings. Comments and layout do not change it.
@@ -64,11 +70,8 @@ fn digest_without(text: &str, settings: &[&str]) -> String {
     hex::encode(&Sha256::digest(canonical.as_deref().unwrap_or(text))[..6])
 }
 
-fn find<'t>(table: &'t Table, setting: &str) -> Option<&'t Value> {
-    match setting.split_once('.') {
-        Some((name, rest)) => table.get(name)?.as_table()?.get(rest),
-        None => table.get(setting),
-    }
+fn find<'d>(document: &'d Value, setting: &str) -> Option<&'d Value> {
+    setting.split('.').try_fold(document, Value::get)
 }
 
 #[cfg(test)]
@@ -92,6 +95,8 @@ mod tests {
 
     #[test]
     fn only_startup_settings_need_a_restart() {
+        let parse = |text: &str| Config::parse(text, "sekali.toml").unwrap();
+        let needs_restart = |new: &str, former: &str| needs_restart(&parse(new), &parse(former));
         let former = "[server]\nlisten = \"127.0.0.1:1\"\n[store]\nurl = \"sqlite:a.db\"\n";
         assert_eq!(needs_restart(former, former), [""; 0]);
         let new = "[server]\nlisten = \"127.0.0.1:2\"\nmax_body = \"1MiB\"\n[store]\n[log]\nformat = \"json\"\n";

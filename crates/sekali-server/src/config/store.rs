@@ -49,8 +49,8 @@ impl Config {
     }
 
     fn database_at(&self, key: &str, url: &str) -> anyhow::Result<Database> {
-        Ok(match parse_database(key, url)? {
-            Database::Sqlite(path) => Database::Sqlite(self.folder.join(path)),
+        Ok(match parse_database(key, &self.resolver.url(key, url)?)? {
+            Database::Sqlite(path) => Database::Sqlite(self.resolver.path(path)),
             database => database,
         })
     }
@@ -100,7 +100,7 @@ impl Config {
         let Some(path) = &self.store.setup else {
             return Ok(None);
         };
-        let path = self.folder.join(path);
+        let path = self.resolver.path(path);
         let sql = files::read_to_string(&path)
             .with_context(|| format!("store.setup: could not read {}", path.display()));
         // Windows editors begin a file with a byte order mark, which databases take for SQL.

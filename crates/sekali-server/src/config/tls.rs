@@ -22,7 +22,7 @@ impl Config {
     pub(crate) fn tls(&self) -> anyhow::Result<Option<Tls>> {
         let open = |tls: &TlsConfig| {
             let [certificate, key] =
-                [&tls.certificate, &tls.key].map(|path| self.folder.join(path));
+                [&tls.certificate, &tls.key].map(|path| self.resolver.path(path));
             Tls::open(certificate, key)
         };
         self.tls.as_ref().map(open).transpose()

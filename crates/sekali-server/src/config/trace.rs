@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sekali_db::error::{Error, Result};
 use serde::Deserialize;
 
-use super::{Config, resolve_secret};
+use super::Config;
 
 /// The encoding of exported traces.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -47,10 +47,11 @@ impl TraceConfig {
     /// Checks the settings, and reads the headers' values.
     pub(crate) fn headers(&self, config: &Config) -> Result<BTreeMap<String, String>> {
         let error = |name: &str, problem: String| Error::config(format!("trace.{name}"), problem);
-        if let Some(name) = self.endpoint.strip_prefix("env:") {
-            return Err(error("endpoint", format!("the variable {name} is not set")));
-        }
-        let uri = self.endpoint.parse::<http::Uri>().ok();
+        let endpoint = config
+            .resolver
+            .text(&self.endpoint)
+            .map_err(|problem| error("endpoint", problem))?;
+        let uri = endpoint.parse::<http::Uri>().ok();
         let is_http = |uri: &http::Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         if !uri.is_some_and(|uri| is_http(&uri)) {
             let problem = "expected a URL like http://127.0.0.1:4318/v1/traces";
@@ -62,7 +63,9 @@ impl TraceConfig {
         self.headers
             .iter()
             .map(|(name, reference)| {
-                let value = resolve_secret(reference, &config.folder)
+                let value = config
+                    .resolver
+                    .secret(reference)
                     .map_err(|problem| error("headers", problem))?;
                 let value = String::from_utf8(value)
                     .map_err(|_| error("headers", format!("{reference} is not valid UTF-8")))?;

@@ -1,58 +1,172 @@
-//! Listen addresses and URLs that are written as `env:NAME`.
+//! The settings that are no secrets and may be written as `env:NAME`: addresses, URLs and a source's `environment`.
 //!
-//! They are read with the file. An unset variable is an error only for a command that needs its value.
+//! An unset variable is an error only for a command that needs its value.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::str::FromStr;
 
-use anyhow::Context as _;
+use anyhow::anyhow;
 use sekali_db::error::Error;
-use sekali_engine::sources::source::SourceDefinition;
+use sekali_engine::sources::source::{EnvironmentSetting, SourceDefinition};
 use serde::{Deserialize, Deserializer, de};
+use toml::Value;
+use toml::de::{DeTable, DeValue};
 
-use super::environment;
+use super::Config;
 
 /// A value that may come from the environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum OrVariable<T> {
+pub(super) enum OrVariable<T> {
     Value(T),
-    /// The name of a variable that is not set.
-    Unset(String),
-}
-
-impl<T> OrVariable<T> {
-    /// Returns the value. `key` names the setting in the error.
-    pub(crate) fn get(&self, key: &str) -> anyhow::Result<&T> {
-        match self {
-            Self::Value(value) => Ok(value),
-            Self::Unset(name) => anyhow::bail!("{key}: the variable {name} is not set"),
-        }
-    }
+    Variable(String),
 }
 
 impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for OrVariable<T> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let text = String::deserialize(deserializer)?;
-        let Some(name) = text.strip_prefix("env:") else {
-            return text.parse().map(Self::Value).map_err(de::Error::custom);
+        let text = match Value::deserialize(deserializer)? {
+            Value::String(text) => text,
+            Value::Integer(number) => number.to_string(),
+            other => {
+                return Err(de::Error::invalid_type(
+                    de::Unexpected::Other(other.type_str()),
+                    &"a string",
+                ));
+            }
         };
-        let Some(value) = environment(name) else {
-            return Ok(Self::Unset(name.to_owned()));
-        };
-        let invalid =
-            |problem| de::Error::custom(format!("the variable {name} is invalid: {problem}"));
-        value.parse().map(Self::Value).map_err(invalid)
+        match text.strip_prefix("env:") {
+            Some(name) => Ok(Self::Variable(name.to_owned())),
+            None => text.parse().map(Self::Value).map_err(de::Error::custom),
+        }
     }
 }
 
-/// Returns a URL, or the one that `env:NAME` refers to. `key` names the setting in the error.
-pub(crate) fn resolve_url(key: &str, url: &str) -> anyhow::Result<String> {
-    match url.strip_prefix("env:") {
-        Some(name) => {
-            environment(name).with_context(|| format!("{key}: the variable {name} is not set"))
+impl Config {
+    /// Parses a config file. Each `environment = "env:NAME"` is set aside first, because the released type of that key cannot hold a name.
+    pub(super) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
+        let mut document = DeTable::parse(text)?;
+        let mut environment_variables = BTreeMap::new();
+        if let Some(sources) = document.get_mut().get_mut("source")
+            && let DeValue::Array(sources) = sources.get_mut()
+        {
+            environment_variables.extend(
+                sources
+                    .iter_mut()
+                    .filter_map(|source| take_environment(source.get_mut())),
+            );
         }
-        None => Ok(url.to_owned()),
+        Ok(Self {
+            environment_variables,
+            ..Self::deserialize(toml::Deserializer::from(document))?
+        })
     }
+
+    /// Returns the value of a setting. `key` names it in the error.
+    pub(super) fn value<T: Clone + FromStr<Err: Display>>(
+        &self,
+        key: &str,
+        written: &OrVariable<T>,
+    ) -> anyhow::Result<T> {
+        let name = match written {
+            OrVariable::Value(value) => return Ok(value.clone()),
+            OrVariable::Variable(name) => name,
+        };
+        let text = self
+            .resolver
+            .variable(name)
+            .map_err(|problem| anyhow!("{key}: {problem}"))?;
+        text.parse().map_err(|problem| {
+            let place = self.place_of(key).unwrap_or_else(|| key.to_owned());
+            anyhow!("{place}: the variable {name} is invalid: {problem}")
+        })
+    }
+
+    /// Fills in the URLs and environments whose variables are set.
+    pub(super) fn read_variables(&mut self) {
+        let source_urls = self.source.iter_mut().flat_map(urls).map(|(_, url)| url);
+        for url in source_urls.chain(self.trace.as_mut().map(|trace| &mut trace.endpoint)) {
+            if let Ok(value) = self.resolver.text(url) {
+                *url = value;
+            }
+        }
+        for index in 0..self.source.len() {
+            if let Ok(environment) = self.environment_of(&self.source[index]) {
+                self.source[index].environment = environment;
+            }
+        }
+    }
+
+    fn environment_of(
+        &self,
+        source: &SourceDefinition,
+    ) -> Result<Option<EnvironmentSetting>, Error> {
+        let (None, Some(name)) = (
+            source.environment,
+            self.environment_variables.get(&source.id),
+        ) else {
+            return Ok(source.environment);
+        };
+        let invalid = |problem| source.error("environment", problem);
+        let text = self.resolver.variable(name).map_err(invalid)?;
+        EnvironmentSetting::deserialize(Value::from(text.trim()))
+            .map(Some)
+            .map_err(|_| invalid(format!("the variable {name} must be live, test or any")))
+    }
+
+    /// Lists why the environments of sources are unknown.
+    pub(crate) fn unknown_environments(&self) -> impl Iterator<Item = Error> {
+        self.source
+            .iter()
+            .filter_map(|source| self.environment_of(source).err())
+    }
+
+    /// Lets every source run the events of all environments.
+    pub(crate) fn ignore_environments(&mut self) {
+        for source in &mut self.source {
+            source.environment = Some(EnvironmentSetting::Any);
+        }
+    }
+
+    /// Returns a source if it has all its variables.
+    pub(super) fn with_variables(
+        &self,
+        source: &SourceDefinition,
+    ) -> Result<SourceDefinition, Error> {
+        let mut copy = source.clone();
+        copy.environment = self.environment_of(source)?;
+        for (key, url) in urls(&mut copy) {
+            *url = self
+                .resolver
+                .text(url)
+                .map_err(|problem| source.error(key, problem))?;
+        }
+        Ok(copy)
+    }
+
+    /// Returns a source in which a name that is never resolved takes the place of each missing URL. The environment has no
+    /// placeholder, since it decides which events run.
+    pub(super) fn with_placeholders(
+        &self,
+        source: &SourceDefinition,
+    ) -> Result<SourceDefinition, Error> {
+        let mut copy = source.clone();
+        for (_, url) in urls(&mut copy).filter(|(_, url)| url.starts_with("env:")) {
+            "https://unset.invalid".clone_into(url);
+        }
+        self.with_variables(&copy)
+    }
+}
+
+/// Removes `environment = "env:NAME"` from a source, and returns the source's id and the name.
+fn take_environment(source: &mut DeValue<'_>) -> Option<(String, String)> {
+    let DeValue::Table(source) = source else {
+        return None;
+    };
+    let text = |key: &str| source.get(key)?.get_ref().as_str();
+    let id = text("id")?.to_owned();
+    let name = text("environment")?.strip_prefix("env:")?.to_owned();
+    source.remove("environment");
+    Some((id, name))
 }
 
 /// Lists the URLs of a source, each with its key.
@@ -69,36 +183,4 @@ fn urls(source: &mut SourceDefinition) -> impl Iterator<Item = (&'static str, &m
         ),
     ];
     all.into_iter().filter_map(|(key, url)| Some((key, url?)))
-}
-
-/// Replaces a URL with the value of its variable, if it has one that is set.
-pub(super) fn read_url(url: &mut String) {
-    if let Some(value) = url.strip_prefix("env:").and_then(environment) {
-        *url = value;
-    }
-}
-
-/// Replaces those of a source's URLs whose variables are set.
-pub(super) fn read_urls(source: &mut SourceDefinition) {
-    urls(source).for_each(|(_, url)| read_url(url));
-}
-
-/// Returns a source if it has all its URLs.
-pub(super) fn with_urls(source: &SourceDefinition) -> Result<SourceDefinition, Error> {
-    let mut copy = source.clone();
-    let unset =
-        urls(&mut copy).find_map(|(key, url)| Some((key, url.strip_prefix("env:")?.to_owned())));
-    match unset {
-        Some((key, name)) => Err(source.error(key, format!("the variable {name} is not set"))),
-        None => Ok(copy),
-    }
-}
-
-/// Returns a source in which a name that is never resolved takes the place of each missing URL.
-pub(super) fn with_placeholders(source: &SourceDefinition) -> SourceDefinition {
-    let mut copy = source.clone();
-    for (_, url) in urls(&mut copy).filter(|(_, url)| url.starts_with("env:")) {
-        "https://unset.invalid".clone_into(url);
-    }
-    copy
 }

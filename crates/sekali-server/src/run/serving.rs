@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 
 use super::{history, prune};
 use crate::alerts::Alerts;
-use crate::config::{Config, LockConfig};
+use crate::config::Config;
 use crate::http::{self, PullApi, Routes, ServerState};
 use crate::node::Node;
 use crate::role::Role;
@@ -54,7 +54,11 @@ impl ProcessState {
         store: Store,
         node: Node,
     ) -> anyhow::Result<Self> {
-        let lock = config.lock.as_ref().map(LockConfig::start).transpose()?;
+        let lock = config
+            .lock
+            .as_ref()
+            .map(|lock| lock.start(config))
+            .transpose()?;
         let metrics = Arc::new(Metrics::new(
             config.metrics.has_negative_buckets(),
             lock.as_ref(),

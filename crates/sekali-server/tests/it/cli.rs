@@ -19,6 +19,7 @@ mod rebuild;
 mod replays;
 mod send;
 mod streams;
+mod variables;
 
 /// The output and exit code of a command.
 struct Ran {

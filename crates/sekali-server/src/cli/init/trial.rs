@@ -11,7 +11,7 @@ use super::Init;
 use super::plan::InitPlan;
 use crate::cli::samples::scenarios;
 use crate::cli::trial::{has_password, shell_word};
-use crate::config::{Config, DEFAULT_FILE};
+use crate::config::{Config, DEFAULT_FILE, resolve_url};
 
 /// Returns the last lines of `init`'s output, or nothing if the effects are only comments. `file` is the config file that it wrote.
 pub(super) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Option<String> {
@@ -97,6 +97,8 @@ async fn usable_database(config: &Config, plan: &InitPlan, written: &[&str]) -> 
         }
         _ => config.store.url.clone().filter(|url| !has_password(url))?,
     };
+    // An option cannot use the variables of `env_file`.
+    resolve_url("--database", &url).ok()?;
     let schema = config.store.schema.as_deref();
     let sandbox = Sandbox::open(config.database().ok()?, schema, Clock::System)
         .await

@@ -64,12 +64,8 @@ impl Subject {
     pub(super) fn read(test: &Test) -> anyhow::Result<Self> {
         let mut config = test.config.load()?;
         // A scenario is made up, so it belongs to no environment.
-        for source in config
-            .source
-            .iter_mut()
-            .filter(|_| test.samples.scenario.is_some())
-        {
-            source.environment = Some(sekali_engine::sources::source::EnvironmentSetting::Any);
+        if test.samples.scenario.is_some() {
+            config.ignore_environments();
         }
         let id = &config.source_or_only(test.source.as_deref())?.id;
         let sources = config.sources_without_secrets()?;

@@ -16,7 +16,7 @@ use sekali_model::clock::Clock;
 use serde::Deserialize;
 
 use super::DestinationConfig;
-use crate::config::{environment, resolve_secret};
+use crate::config::Resolver;
 use crate::destination::{CaFile, JsonLines, Nats, RabbitMq, Redis};
 
 /// The shortest secret of a pull destination.
@@ -174,58 +174,60 @@ impl Target {
     }
 
     /// Returns the host and port, if it is reached over the network.
-    pub(super) fn address(&self) -> Option<String> {
+    pub(super) fn address(&self, resolver: &Resolver) -> Option<String> {
         match self {
             Self::App(HttpConfig { connection, .. })
             | Self::Http(HttpConfig { connection, .. })
             | Self::Rabbitmq(RabbitmqConfig { connection, .. })
             | Self::Redis(RedisConfig { connection, .. })
             | Self::Nats(connection)
-            | Self::Sqs(connection) => connection.address(),
+            | Self::Sqs(connection) => connection.address(resolver),
             Self::File(_) | Self::Stdout(_) | Self::Pull(_) => None,
         }
     }
 
-    /// Validates the settings, reads the secrets and builds the destination. `folder` is that of the config file.
+    /// Validates the settings, reads the secrets and builds the destination.
     pub(super) fn destination(
         &self,
         id: &str,
-        folder: &Path,
+        resolver: &Resolver,
         forwarder: &Arc<dyn Forwarder>,
     ) -> Result<Destination, Invalid> {
         match self {
             Self::App(http) => {
-                http.destination(id, folder, forwarder, |config, secret, forwarder| {
+                http.destination(id, resolver, forwarder, |config, secret, forwarder| {
                     Handlers::new(id, config, &secret, forwarder, Clock::System)
                 })
             }
             Self::Http(http) => {
-                http.destination(id, folder, forwarder, |config, secret, forwarder| {
+                http.destination(id, resolver, forwarder, |config, secret, forwarder| {
                     let endpoint = Endpoint::new(config, secret, forwarder, Clock::System)?;
                     Ok(endpoint.with_header_encoding(http.header_encoding.unwrap_or_default()))
                 })
             }
             Self::Rabbitmq(rabbitmq) => {
-                rabbitmq.connection.broker(id, folder, |url, ca, timeout| {
-                    RabbitMq::new(url, &rabbitmq.exchange, ca, timeout)
-                })
+                rabbitmq
+                    .connection
+                    .broker(id, resolver, |url, ca, timeout| {
+                        RabbitMq::new(url, &rabbitmq.exchange, ca, timeout)
+                    })
             }
-            Self::Nats(connection) => connection.broker(id, folder, Nats::new),
-            Self::Redis(redis) => redis.connection.broker(id, folder, |url, ca, timeout| {
+            Self::Nats(connection) => connection.broker(id, resolver, Nats::new),
+            Self::Redis(redis) => redis.connection.broker(id, resolver, |url, ca, timeout| {
                 Redis::new(url, redis.keep, redis.replicas, ca, timeout)
             }),
             Self::File(file) => file
                 .pace
-                .destination(id, JsonLines::to_file(file.path(folder)?)),
+                .destination(id, JsonLines::to_file(file.path(resolver)?)),
             Self::Stdout(pace) => pace.destination(id, JsonLines::to_stdout()),
             #[cfg(feature = "sqs")]
-            Self::Sqs(connection) => connection.broker(id, folder, crate::destination::Sqs::new),
+            Self::Sqs(connection) => connection.broker(id, resolver, crate::destination::Sqs::new),
             #[cfg(not(feature = "sqs"))]
             Self::Sqs(_) => Err(Invalid::new(
                 "kind",
                 "this binary has no SQS; build it with: cargo install --locked --path crates/sekali-server --features sqs",
             )),
-            Self::Pull(pull) => pull.token(folder).map(|_| Destination::fetched(id)),
+            Self::Pull(pull) => pull.token(resolver).map(|_| Destination::fetched(id)),
         }
     }
 }
@@ -244,23 +246,24 @@ impl HttpConfig {
     fn destination<P: Publisher + 'static>(
         &self,
         id: &str,
-        folder: &Path,
+        resolver: &Resolver,
         forwarder: &Arc<dyn Forwarder>,
         publisher: impl FnOnce(&ForwardConfig, Vec<u8>, Arc<dyn Forwarder>) -> Result<P, Error>,
     ) -> Result<Destination, Invalid> {
         let timeout = self.connection.timeout()?;
-        let forwarder = match self.connection.ca_file(folder)? {
+        let forwarder = match self.connection.ca_file(resolver)? {
             Some(ca) => Arc::new(
                 Applications::trusting(&ca.pem).map_err(|error| invalid("ca_file", error))?,
             ),
             None => forwarder.clone(),
         };
-        let url = self.connection.url()?;
+        let url = self.connection.url(resolver)?;
         let reference = self
             .secret
             .clone()
             .ok_or_else(|| Invalid::new("secret", "required to sign requests; write env:NAME"))?;
-        let secret = resolve_secret(&reference, folder)
+        let secret = resolver
+            .secret(&reference)
             .map_err(|problem| Invalid::new("secret", problem))?;
         let forward = ForwardConfig {
             url,
@@ -288,11 +291,11 @@ fn invalid(key: &str, error: Error) -> Invalid {
 }
 
 impl FileConfig {
-    fn path(&self, folder: &Path) -> Result<PathBuf, Invalid> {
+    fn path(&self, resolver: &Resolver) -> Result<PathBuf, Invalid> {
         let path = self
             .path
             .as_ref()
-            .map(|path| folder.join(path))
+            .map(|path| resolver.path(path))
             .ok_or_else(|| Invalid::new("path", "a file name is required"))?;
         // A bare file name refers to the current folder.
         match path.parent() {
@@ -307,12 +310,14 @@ impl FileConfig {
 
 impl PullConfig {
     /// Reads the workers' bearer token.
-    pub(super) fn token(&self, folder: &Path) -> Result<Vec<u8>, Invalid> {
+    pub(super) fn token(&self, resolver: &Resolver) -> Result<Vec<u8>, Invalid> {
         let invalid = |problem: &str| Invalid::new("secret", problem);
         let reference = self.secret.as_deref().ok_or_else(|| {
             invalid("required to authenticate workers that fetch messages; write env:NAME")
         })?;
-        let token = resolve_secret(reference, folder).map_err(|problem| invalid(&problem))?;
+        let token = resolver
+            .secret(reference)
+            .map_err(|problem| invalid(&problem))?;
         if token.len() < MIN_TOKEN_BYTES {
             return Err(invalid(
                 "too short and could be guessed; generate one with: openssl rand -hex 32",
@@ -333,20 +338,18 @@ impl Connection {
         }
     }
 
-    fn url(&self) -> Result<String, Invalid> {
+    fn url(&self, resolver: &Resolver) -> Result<String, Invalid> {
         let url = self
             .url
             .as_deref()
             .ok_or_else(|| Invalid::new("url", "a URL is required"))?;
-        match url.strip_prefix("env:") {
-            Some(name) => environment(name)
-                .ok_or_else(|| Invalid::new("url", format!("the variable {name} is not set"))),
-            None => Ok(url.to_owned()),
-        }
+        resolver
+            .text(url)
+            .map_err(|problem| Invalid::new("url", problem))
     }
 
-    fn address(&self) -> Option<String> {
-        let url: http::Uri = self.url().ok()?.parse().ok()?;
+    fn address(&self, resolver: &Resolver) -> Option<String> {
+        let url: http::Uri = self.url(resolver).ok()?.parse().ok()?;
         let (plain, tls) = self.schemes.ports;
         let default_port = if url.scheme_str()? == self.schemes.tls {
             tls
@@ -367,18 +370,18 @@ impl Connection {
         }
     }
 
-    fn ca_file(&self, folder: &Path) -> Result<Option<CaFile>, Invalid> {
+    fn ca_file(&self, resolver: &Resolver) -> Result<Option<CaFile>, Invalid> {
         let Some(path) = &self.ca_file else {
             return Ok(None);
         };
         let tls = format!("{}://", self.schemes.tls);
-        if !self.url()?.starts_with(&tls) {
+        if !self.url(resolver)?.starts_with(&tls) {
             return Err(Invalid::new(
                 "ca_file",
                 format!("the url does not use TLS; use {tls}"),
             ));
         }
-        CaFile::read(folder.join(path))
+        CaFile::read(resolver.path(path))
             .map(Some)
             .map_err(|problem| Invalid::new("ca_file", problem))
     }
@@ -387,11 +390,11 @@ impl Connection {
     fn broker<P: Publisher + 'static>(
         &self,
         id: &str,
-        folder: &Path,
+        resolver: &Resolver,
         connect: impl FnOnce(&str, Option<CaFile>, Duration) -> Result<P, String>,
     ) -> Result<Destination, Invalid> {
         let timeout = self.timeout()?.map_or(BROKER_TIMEOUT, Duration::from);
-        let publisher = connect(&self.url()?, self.ca_file(folder)?, timeout)
+        let publisher = connect(&self.url(resolver)?, self.ca_file(resolver)?, timeout)
             .map_err(|problem| Invalid::new("url", problem))?;
         let pace = Pace {
             concurrency: self.pace.concurrency.or(Some(BROKER_CONCURRENCY)),

@@ -53,7 +53,7 @@ fn a_mistake_in_the_configuration_is_named() {
             "[odd_event_type]",
         ),
         (
-            "[server]\nlisten = \"9000\"".to_owned(),
+            "[server]\nlisten = \"localhost:9000\"".to_owned(),
             "\"127.0.0.1:9000\" for this machine",
         ),
     ] {

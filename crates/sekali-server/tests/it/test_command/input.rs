@@ -175,7 +175,7 @@ fn addresses_and_urls_come_from_the_environment() {
         );
     }
     assert_has(
-        &start().env("LISTEN", "8080").fails(&["check"]),
+        &start().env("LISTEN", "80800").fails(&["check"]),
         "sekali.toml:2: the variable LISTEN is invalid",
     );
     assert_eq!(start().serve().address(), listen);
