@@ -110,9 +110,13 @@ impl Worker {
         let (event, began) = (Arc::new(prepared.clone()), Instant::now());
         let groups = self.forward_groups.get(&source.id);
         let _call = groups.map(|groups| groups.calls.enter(1));
-        let result = match (&self.forwarder, forward.app()) {
-            (Some(forwarder), Some(app)) => self.call_handlers(event, app, &**forwarder).await,
-            (Some(forwarder), None) => self.call_plain(event, forward, payload, &**forwarder).await,
+        let forwarder = self
+            .forwarder
+            .clone()
+            .map(|forwarder| forward.headers.added_to(forwarder));
+        let result = match (forwarder, forward.app()) {
+            (Some(forwarder), Some(app)) => self.call_handlers(event, app, &*forwarder).await,
+            (Some(forwarder), None) => self.call_plain(event, forward, payload, &*forwarder).await,
             (None, _) => Err(forward_failed(
                 "forwarding is not enabled in this process".to_owned(),
             )),

@@ -4,6 +4,7 @@
 //! the same `Idempotency-Key`. A success or a permanent refusal is final, and anything else is retried. This module
 //! opens no connections: a [`Forwarder`] sends the requests.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
@@ -20,8 +21,10 @@ use serde::Deserialize;
 
 use super::app::App;
 
+mod headers;
 mod key;
 
+pub use headers::FixedHeaders;
 pub use key::{HeaderEncoding, IdempotencyKey};
 pub(crate) use key::{of as idempotency_key, scoped_key};
 
@@ -69,6 +72,8 @@ pub struct ForwardSettings {
     pub header_encoding: Option<HeaderEncoding>,
     /// The form of the request and its answer.
     pub format: ForwardFormat,
+    /// Further headers of every request. Each value is `env:NAME` or `file:PATH`.
+    pub headers: BTreeMap<String, String>,
     /// Whether `idempotency_key` is written, so that an edition does not replace it.
     has_written_key: bool,
 }
@@ -100,6 +105,8 @@ struct WrittenForward {
     header_encoding: Option<HeaderEncoding>,
     #[serde(default)]
     format: ForwardFormat,
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
 }
 
 impl From<WrittenForward> for ForwardSettings {
@@ -113,6 +120,7 @@ impl From<WrittenForward> for ForwardSettings {
             idempotency_key: written.idempotency_key.unwrap_or_default(),
             header_encoding: written.header_encoding,
             format: written.format,
+            headers: written.headers,
             has_written_key: written.idempotency_key.is_some(),
         };
         // No release had this format, so no file relies on the older defaults.
@@ -146,6 +154,7 @@ impl From<ForwardConfig> for ForwardSettings {
             idempotency_key: IdempotencyKey::default(),
             header_encoding: None,
             format: ForwardFormat::Plain,
+            headers: BTreeMap::new(),
             has_written_key: false,
         }
     }
@@ -187,6 +196,7 @@ pub struct Forward {
     pub allow_private: bool,
     pub(crate) final_answers: FinalAnswers,
     pub(crate) header_encoding: HeaderEncoding,
+    pub(crate) headers: FixedHeaders,
     protocol: Protocol,
 }
 
@@ -229,7 +239,11 @@ impl fmt::Debug for dyn Forwarder {
 
 impl Forward {
     /// Validates the settings. The caller prefixes the error with their configuration path.
-    pub(crate) fn build(config: &ForwardSettings, secret: Vec<u8>) -> Result<Self, String> {
+    pub(crate) fn build(
+        config: &ForwardSettings,
+        secret: Vec<u8>,
+        headers: FixedHeaders,
+    ) -> Result<Self, String> {
         let timeout = check_target(&config.url, config.timeout)?;
         if let Some(status) = config
             .final_statuses
@@ -262,6 +276,7 @@ impl Forward {
                 .clone()
                 .map_or(FinalAnswers::ClientErrors, FinalAnswers::Listed),
             header_encoding: config.header_encoding.unwrap_or_default(),
+            headers,
             protocol,
         })
     }

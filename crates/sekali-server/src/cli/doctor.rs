@@ -158,6 +158,12 @@ async fn run_checks(
         report(check_redis(lock, &config).await?);
     }
     for destination in &config.destination {
+        if let Err(error) = destination.check_headers(&config) {
+            report(failed(
+                chain(&error),
+                "correct the header; `sekali destinations test ID` then sends a request with it",
+            ));
+        }
         if let Some(address) = destination.address(&config) {
             report(check_connection(&format!("destination {}", destination.id), &address).await);
         }

@@ -1,6 +1,6 @@
 //! The `[[destination]]` tables, and the destinations built from them. [`target`] has what depends on the kind.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +68,7 @@ pub(crate) struct DestinationConfig {
     replicas: Option<u16>,
     ca_file: Option<PathBuf>,
     header_encoding: Option<HeaderEncoding>,
+    headers: Option<BTreeMap<String, String>>,
     #[serde(default)]
     allow_private: bool,
     path: Option<PathBuf>,
@@ -77,6 +78,15 @@ impl DestinationConfig {
     /// Returns the destination's host and port, if it has a URL.
     pub(crate) fn address(&self, config: &Config) -> Option<String> {
         self.target().ok()?.address(&config.resolver)
+    }
+
+    /// Fails if its fixed headers cannot be read.
+    pub(crate) fn check_headers(&self, config: &Config) -> Result<()> {
+        if let Ok(Target::App(http) | Target::Http(http)) = self.target() {
+            http.headers(&config.resolver)
+                .map_err(|invalid| self.error(invalid))?;
+        }
+        Ok(())
     }
 
     /// Returns whether it sends headers over HTTP, and does not say how to encode them.
@@ -124,6 +134,7 @@ impl DestinationConfig {
             replicas,
             ca_file,
             header_encoding,
+            headers,
             allow_private,
             path,
         } = self;
@@ -138,6 +149,7 @@ impl DestinationConfig {
             ("replicas", replicas.is_some()),
             ("ca_file", ca_file.is_some()),
             ("header_encoding", header_encoding.is_some()),
+            ("headers", headers.is_some()),
             ("allow_private", *allow_private),
             ("path", path.is_some()),
         ];

@@ -1,4 +1,5 @@
 //! Secrets are loaded strictly and never revealed.
 
+mod headers;
 mod leaks;
 mod loading;

@@ -125,7 +125,7 @@ fn foreign(status: u16) -> Failure {
         ),
         _ => (
             Reason::DestinationUnavailable,
-            "check that url is the handlers' route, that the application allows its host, and that no login, redirect or CSRF check comes first",
+            "check that url is the handlers' route, that the application allows its host, and that no login, redirect or CSRF check comes first; the key `headers` can send a login's token",
         ),
     };
     failure(

@@ -8,7 +8,7 @@ use sekali_model::event::StoredAnswer;
 
 use super::{Answer, Message, Publisher, Sending};
 use crate::sources::forward::{
-    Forward, ForwardConfig, Forwarder, HeaderEncoding, describe_refusal, retry_after,
+    FixedHeaders, Forward, ForwardConfig, Forwarder, HeaderEncoding, describe_refusal, retry_after,
 };
 
 /// Statuses that refuse a message permanently: Gone and Content Too Large.
@@ -31,7 +31,7 @@ impl Endpoint {
         forwarder: Arc<dyn Forwarder>,
         clock: Clock,
     ) -> Result<Self> {
-        let forward = Forward::build(&config.clone().into(), secret);
+        let forward = Forward::build(&config.clone().into(), secret, FixedHeaders::default());
         Ok(Self {
             forward: forward.map_err(|problem| Error::config("destination", problem))?,
             forwarder,

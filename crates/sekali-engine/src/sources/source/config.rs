@@ -25,7 +25,7 @@ use super::api::{ApiSettings, ReconcileSettings};
 use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 use crate::sources::effect::{Effect, EffectDefinition};
-use crate::sources::forward::{Forward, ForwardSettings};
+use crate::sources::forward::{FixedHeaders, Forward, ForwardSettings};
 use crate::sources::mapping::{Mapping, Rules};
 
 /// Validates an effect under an edition.
@@ -403,7 +403,9 @@ impl<E> SourceDefinition<E> {
         }
         let secret =
             resolve(&forward.secret).map_err(|problem| self.error("forward.secret", problem))?;
-        Forward::build(forward, secret)
+        let headers = FixedHeaders::read(&forward.headers, resolve)
+            .map_err(|problem| self.error("forward.headers", problem))?;
+        Forward::build(forward, secret, headers)
             .map(Some)
             .map_err(|problem| self.error("forward", problem))
     }

@@ -3,13 +3,14 @@
 //! To add a kind, write its publisher in `crate::destination` and add a variant to [`DestinationKind`]. The compiler
 //! then asks for the rest. A new key also needs a field in [`DestinationConfig`].
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Error;
 use sekali_engine::receive::Applications;
-use sekali_engine::sources::forward::{ForwardConfig, Forwarder, HeaderEncoding};
+use sekali_engine::sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
 use sekali_engine::sources::outbox::{Destination, Endpoint, Handlers, Publisher};
 use sekali_engine::sources::source::Span;
 use sekali_model::clock::Clock;
@@ -68,6 +69,8 @@ pub(super) struct HttpConfig {
     secret: Option<String>,
     /// How values are written into the headers of a request.
     pub(super) header_encoding: Option<HeaderEncoding>,
+    /// Further headers of every request. Each value is `env:NAME` or `file:PATH`.
+    headers: BTreeMap<String, String>,
     /// Whether the URL's host may resolve to a private address.
     allow_private: bool,
 }
@@ -238,8 +241,14 @@ impl HttpConfig {
             connection: Connection::take(keys, "https", (80, 443)),
             secret: keys.secret.take(),
             header_encoding: None,
+            headers: keys.headers.take().unwrap_or_default(),
             allow_private: std::mem::take(&mut keys.allow_private),
         }
+    }
+
+    pub(super) fn headers(&self, resolver: &Resolver) -> Result<FixedHeaders, Invalid> {
+        FixedHeaders::read(&self.headers, |reference| resolver.secret(reference))
+            .map_err(|problem| Invalid::new("headers", problem))
     }
 
     /// Builds the destination. `publisher` gets the settings, the secret and the HTTP client.
@@ -257,6 +266,7 @@ impl HttpConfig {
             ),
             None => forwarder.clone(),
         };
+        let forwarder = self.headers(resolver)?.added_to(forwarder);
         let url = self.connection.url(resolver)?;
         let reference = self
             .secret

@@ -1,0 +1,134 @@
+//! The fixed headers of a forward or a destination, with which requests pass a login in front of the application.
+//!
+//! Their values are secrets. They are added just before a request is sent, so they are never stored or signed.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use sekali_model::event::StoredAnswer;
+
+use super::{Call, Calling, Forwarder};
+
+/// The headers that Sekali or HTTP itself sets.
+const RESERVED: &[&str] = &[
+    "connection",
+    "content-encoding",
+    "content-length",
+    "content-type",
+    "expect",
+    "host",
+    "idempotency-key",
+    "sekali-signature",
+    "traceparent",
+    "transfer-encoding",
+    "upgrade",
+    "user-agent",
+    "webhook-id",
+    "webhook-signature",
+    "webhook-timestamp",
+];
+/// A shorter value, such as `true`, occurs in answers by chance, and hiding it would garble them.
+const MIN_HIDDEN_BYTES: usize = 8;
+
+/// Headers that every request to one application gets. `Debug` shows only their names.
+#[derive(Clone, Debug, Default)]
+pub struct FixedHeaders(Arc<HeaderMap>);
+
+impl FixedHeaders {
+    /// Validates the names, and reads each value with `resolve`.
+    pub fn read(
+        written: &BTreeMap<String, String>,
+        resolve: impl Fn(&str) -> Result<Vec<u8>, String>,
+    ) -> Result<Self, String> {
+        let mut headers = HeaderMap::new();
+        for (name, reference) in written {
+            // A whole header may have been pasted as the name, so the error does not quote it.
+            let header: HeaderName = name
+                .parse()
+                .map_err(|_| "a name is invalid; write { Authorization = \"env:NAME\" }")?;
+            if RESERVED.contains(&header.as_str()) || header.as_str().starts_with("x-sekali-") {
+                return Err(format!("{name} is set by Sekali, and cannot be replaced"));
+            }
+            let value = resolve(reference)
+                .and_then(|bytes| secret_value(&bytes))
+                .map_err(|problem| format!("{name}: {problem}"))?;
+            if headers.insert(header, value).is_some() {
+                return Err(format!("{name} is written twice"));
+            }
+        }
+        Ok(Self(Arc::new(headers)))
+    }
+
+    /// Returns a forwarder that adds these headers. They replace a sender's stored headers of the same names.
+    pub fn added_to(&self, forwarder: Arc<dyn Forwarder>) -> Arc<dyn Forwarder> {
+        if self.0.is_empty() {
+            return forwarder;
+        }
+        Arc::new(WithHeaders {
+            headers: self.clone(),
+            forwarder,
+        })
+    }
+
+    /// Hides the values in an answer. Error pages quote them, and answers are logged, stored and passed to the sender.
+    fn hide_in(&self, mut answer: StoredAnswer) -> StoredAnswer {
+        let secrets = self.quotable();
+        let hide = |text: &str| {
+            secrets
+                .iter()
+                .fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
+        };
+        for (_, value) in &mut answer.headers {
+            *value = hide(value);
+        }
+        for chunk in std::mem::take(&mut answer.body).utf8_chunks() {
+            answer.body.extend(hide(chunk.valid()).bytes());
+            answer.body.extend(chunk.invalid());
+        }
+        answer
+    }
+
+    /// Lists the forms in which an answer may quote a value, longest first: whole, or only the token of `Bearer TOKEN` or
+    /// `cookie=TOKEN`, and with the slashes that PHP escapes in JSON.
+    fn quotable(&self) -> Vec<String> {
+        let values = self.0.values().filter_map(|value| value.to_str().ok());
+        let mut forms: Vec<String> = values
+            .flat_map(|value| value.split([' ', '=', ';']).skip(1).chain([value]))
+            .filter(|form| form.len() >= MIN_HIDDEN_BYTES)
+            .flat_map(|form| [form.to_owned(), form.replace('/', "\\/")])
+            .collect();
+        forms.sort_by_key(|form| Reverse(form.len()));
+        forms
+    }
+}
+
+fn secret_value(bytes: &[u8]) -> Result<HeaderValue, String> {
+    let bytes = bytes
+        .strip_prefix("\u{feff}".as_bytes())
+        .unwrap_or(bytes)
+        .trim_ascii();
+    if bytes.is_empty() {
+        return Err("its value is empty".into());
+    }
+    match HeaderValue::from_bytes(bytes) {
+        Ok(mut value) if bytes.is_ascii() => {
+            value.set_sensitive(true);
+            Ok(value)
+        }
+        _ => Err("its value must be one line of printable ASCII".into()),
+    }
+}
+
+struct WithHeaders {
+    headers: FixedHeaders,
+    forwarder: Arc<dyn Forwarder>,
+}
+
+impl Forwarder for WithHeaders {
+    fn call(&self, mut call: Call) -> Calling<'_> {
+        call.headers.extend(HeaderMap::clone(&self.headers.0));
+        Box::pin(async move { Ok(self.headers.hide_in(self.forwarder.call(call).await?)) })
+    }
+}
