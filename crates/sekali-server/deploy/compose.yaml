@@ -7,6 +7,8 @@ services:
     stop_grace_period: 30s
     ports:
       - "8686:8686"
+    # The name under which the container reaches an application or a database on this machine.
+    extra_hosts: ["host.docker.internal:host-gateway"]
     # Secrets, as NAME=value.
     env_file:
       - path: .env

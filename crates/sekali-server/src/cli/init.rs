@@ -11,7 +11,7 @@ use sekali_verify::Preset;
 use self::app::Framework;
 use self::sample::SamplePayload;
 use super::output;
-use crate::config::{Config, DEFAULT_FILE, TEMPLATE};
+use crate::config::{Config, DEFAULT_FILE, TEMPLATE, files};
 
 mod add;
 mod app;
@@ -19,6 +19,7 @@ mod catalogue;
 mod children;
 mod columns;
 mod deploy;
+mod edit;
 mod effects;
 mod environment;
 mod file;
@@ -26,6 +27,7 @@ mod names;
 mod new_table;
 mod object;
 mod plan;
+mod repeats;
 mod sample;
 mod states;
 mod store_schema;
@@ -33,6 +35,7 @@ mod trial;
 
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
+#[command(group = ArgGroup::new("target").args(["table", "app"]))]
 pub(crate) struct Init {
     /// File to create, or `-` for standard output [default: sekali.toml]
     path: Option<PathBuf>,
@@ -57,14 +60,14 @@ pub(crate) struct Init {
     /// Column that holds the provider's id [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
-    /// Add the effects for --table to an existing file, and change nothing else in it
-    #[arg(long, requires = "table", conflicts_with_all = ["docker", "systemd"])]
+    /// Add the effects for --table or --app to an existing file, and change nothing else in it
+    #[arg(long, requires = "target", conflicts_with_all = ["docker", "systemd"])]
     add: bool,
-    /// Source to add the table to [default: the only one, or the one with --preset]
+    /// Source to add the effects to [default: the only one, or the one with --preset]
     #[arg(long, value_name = "ID", requires = "add")]
     source: Option<String>,
     /// Send the events to handlers in your own application. Prints the handlers' file, and a new secret
-    #[arg(long, value_name = "FRAMEWORK", requires = "preset", conflicts_with_all = ["table", "sample", "object", "key", "add"])]
+    #[arg(long, value_name = "FRAMEWORK", requires = "payload", conflicts_with_all = ["sample", "object", "key"])]
     app: Option<Framework>,
     /// Also create a Dockerfile and a compose file
     #[arg(long)]
@@ -100,7 +103,7 @@ impl Init {
         } else {
             path.with_extension("sql")
         };
-        let generated = if self.is_bare() {
+        let mut generated = if self.is_bare() {
             file::GeneratedConfig::template(TEMPLATE)
         } else {
             file::generate(
@@ -109,6 +112,11 @@ impl Init {
             )
             .await?
         };
+        if self.docker {
+            generated.config = deploy::in_container(&generated.config);
+            generated.summary += &deploy::loopback_warning(&generated.config);
+            generated.next_steps += deploy::STEPS;
+        }
         if path.as_os_str() == "-" {
             output::line(generated.config.trim_end());
             if !generated.summary.is_empty() {
@@ -122,13 +130,8 @@ impl Init {
             }
             return Ok(super::DONE);
         }
-        let config = if self.docker {
-            deploy::in_container(&generated.config)
-        } else {
-            generated.config
-        };
         let setup = schema.file_name().filter(|_| generated.schema.is_some());
-        let mut files = vec![(path.clone(), config)];
+        let mut files = vec![(path.clone(), generated.config)];
         files.extend(self.deployment(&path, setup.map(Path::new))?);
         files.extend(generated.schema.map(|sql| (schema, sql)));
         write_all(&files)?;
@@ -148,13 +151,17 @@ impl Init {
         Ok(super::DONE)
     }
 
-    /// Returns the preset and the sample that describe the events.
-    fn payload(&self) -> anyhow::Result<(Option<&'static Preset>, Option<SamplePayload>)> {
+    fn find_preset(&self) -> anyhow::Result<Option<&'static Preset>> {
         let find = |name| {
             Preset::find(name)
                 .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))
         };
-        let preset = self.preset.as_deref().map(find).transpose()?;
+        self.preset.as_deref().map(find).transpose()
+    }
+
+    /// Returns the preset and the sample that describe the events.
+    fn payload(&self) -> anyhow::Result<(Option<&'static Preset>, Option<SamplePayload>)> {
+        let preset = self.find_preset()?;
         let sample = self
             .sample
             .as_deref()
@@ -190,7 +197,8 @@ impl Init {
         write_all(&missing)?;
         if self.docker {
             output::note(&format!(
-                "\nto run in a container, {} must set server.listen = \"{}\"",
+                "\n{}to run in a container, {} must set server.listen = \"{}\"",
+                deploy::loopback_warning(&files::read_to_string(path)?),
                 path.display(),
                 deploy::LISTEN
             ));
@@ -269,7 +277,7 @@ fn quoted(text: &str) -> String {
 fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         bail!(
-            "{} already exists and was not changed; `sekali init --add --table TABLE` adds to a config file, and `sekali init -` prints one to copy from",
+            "{} already exists and was not changed; `sekali init --add` with --table or --app adds to a config file, and `sekali init -` prints one to copy from",
             path.display()
         );
     }

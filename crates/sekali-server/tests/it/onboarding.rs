@@ -2,6 +2,7 @@
 
 use crate::support::{Server, Start};
 
+mod apps;
 mod guesses;
 mod init;
 mod input;

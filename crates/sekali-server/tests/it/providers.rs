@@ -14,6 +14,7 @@ mod corrections;
 mod explain;
 mod fixture;
 mod handshakes;
+mod init;
 mod keys;
 mod objects;
 mod pairs;

@@ -1,120 +1,209 @@
-//! `sekali init --add`: writes the effects for one more table into an existing file. Nothing else in it changes.
+//! `sekali init --add`: writes the effects for one more table, or for handlers, into an existing file. Nothing else in it changes.
 
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
 use sekali_engine::sources::source::SourceDefinition;
 use sekali_model::edition::Edition;
-use sekali_verify::Revision;
+use sekali_verify::{Preset, Revision};
 
+use super::app::{self, Framework};
+use super::edit::{self, UNUSUAL};
 use super::plan::InitPlan;
-use super::{Init, file, trial};
-use crate::cli::output;
+use super::{Init, deploy, file, trial};
+use crate::cli::{note_env_file, output};
 use crate::config::{Config, files};
 
-pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
-    let mut config = Config::load(Some(path))?;
-    config.store.allow_unsafe_durability = true;
-    if init.store.is_some() {
-        config.store.url.clone_from(&init.store);
-    }
-    let index = find_source(&init, &config)?;
-    let source = index.map(|index| &config.source[index]);
-    init.preset = init.preset.take().or_else(|| source?.preset.clone());
-    let table = init.table.as_deref().context("--add needs --table")?;
-    let effects = source.map_or(&[][..], |source| &source.effect);
-    if effects
-        .iter()
-        .filter_map(|effect| effect.table())
-        .any(|own| is_same_table(own, table))
-    {
-        output::note(&format!(
-            "{} already writes {table}, and was not changed",
-            path.display()
-        ));
-        return Ok(());
-    }
-    let (preset, sample) = init.payload()?;
-    let plan = InitPlan::new(&init, &config, preset, sample.as_ref()).await?;
-    if plan.schema.is_some() {
-        let hint = plan
-            .similar
-            .map_or("create it first".to_owned(), |similar| {
-                format!("did you mean {similar}?")
-            });
-        bail!("there is no such table: {table}; {hint}");
-    }
-    let before = files::read_to_string(path)?;
-    let (at, addition) = match (index, preset) {
-        (Some(index), _) => {
-            // A row must be written before the same event looks it up.
-            let is_needed = effects
-                .iter()
-                .flat_map(|effect| effect.looked_up())
-                .any(|other| is_same_table(other, table));
-            (
-                place_in_source(&before, index, is_needed).context(UNUSUAL)?,
-                plan.effects(),
-            )
-        }
-        (None, Some(preset)) => {
-            let mut source = file::source(&init, preset, &file::secret_name(preset.name));
-            if config.edition < Edition::Second {
-                source += &format!("revision = {}\n", Revision::NEWEST as u8);
-            }
-            (before.len(), source + &plan.effects())
-        }
-        (None, None) => bail!(
-            "{} has no source; name a provider with --preset",
-            path.display()
-        ),
-    };
-    let after = insert(&before, at, &addition);
-    let parsed = Config::parse(&after, &path.display().to_string()).context(UNUSUAL)?;
-    let count = |sources: &[SourceDefinition]| {
-        sources
-            .iter()
-            .enumerate()
-            .filter(|(own, _)| Some(*own) != index)
-            .map(|(_, source)| source.effect.len())
-            .collect::<Vec<_>>()
-    };
-    ensure!(
-        count(&parsed.source).starts_with(&count(&config.source)),
-        UNUSUAL
-    );
-    grow(path, before.len(), &after)
-        .with_context(|| format!("could not write {}", path.display()))?;
-    output::note(&format!(
-        "{} was changed\n\n{}next: sekali check --strict{}",
-        path.display(),
-        plan.summary(sample.as_ref())
-            + &init
-                .environment
-                .unwrap_or_default()
-                .summary(preset.filter(|_| index.is_none())),
-        trial::next_step(&init, path, &plan)
-            .await
-            .unwrap_or_default()
-    ));
-    Ok(())
+/// A config file that is being extended.
+struct Draft {
+    /// The file as it is on disk.
+    config: Config,
+    stored_len: usize,
+    text: String,
+    /// The index of the source that gets the effects.
+    index: usize,
+    /// That source's preset, if the file did not have the source.
+    added: Option<&'static Preset>,
 }
 
-const UNUSUAL: &str = "the file was not changed, because its sources and effects are not written as [[source]] and [[source.effect]]; \
-    `sekali init --preset NAME --table TABLE -` prints effects to copy";
-
-/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
-/// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
-fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
-    let file = std::fs::File::options().write(true).open(path)?;
-    let (start, end) = text.as_bytes().split_at(old_len);
-    if let Err(error) = file.write_all_at(end, old_len as u64) {
-        file.set_len(old_len as u64)?;
-        return Err(error);
+pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
+    let draft = Draft::open(&init, path)?;
+    init.preset = init
+        .preset
+        .or_else(|| draft.existing_source()?.preset.clone());
+    match init.app {
+        Some(framework) => draft.add_app(&init, framework),
+        None => draft.add_table(&init).await,
     }
-    file.write_all_at(start, 0)
+}
+
+impl Draft {
+    /// Reads the file, and appends the source if it is missing.
+    fn open(init: &Init, path: &Path) -> anyhow::Result<Self> {
+        let mut config = Config::load(Some(path)).inspect(note_env_file)?;
+        config.store.allow_unsafe_durability = true;
+        if init.store.is_some() {
+            config.store.url.clone_from(&init.store);
+        }
+        let text = files::read_to_string(path)?;
+        let mut draft = Self {
+            index: find_source(init, &config)?.unwrap_or(config.source.len()),
+            stored_len: text.len(),
+            added: None,
+            text,
+            config,
+        };
+        if draft.existing_source().is_none() {
+            draft.add_source(init)?;
+        }
+        Ok(draft)
+    }
+
+    fn existing_source(&self) -> Option<&SourceDefinition> {
+        self.config.source.get(self.index)
+    }
+
+    fn add_source(&mut self, init: &Init) -> anyhow::Result<()> {
+        let path = self.config.path().display();
+        let preset = init
+            .find_preset()?
+            .with_context(|| format!("{path} has no source; name a provider with --preset"))?;
+        let id = preset.name;
+        ensure!(
+            self.config.source.iter().all(|source| source.id != id),
+            "{path} has a source {id} without this preset; add to it with --source {id}"
+        );
+        let mut source = file::source(init, preset, &file::secret_name(id));
+        if self.config.edition < Edition::Second {
+            source += &format!("revision = {}\n", Revision::NEWEST as u8);
+        }
+        self.text = edit::append(&self.text, &source);
+        self.added = Some(preset);
+        Ok(())
+    }
+
+    async fn add_table(mut self, init: &Init) -> anyhow::Result<()> {
+        let table = init
+            .table
+            .as_deref()
+            .context("--add needs --table or --app")?;
+        let effects = self
+            .existing_source()
+            .map_or(&[][..], |source| &source.effect);
+        if effects
+            .iter()
+            .filter_map(|effect| effect.table())
+            .any(|own| is_same_table(own, table))
+        {
+            self.note(&format!("already writes {table}, and was not changed"));
+            return Ok(());
+        }
+        let (preset, sample) = init.payload()?;
+        let plan = InitPlan::new(init, &self.config, preset, sample.as_ref()).await?;
+        if plan.schema.is_some() {
+            let hint = plan
+                .similar
+                .map_or("create it first".to_owned(), |similar| {
+                    format!("did you mean {similar}?")
+                });
+            bail!("there is no such table: {table}; {hint}");
+        }
+        // A row must be written before the same event looks it up.
+        let is_needed = effects
+            .iter()
+            .flat_map(|effect| effect.looked_up())
+            .any(|other| is_same_table(other, table));
+        self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
+            .context(UNUSUAL)?;
+        self.save()?;
+        let test = trial::next_step(init, self.config.path(), &plan).await;
+        self.note(&format!(
+            "was changed\n\n{}{}{}",
+            plan.summary(sample.as_ref()),
+            self.next_steps(init, ""),
+            test.unwrap_or_default()
+        ));
+        Ok(())
+    }
+
+    fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
+        let id = self
+            .existing_source()
+            .map_or(init.source_id(), |source| &source.id)
+            .to_owned();
+        self.config.ignore_environments();
+        if self
+            .config
+            .sources_without_secrets()?
+            .get(&id)
+            .is_some_and(|source| source.feeds_app())
+        {
+            self.note(&format!(
+                "already sends {id} to handlers, and was not changed"
+            ));
+            return Ok(());
+        }
+        let existing = find_app(&self.config)?;
+        let mut summary = app::add_effect(
+            &mut self.text,
+            self.index,
+            existing.unwrap_or(app::DESTINATION),
+        )?;
+        let (handlers, steps) = if existing.is_some() {
+            let steps = "  # add these handlers to those that you have, and deploy them first; the application's secret stays\n";
+            (framework.further_handlers(&id), steps.to_owned())
+        } else {
+            self.text = edit::append(&self.text, &framework.destination(false));
+            if self
+                .config
+                .listen()
+                .is_ok_and(|address| address.ip().is_unspecified())
+            {
+                summary += &deploy::loopback_warning(&self.text);
+            }
+            (framework.handlers(&id), framework.steps(false)?)
+        };
+        self.save()?;
+        output::line(handlers.trim_end());
+        self.note(&format!(
+            "was changed\n\n{summary}{}",
+            self.next_steps(init, &steps)
+        ));
+        Ok(())
+    }
+
+    /// Writes the file if it is valid, and no other source has gained an effect.
+    fn save(&self) -> anyhow::Result<()> {
+        let path = self.config.path();
+        let parsed = Config::parse(&self.text, path).context(UNUSUAL)?;
+        let mut sources = self.config.source.iter().zip(&parsed.source).enumerate();
+        ensure!(
+            sources
+                .all(|(index, (old, new))| index == self.index
+                    || old.effect.len() == new.effect.len()),
+            UNUSUAL
+        );
+        edit::grow(path, self.stored_len, &self.text)
+            .with_context(|| format!("could not write {}", path.display()))
+    }
+
+    fn next_steps(&self, init: &Init, app_steps: &str) -> String {
+        let Some(preset) = self.added else {
+            return format!("next:\n{app_steps}  sekali check --strict");
+        };
+        init.environment.unwrap_or_default().summary(self.added)
+            + &file::next_steps(
+                preset.name,
+                self.added,
+                &file::secret_name(preset.name),
+                app_steps,
+            )
+    }
+
+    fn note(&self, about_file: &str) {
+        output::note(&format!("{} {about_file}", self.config.path().display()));
+    }
 }
 
 /// Returns the index of the source to add to, or `None` if the file needs a new one.
@@ -142,48 +231,21 @@ fn find_source(init: &Init, config: &Config) -> anyhow::Result<Option<usize>> {
     }
 }
 
-/// Returns the offset after the last setting of a source, or after the last one before its first effect.
-fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
-    let (mut sources, mut offset, mut end) = (0, 0, None);
-    for line in text.split_inclusive('\n') {
-        offset += line.len();
-        let code: String = line
-            .split('#')
-            .next()?
-            .chars()
-            .filter(|character| !character.is_whitespace() && *character != '\u{feff}')
-            .collect();
-        let name = code.trim_matches(['[', ']']);
-        let is_header = code.starts_with('[')
-            && code.ends_with(']')
-            && name
-                .chars()
-                .all(|character| character.is_ascii_alphabetic() || "._".contains(character));
-        let is_inside = sources == index + 1;
-        if is_inside
-            && is_header
-            && (!name.starts_with("source.") || (is_first && name == "source.effect"))
-        {
-            break;
+/// Returns the id of the application's destination, or `None` if the file needs a new one.
+fn find_app(config: &Config) -> anyhow::Result<Option<&str>> {
+    let (apps, others): (Vec<&str>, Vec<&str>) = config
+        .destination
+        .iter()
+        .map(|to| &*to.id)
+        .partition(|id| config.is_app(id));
+    let obstacle = match apps[..] {
+        [] if others.contains(&app::DESTINATION) => {
+            format!("its destination {} is of another kind", app::DESTINATION)
         }
-        sources += usize::from(code == "[[source]]");
-        // A comment belongs to the setting above it, unless an empty line parts them.
-        let is_attached = end == Some(offset - line.len()) && !line.trim().is_empty();
-        if sources == index + 1 && (!code.is_empty() || is_attached) {
-            end = Some(offset);
-        }
-    }
-    end
-}
-
-/// Inserts lines, with the file's own line endings.
-fn insert(text: &str, at: usize, lines: &str) -> String {
-    let (head, tail) = text.split_at(at);
-    let lines = format!("{}{lines}", if head.ends_with('\n') { "" } else { "\n" });
-    let lines = if text.contains("\r\n") {
-        lines.replace('\n', "\r\n")
-    } else {
-        lines
+        [] | [_] => return Ok(apps.first().copied()),
+        _ => format!("it has several applications: {}", apps.join(", ")),
     };
-    format!("{head}{lines}{tail}")
+    bail!(
+        "the file was not changed, because {obstacle}; `sekali init - --preset NAME --app FRAMEWORK` prints settings to copy"
+    )
 }

@@ -2,8 +2,19 @@
 //!
 //! The handlers' files are in `app/`. In them, `SOURCE`, `EACH` and `LATEST` stand for the source and for event types.
 
+use anyhow::Context as _;
 use clap::ValueEnum;
+use sekali_engine::sources::source::Source;
 use sekali_ops::tokens::new_secret;
+
+use super::deploy::HOST;
+use super::edit::{self, UNUSUAL};
+use super::quoted;
+use super::repeats::Repeats;
+use crate::config::{Config, DEFAULT_FILE};
+
+/// The id of the destination that `init` writes.
+pub(super) const DESTINATION: &str = "app";
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum Framework {
@@ -85,37 +96,91 @@ impl Framework {
         }
     }
 
-    /// Returns the end of the config file, which follows its source.
-    pub(super) fn config(self) -> String {
+    /// Returns the `[[destination]]` table for the framework's development server.
+    pub(super) fn destination(self, in_container: bool) -> String {
+        let url = self.starter().url;
+        let address = if in_container {
+            format!(
+                "url = \"{}\"     # the machine that runs the container; or the name of another service\nallow_private = true",
+                url.replace("127.0.0.1", HOST)
+            )
+        } else {
+            format!("url = \"{url}\"")
+        };
         format!(
-            "\n# Every event goes to your handlers, which choose their types. `when = [\"…\"]` would send only some.\n\
-             [[source.effect]]\nkind = \"message\"\nto = \"app\"\n\n\
-             [[destination]]\nid = \"app\"     # never change it: the application's receipts depend on it\nkind = \"app\"\n\
-             url = \"{}\"\nsecret = \"env:SEKALI_APP_SECRET\"\n",
-            self.starter().url
+            "\n[[destination]]\nid = \"{DESTINATION}\"     # never change it: the application's receipts depend on it\nkind = \"app\"\n\
+             {address}\nsecret = \"env:SEKALI_APP_SECRET\"\n"
         )
     }
 
+    /// Returns only the handlers, for a file that has those of another source. Their names differ from the first ones.
+    pub(super) fn further_handlers(self, source: &str) -> String {
+        let suffix = source.replace(['-', '.'], "_");
+        let paragraphs = self.starter().handlers.split_inclusive("\n\n");
+        let mut handlers: String = paragraphs.filter(|text| text.contains("SOURCE")).collect();
+        for name in ["count", "keep_state", "keepState", "notify"] {
+            handlers = handlers.replace(name, &format!("{name}_{suffix}"));
+        }
+        for_source(&handlers, source)
+    }
+
     pub(super) fn handlers(self, source: &str) -> String {
-        let (each, latest) = match source {
-            "stripe" => ("checkout.session.completed", "customer.subscription.*"),
-            _ => ("*", "a-type-of-your-choice.*"),
-        };
-        self.starter()
-            .handlers
-            .replace("EACH", each)
-            .replace("LATEST", latest)
-            .replace("SOURCE", source)
+        for_source(self.starter().handlers, source)
     }
 
     /// Lists what to do in the application, with a new secret.
-    pub(super) fn steps(self) -> anyhow::Result<String> {
+    pub(super) fn steps(self, in_container: bool) -> anyhow::Result<String> {
         let Starter { install, steps, .. } = self.starter();
+        let listening = if in_container {
+            format!(
+                " on 0.0.0.0, which the container can reach, and let it accept the host name {HOST}"
+            )
+        } else {
+            ", at the url in the config file".to_owned()
+        };
         let lines = format!(
-            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}\n# start your application, at the url in the config file\nsekali destinations test app     # is the url right, and the secret?",
+            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}\n# start your application{listening}\nsekali destinations test app     # is the url right, and the secret?",
             // The prefix marks the console's tokens.
             new_secret()?.trim_start_matches("sek_")
         );
         Ok(lines.lines().map(|line| format!("  {line}\n")).collect())
     }
+}
+
+/// Adds the effect that sends the events of the source at `index` to the handlers. Returns what the user has to know of it.
+pub(super) fn add_effect(
+    text: &mut String,
+    index: usize,
+    destination: &str,
+) -> anyhow::Result<String> {
+    let mut effect = format!(
+        "\n# Every event goes to your handlers, which choose their types. `when = [\"…\"]` would send only some.\n\
+         [[source.effect]]\nkind = \"message\"\nto = {}\n",
+        quoted(destination)
+    );
+    let mut source = Config::parse(text, DEFAULT_FILE)
+        .context(UNUSUAL)?
+        .source
+        .swap_remove(index);
+    // Their variables may be unset.
+    source.public_url = None;
+    source.forward = None;
+    let repeats = Repeats::of(&Source::without_secrets(source)?);
+    if let Some(repeats) = &repeats {
+        effect += &repeats.keys();
+        *text = edit::accept(text, &repeats.accepted()).context(UNUSUAL)?;
+    }
+    *text = edit::add_effects(text, index, false, &effect).context(UNUSUAL)?;
+    Ok(repeats.as_ref().map(Repeats::summary).unwrap_or_default())
+}
+
+fn for_source(handlers: &str, source: &str) -> String {
+    let (each, latest) = match source {
+        "stripe" => ("checkout.session.completed", "customer.subscription.*"),
+        _ => ("*", "a-type-of-your-choice.*"),
+    };
+    handlers
+        .replace("EACH", each)
+        .replace("LATEST", latest)
+        .replace("SOURCE", source)
 }

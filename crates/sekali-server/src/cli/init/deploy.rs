@@ -11,6 +11,27 @@ const COMPOSE: &str = include_str!("../../../deploy/compose.yaml");
 /// Binds all interfaces, because a container's loopback is unreachable from outside.
 pub(super) const LISTEN: &str = "0.0.0.0:8686";
 
+/// The machine that runs the container. The compose file declares this name.
+pub(super) const HOST: &str = "host.docker.internal";
+
+pub(super) const STEPS: &str = "\n\nfor the container, write those variables into .env, and start it with `docker compose up --build`;\n\
+    run other commands in it, as in `docker compose run --rm sekali check --strict`";
+
+/// Warns of the URLs in a config file that a container would send to itself. It names only lines, since a URL may have a password.
+pub(super) fn loopback_warning(config: &str) -> String {
+    let is_loopback = |line: &str| {
+        let setting = line.split('#').next().unwrap_or_default();
+        setting.contains("://")
+            && ["127.0.0.1", "localhost", "[::1]"]
+                .iter()
+                .any(|host| setting.contains(host))
+    };
+    config.lines().zip(1..).filter(|(line, _)| is_loopback(line)).map(|(_, number)| format!(
+        "warning: in a container, the url in line {number} leads to the container itself; there, write {HOST} as its host, \
+         and allow_private = true if it is an application\n"
+    )).collect()
+}
+
 /// Sets `server.listen` to [`LISTEN`] in the text of a config file.
 pub(super) fn in_container(config: &str) -> String {
     let listen = format!(

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use sekali_verify::{Preset, Scheme};
 
-use super::app::Framework;
+use super::app;
 use super::plan::InitPlan;
 use super::{Init, quoted};
 use crate::config::Config;
@@ -80,17 +80,24 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         config += &sample.map(&plan.object);
     }
     config += &match (init.app, &plan) {
-        (Some(framework), _) => framework.config(),
+        (Some(framework), _) => framework.destination(init.docker),
         (None, Some(plan)) => plan.effects(),
         (None, None) => EXAMPLE.to_owned(),
     };
-    let app_steps = init.app.map(Framework::steps).transpose()?;
+    let app_summary = match init.app {
+        Some(_) => app::add_effect(&mut config, 0, app::DESTINATION)?,
+        None => String::new(),
+    };
+    let app_steps = init
+        .app
+        .map(|framework| framework.steps(init.docker))
+        .transpose()?;
     Ok(GeneratedConfig {
         config,
         summary: plan
             .as_ref()
             .map(|plan| plan.summary(sample.as_ref()))
-            .unwrap_or_default()
+            .unwrap_or(app_summary)
             + &init.environment.unwrap_or_default().summary(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
         handlers: init.app.map(|framework| framework.handlers(id)),
@@ -174,7 +181,12 @@ fn personal_fields(preset: &Preset) -> String {
     )
 }
 
-fn next_steps(id: &str, preset: Option<&Preset>, secret: &str, app_steps: &str) -> String {
+pub(super) fn next_steps(
+    id: &str,
+    preset: Option<&Preset>,
+    secret: &str,
+    app_steps: &str,
+) -> String {
     let first = match preset {
         Some(preset) if preset.schemes.iter().all(Scheme::has_outside_keys) => String::new(),
         Some(preset) => format!("  export {secret}=…            # {}\n", preset.secret),

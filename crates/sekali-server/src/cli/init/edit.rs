@@ -1,0 +1,107 @@
+//! Inserts into the text of a config file, and keeps its comments, layout and line endings.
+
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use toml::de::DeTable;
+
+use super::quoted;
+
+pub(super) const UNUSUAL: &str = "the file was not changed, because its tables are not written as [[source]], [[source.effect]], \
+    [[destination]] and [check]; `sekali init -` with --preset and without --add prints settings to copy";
+
+/// Replaces a file's text with a longer one. The new end is written first, so a full disk leaves the file as it was. A rename would
+/// lose its owner and links. The price is that a crash between the two writes leaves the old text with surplus lines at its end.
+pub(super) fn grow(path: &Path, old_len: usize, text: &str) -> std::io::Result<()> {
+    let file = std::fs::File::options().write(true).open(path)?;
+    let (start, end) = text.as_bytes().split_at(old_len);
+    if let Err(error) = file.write_all_at(end, old_len as u64) {
+        file.set_len(old_len as u64)?;
+        return Err(error);
+    }
+    file.write_all_at(start, 0)
+}
+
+/// Adds effects to the source at `index`, before its others or after them.
+pub(super) fn add_effects(
+    text: &str,
+    index: usize,
+    is_first: bool,
+    effects: &str,
+) -> Option<String> {
+    Some(insert(
+        text,
+        place_in_source(text, index, is_first)?,
+        effects,
+    ))
+}
+
+pub(super) fn append(text: &str, lines: &str) -> String {
+    insert(text, text.len(), lines)
+}
+
+/// Adds an entry to `check.accept`.
+pub(super) fn accept(text: &str, entry: &str) -> Option<String> {
+    let entry = quoted(entry);
+    let document = DeTable::parse(text).ok()?;
+    let Some(check) = document.get_ref().get("check") else {
+        return Some(append(text, &format!("\n[check]\naccept = [{entry}]\n")));
+    };
+    let Some(list) = check.get_ref().get("accept") else {
+        let start = check.span().start;
+        let header = text[start..].split_inclusive('\n').next()?;
+        return Some(insert(
+            text,
+            start + header.len(),
+            &format!("accept = [{entry}]\n"),
+        ));
+    };
+    let (head, tail) = text.split_at(list.span().start + "[".len());
+    Some(format!("{head}{entry}, {tail}"))
+}
+
+/// Returns the offset after the last setting of a source, or after the last one before its first effect.
+fn place_in_source(text: &str, index: usize, is_first: bool) -> Option<usize> {
+    let (mut sources, mut offset, mut end) = (0, 0, None);
+    for line in text.split_inclusive('\n') {
+        offset += line.len();
+        let code: String = line
+            .split('#')
+            .next()?
+            .chars()
+            .filter(|character| !character.is_whitespace() && *character != '\u{feff}')
+            .collect();
+        let name = code.trim_matches(['[', ']']);
+        let is_header = code.starts_with('[')
+            && code.ends_with(']')
+            && name
+                .chars()
+                .all(|character| character.is_ascii_alphabetic() || "._".contains(character));
+        let is_inside = sources == index + 1;
+        if is_inside
+            && is_header
+            && (!name.starts_with("source.") || (is_first && name == "source.effect"))
+        {
+            break;
+        }
+        sources += usize::from(code == "[[source]]");
+        // A comment belongs to the setting above it, unless an empty line parts them.
+        let is_attached = end == Some(offset - line.len()) && !line.trim().is_empty();
+        if sources == index + 1 && (!code.is_empty() || is_attached) {
+            end = Some(offset);
+        }
+    }
+    end
+}
+
+/// Inserts lines, with the file's own line endings.
+fn insert(text: &str, at: usize, lines: &str) -> String {
+    let (head, tail) = text.split_at(at);
+    let lines = format!("{}{lines}", if head.ends_with('\n') { "" } else { "\n" });
+    let lines = if text.contains("\r\n") {
+        lines.replace('\n', "\r\n")
+    } else {
+        lines
+    };
+    format!("{head}{lines}{tail}")
+}
