@@ -35,6 +35,8 @@ mod keys;
 mod listen;
 mod location;
 mod lock;
+#[cfg(test)]
+mod manual;
 mod metrics;
 mod reconcile;
 mod references;
@@ -70,7 +72,7 @@ use variables::OrVariable;
 /// The file that is read unless another is named.
 pub(crate) const DEFAULT_FILE: &str = "sekali.toml";
 
-/// The commented file that `sekali init` writes.
+/// The commented file that `sekali init` writes. The reference of keys is generated from it.
 pub(crate) const TEMPLATE: &str = include_str!("config.default.toml");
 
 /// The `[server]` table.
