@@ -3,12 +3,15 @@
 //! Statements use `?` placeholders and run through [`Conn`], so each is written only once. Bulk statements are
 //! described in [`super::rows`]. The methods are `async` for the networked databases. On SQLite they never yield, and
 //! run on the store's own thread.
+//!
+//! The drivers' futures are boxed. They are deeply nested, and the compiler would search them again for every
+//! transaction, to prove it `Send`.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::{Stream, TryStreamExt as _};
+use futures_util::{FutureExt as _, Stream, TryStreamExt as _};
 use sekali_model::clock::Clock;
 use sqlx::mysql::{MySqlArguments, MySqlRow};
 use sqlx::postgres::{PgArguments, PgRow};
@@ -205,23 +208,39 @@ impl Conn<'_> {
         values: &[Value<'_>],
         mut map: impl FnMut(&Row<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
+        let mut found = Vec::new();
+        let mut keep = |row: &Row<'_>| {
+            found.push(map(row)?);
+            Ok(())
+        };
+        self.visit_rows(sql, values, &mut keep).await?;
+        Ok(found)
+    }
+
+    /// Runs a query and passes on each row. It is not generic, so all queries share its code.
+    async fn visit_rows(
+        &mut self,
+        sql: &str,
+        values: &[Value<'_>],
+        visit: &mut (dyn FnMut(&Row<'_>) -> Result<(), DbError> + Send),
+    ) -> Result<(), DbError> {
         match self {
             Self::Sqlite { db, .. } => {
                 let mut statement = db.prepare_cached(sql)?;
                 let mut rows = statement.query(rusqlite::params_from_iter(values))?;
-                let mut found = Vec::new();
                 while let Some(row) = rows.next()? {
-                    found.push(map(&Row::Sqlite(row))?);
+                    visit(&Row::Sqlite(row))?;
                 }
-                Ok(found)
+                Ok(())
             }
             Self::Postgres { db, wire, .. } => {
                 let rows = wire.within(postgres::fetch(db, sql, values)).await?;
-                rows.iter().map(|row| map(&Row::Postgres(row, 0))).collect()
+                rows.iter()
+                    .try_for_each(|row| visit(&Row::Postgres(row, 0)))
             }
             Self::MySql { db, wire } => {
                 let rows = wire.within(mysql::fetch(db, sql, values)).await?;
-                rows.iter().map(|row| map(&Row::MySql(row, 0))).collect()
+                rows.iter().try_for_each(|row| visit(&Row::MySql(row, 0)))
             }
         }
     }
@@ -284,8 +303,8 @@ impl Conn<'_> {
     pub async fn script(&mut self, sql: &str) -> Result<(), DbError> {
         match self {
             Self::Sqlite { db, .. } => Ok(db.execute_batch(sql)?),
-            Self::Postgres { db, .. } => postgres::script(db, sql).await,
-            Self::MySql { db, .. } => mysql::script(db, sql).await,
+            Self::Postgres { db, .. } => postgres::script(db, sql).boxed().await,
+            Self::MySql { db, .. } => mysql::script(db, sql).boxed().await,
         }
     }
 
@@ -301,7 +320,7 @@ impl Conn<'_> {
         }
         self.script(sql).await?;
         match self {
-            Self::MySql { db, .. } => mysql::script(db, savepoint!()).await,
+            Self::MySql { db, .. } => mysql::script(db, savepoint!()).boxed().await,
             _ => Ok(()),
         }
     }
@@ -331,7 +350,7 @@ impl Conn<'_> {
         let Self::MySql { db, .. } = self else {
             return Ok(());
         };
-        match mysql::script(db, RENEW_SAVEPOINT).await {
+        match mysql::script(db, RENEW_SAVEPOINT).boxed().await {
             Err(error) if lacks_savepoint(&error) => Err(DbError::Committed),
             result => result,
         }
@@ -344,8 +363,8 @@ impl Conn<'_> {
                 db.prepare(sql)?;
                 Ok(())
             }
-            Self::Postgres { db, .. } => postgres::check(db, sql).await,
-            Self::MySql { db, .. } => mysql::check(db, sql).await,
+            Self::Postgres { db, .. } => postgres::check(db, sql).boxed().await,
+            Self::MySql { db, .. } => mysql::check(db, sql).boxed().await,
         }
     }
 

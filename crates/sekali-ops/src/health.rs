@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
@@ -113,8 +114,13 @@ pub struct Health {
 
 impl Health {
     /// Reads the problems, as if no alert were active.
-    pub async fn read_all(store: &Store, settings: &HealthSettings) -> Result<Self> {
-        Self::read(store, settings, &|_, _| false).await
+    ///
+    /// The future is boxed, because it is large and every page of the console awaits it.
+    pub fn read_all<'a>(
+        store: &'a Store,
+        settings: &'a HealthSettings,
+    ) -> BoxFuture<'a, Result<Self>> {
+        Box::pin(Self::read(store, settings, &|_, _| false))
     }
 
     /// Reads the problems. Some last longer once they have raised an alert, so that they do not flap.

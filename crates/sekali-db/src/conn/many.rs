@@ -2,6 +2,8 @@
 
 use std::collections::HashMap;
 
+use futures_util::FutureExt as _;
+
 use super::{Conn, NamedRow, ResultNames, Row, Value, mysql, postgres};
 use crate::error::DbError;
 use crate::rows::{BulkWrite, Insert, Native, Rows, Select};
@@ -31,8 +33,8 @@ impl Conn<'_> {
                 }
                 Ok(inserted_ids)
             }
-            Self::Postgres { db, .. } => postgres::insert_new(db, insert, key, rows).await,
-            Self::MySql { db, .. } => mysql::insert_new(db, insert, key, rows).await,
+            Self::Postgres { db, .. } => postgres::insert_new(db, insert, key, rows).boxed().await,
+            Self::MySql { db, .. } => mysql::insert_new(db, insert, key, rows).boxed().await,
         }
     }
 
@@ -53,13 +55,15 @@ impl Conn<'_> {
                 return Ok((changed, id));
             }
             Self::Postgres { db, .. } => {
-                let mut numbers = postgres::change_together(db, &all, Some(insert.id())).await?;
+                let mut numbers = postgres::change_together(db, &all, Some(insert.id()))
+                    .boxed()
+                    .await?;
                 let id = numbers.pop();
                 (numbers, id)
             }
             Self::MySql { db, .. } => {
                 let statements = all.into_iter().map(mysql::literal_change).collect();
-                let ended = mysql::run_several(db, statements).await?;
+                let ended = mysql::run_several(db, statements).boxed().await?;
                 let changed = ended.iter().map(|ended| ended.changed).collect();
                 (changed, ended.last().map(|ended| ended.first_id))
             }
@@ -83,7 +87,7 @@ impl Conn<'_> {
             return Err(DbError::OtherStore);
         };
         match wire.session.filter(|session| session.server.is_alone) {
-            Some(session) => mysql::commit_at_once(db, session, inserts).await,
+            Some(session) => mysql::commit_at_once(db, session, inserts).boxed().await,
             None => Ok(Vec::new()),
         }
     }
@@ -111,8 +115,8 @@ impl Conn<'_> {
                     .map(one)
                     .collect::<Result<Vec<u64>, DbError>>()?
             }
-            Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).await?,
-            Self::MySql { db, .. } => mysql::change_all(db, &non_empty).await?,
+            Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).boxed().await?,
+            Self::MySql { db, .. } => mysql::change_all(db, &non_empty).boxed().await?,
         };
         Ok(counts(changes, changed))
     }
@@ -128,7 +132,9 @@ impl Conn<'_> {
         match self {
             _ if rows.is_empty() => Ok(Vec::new()),
             Self::Postgres { db, .. } => {
-                let rows = postgres::fetch_all(db, native.text(), native.kinds(), rows).await?;
+                let rows = postgres::fetch_all(db, native.text(), native.kinds(), rows)
+                    .boxed()
+                    .await?;
                 let mut names = ResultNames::default();
                 rows.iter()
                     .map(|row| map(&names.of(&Row::Postgres(row, 0))?))
@@ -162,8 +168,9 @@ impl Conn<'_> {
                 Ok(found)
             }
             Self::Postgres { db, .. } => {
-                let results =
-                    postgres::fetch_all(db, &texts.postgres, select.kinds(), rows).await?;
+                let results = postgres::fetch_all(db, &texts.postgres, select.kinds(), rows)
+                    .boxed()
+                    .await?;
                 results
                     .iter()
                     .map(|row| {
@@ -174,11 +181,13 @@ impl Conn<'_> {
             }
             Self::MySql { db, .. } => {
                 let results = if select.is_by_row_on_mysql() {
-                    mysql::fetch_each(db, &texts.mysql, rows).await?
+                    mysql::fetch_each(db, &texts.mysql, rows).boxed().await?
                 } else if rows.len() == 1 {
-                    mysql::fetch_each(db, &select.single_row_mysql_sql(), rows).await?
+                    mysql::fetch_each(db, &select.single_row_mysql_sql(), rows)
+                        .boxed()
+                        .await?
                 } else {
-                    mysql::fetch_all(db, &texts.mysql, rows).await?
+                    mysql::fetch_all(db, &texts.mysql, rows).boxed().await?
                 };
                 results
                     .iter()

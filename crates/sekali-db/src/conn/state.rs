@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use sekali_model::clock::Clock;
 
 use crate::error::DbError;
@@ -47,17 +48,19 @@ impl<'c> ConnectionState<'c> {
     }
 
     /// Awaits a statement until the deadline. A timeout leaves the connection unusable.
-    pub(crate) async fn within<T>(
+    pub(crate) fn within<'a, T>(
         self,
-        answer: impl Future<Output = Result<T, DbError>> + Send,
-    ) -> Result<T, DbError> {
+        answer: impl Future<Output = Result<T, DbError>> + Send + 'a,
+    ) -> BoxFuture<'a, Result<T, DbError>> {
         let Some(deadline) = self.deadline else {
-            return answer.await;
+            return Box::pin(answer);
         };
-        let left = deadline.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left, answer).await {
-            Ok(answer) => answer,
-            Err(_) => Err(DbError::TooSlow(left)),
-        }
+        Box::pin(async move {
+            let left = deadline.saturating_duration_since(Instant::now());
+            match tokio::time::timeout(left, answer).await {
+                Ok(answer) => answer,
+                Err(_) => Err(DbError::TooSlow(left)),
+            }
+        })
     }
 }
