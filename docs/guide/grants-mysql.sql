@@ -1,5 +1,5 @@
 -- Users for MySQL and MariaDB. Run this as an administrator in the receiver database after every `sekali migrate`.
--- docs/guide/database-roles.md explains each user. Restrict the hosts as far as you can.
+-- docs/run/database-roles.md explains each user. Restrict the hosts as far as you can.
 -- New users are locked until you run `alter user … identified by … account unlock`.
 
 create user if not exists sekali_receiver@'%' account lock;

@@ -1,5 +1,5 @@
 -- Roles for PostgreSQL. Run this as the database's owner, with CREATEROLE, after every `sekali migrate`.
--- docs/guide/database-roles.md explains each role. New roles have no password yet.
+-- docs/run/database-roles.md explains each role. New roles have no password yet.
 
 do $$
 begin

@@ -1,6 +1,6 @@
 //! Warnings: settings that can be used but carry a risk.
 //!
-//! To add one, give it a [`WarningCode`], a place in [`WarningCode::is_strict`] and a row in `docs/guide/warnings.md`.
+//! To add one, give it a [`WarningCode`], a place in [`WarningCode::is_strict`] and a row in `docs/reference/warnings.md`.
 //! A code never changes its meaning.
 
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Decides whether everything is all right. Alerts, the console, the gauge, `doctor` and `status` all ask here, so they agree.
 //!
 //! Everything comes from the database, so each node gives the same answer. To add a condition, add a [`ProblemKind`],
-//! find it in `receiver`, `queues` or `sources`, and list it in `docs/guide/status.md`.
+//! find it in `receiver`, `queues` or `sources`, and list it in `docs/reference/monitoring.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

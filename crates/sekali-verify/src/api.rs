@@ -1,4 +1,4 @@
-//! Describes the API with which a provider lists what it sent. `docs/guide/own-provider.md` explains the keys.
+//! Describes the API with which a provider lists what it sent. `docs/reference/own-provider.md` explains the keys.
 //!
 //! This is only data. The engine makes the requests. In a template, `{name}` is a setting or a bound of the time
 //! window, and `{/pointer}` is a value of the listed item.

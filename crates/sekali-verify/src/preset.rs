@@ -1,6 +1,6 @@
 //! The built-in providers, one TOML file each under `presets/`.
 //!
-//! Presets are data in the format of `docs/guide/own-provider.md`, and have no code of their own. A file fails to parse
+//! Presets are data in the format of `docs/reference/own-provider.md`, and have no code of their own. A file fails to parse
 //! if it omits a required field of [`Preset`], such as the test vectors.
 
 use std::collections::BTreeMap;

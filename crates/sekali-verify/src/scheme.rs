@@ -1,7 +1,7 @@
 //! The declarative format of signature schemes.
 //!
 //! A scheme lists the signed parts, the algorithm, and the locations of the signature and the timestamp. This module
-//! parses and validates schemes. It does not compute or compare signatures. `docs/guide/own-provider.md` describes the
+//! parses and validates schemes. It does not compute or compare signatures. `docs/reference/own-provider.md` describes the
 //! format for users.
 
 use std::sync::Arc;

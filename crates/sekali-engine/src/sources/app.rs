@@ -1,4 +1,4 @@
-//! The request to an application's handlers, and their answer. `docs/guide/app-protocol.md` specifies both.
+//! The request to an application's handlers, and their answer. `docs/reference/app-protocol.md` specifies both.
 //!
 //! A destination with `kind = "app"` and a forward with `format = "app"` use the same request. This module opens no
 //! connections, and does not decide the order: `apply::placement` does.

@@ -24,7 +24,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
         && matches!(store.write(MayOrderRows).await, Ok(false))
     {
         let message = "this role may not use webhook_origins, webhook_row_owners and webhook_entities.shared_at, so a late event of \
-            one entity can overwrite what another wrote, and each fails; run the grants in docs/guide/database-roles.md again";
+            one entity can overwrite what another wrote, and each fails; run the grants in docs/run/database-roles.md again";
         warnings.push(Warning::new(WarningCode::MissingGrant, message));
     }
     warnings.extend(
@@ -70,7 +70,7 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
         .filter(|(is_granted, _)| !is_granted)
         .map(|(_, lack)| {
             let message = format!(
-                "this role may not use {lack}; run the grants in docs/guide/database-roles.md again"
+                "this role may not use {lack}; run the grants in docs/run/database-roles.md again"
             );
             Warning::new(WarningCode::MissingGrant, message)
         })

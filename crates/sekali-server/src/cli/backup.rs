@@ -64,7 +64,7 @@ impl RestoreArgs {
         output::line(&format!(
             "next:\n  sekali token list            # tokens that were revoked since the backup work again\n  \
              sekali serve\n  sekali reconcile SOURCE --fill --since {since}    # or have the provider resend\n  \
-             repeat any erasure since the backup; docs/guide/backup.md has the details"
+             repeat any erasure since the backup; docs/run/backup.md has the details"
         ));
         Ok(DONE)
     }
@@ -74,7 +74,7 @@ fn sqlite_file(config: &ConfigArgs, tools: &str) -> anyhow::Result<PathBuf> {
     match config.load()?.database()? {
         Database::Sqlite(path) => Ok(path),
         server => bail!(
-            "{server} is not a SQLite file; use the database's own tools, such as {tools}, as in docs/guide/backup.md"
+            "{server} is not a SQLite file; use the database's own tools, such as {tools}, as in docs/run/backup.md"
         ),
     }
 }

@@ -121,7 +121,7 @@ async fn run_checks(
         report(check_signature(source));
     }
     for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-        report(warned(warning.to_string(), "see docs/guide/warnings.md"));
+        report(warned(warning.to_string(), "see docs/reference/warnings.md"));
     }
     check_secret_expiry(&config)
         .into_iter()
@@ -256,7 +256,7 @@ async fn check_database(store: &Store, config: &Config) -> Vec<DoctorFinding> {
         store
             .warnings()
             .iter()
-            .map(|warning| warned(warning.to_string(), "see docs/guide/warnings.md")),
+            .map(|warning| warned(warning.to_string(), "see docs/reference/warnings.md")),
     );
     if let Ok(database_ms) = store.read(ReadClock).await {
         let skew_ms = Clock::System.now_ms() - database_ms;
@@ -273,14 +273,14 @@ async fn check_database(store: &Store, config: &Config) -> Vec<DoctorFinding> {
         Ok(health) => findings.extend(verdict_findings(&health)),
         Err(error) => findings.push(failed(
             chain(&error),
-            "no event is applied while the queue cannot be read; see docs/guide/database-roles.md",
+            "no event is applied while the queue cannot be read; see docs/run/database-roles.md",
         )),
     }
     match store.read(ReadDatabaseWarnings).await {
         Ok(warnings) => findings.extend(warnings.into_iter().map(database_finding)),
         Err(error) => findings.push(warned(
             format!("could not read the database's settings: {}", chain(&error)),
-            "allow the database role to read them, or compare them with docs/guide/scale.md yourself",
+            "allow the database role to read them, or compare them with docs/reference/databases.md yourself",
         )),
     }
     findings
@@ -328,7 +328,7 @@ fn verdict_findings(health: &Health) -> Vec<DoctorFinding> {
     findings.extend(
         notes
             .into_iter()
-            .map(|note| warned(note, "see docs/guide/status.md")),
+            .map(|note| warned(note, "see docs/reference/monitoring.md")),
     );
     findings
 }
@@ -338,7 +338,7 @@ async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec
         Ok(found) => found
             .into_iter()
             .chain(row_order_warnings(store, sources).await),
-        Err(error) => return vec![warned(chain(&error), "see docs/guide/database-roles.md")],
+        Err(error) => return vec![warned(chain(&error), "see docs/run/database-roles.md")],
     };
     let open = found.filter(|warning| !config.check.accepts(warning));
     open.map(|warning| warned(warning.to_string(), advice(warning.code)))
@@ -368,7 +368,7 @@ fn advice(code: WarningCode) -> &'static str {
         WarningCode::ListCutShort => {
             "read the whole list from the provider's API, or write the rows from their own events"
         }
-        _ => "see docs/guide/warnings.md",
+        _ => "see docs/reference/warnings.md",
     }
 }
 

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Command;
 
-/// Each heading with its commands, as in `docs/guide/commands.md`. A test keeps the list complete.
+/// Each heading with its commands, as in `docs/reference/commands.md`. A test keeps the list complete.
 const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Set up",

@@ -1,4 +1,4 @@
-//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as `docs/providers.md`.
+//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as `docs/reference/providers.md`.
 
 use std::fmt::Write as _;
 
@@ -185,15 +185,15 @@ fn list_of(list: &[ValueSource]) -> String {
     texts.join(", ")
 }
 
-/// Generates `docs/providers.md`.
+/// Generates `docs/reference/providers.md`.
 fn page() -> String {
     let mut text = String::from(concat!(
         "# Providers\n\n",
         "This page is generated from the preset files by `sekali providers --markdown`; a test keeps it current. Items marked\n",
         "*unconfirmed* come from general knowledge and were not checked against a reference. Check them before you rely on them.\n\n",
         "`preset = \"NAME\"` in a `[[source]]` applies the settings below. Keys set in the source override them. The format is\n",
-        "described in [Describe a provider](guide/own-provider.md). Some event types use different entities and times from those\n",
-        "listed here; the `[[rule]]` tables in [the preset's file](../crates/sekali-verify/src/presets) name them.\n\n",
+        "described in [Describe a provider](own-provider.md). Some event types use different entities and times from those\n",
+        "listed here; the `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name them.\n\n",
         "| preset | provider | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- |\n",
     ));
     for preset in Preset::all() {
@@ -395,11 +395,11 @@ fn code(list: &str) -> String {
 mod tests {
     #[test]
     fn the_docs_page_is_up_to_date() {
-        let file = include_str!("../../../../docs/providers.md");
+        let file = include_str!("../../../../docs/reference/providers.md");
         assert_eq!(
             super::page().trim_end(),
             file.trim_end(),
-            "run `sekali providers --markdown > docs/providers.md`"
+            "run `sekali providers --markdown > docs/reference/providers.md`"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! Compares `docs/guide/commands.md` with the parser.
+//! Compares `docs/reference/commands.md` with the parser.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ fn line<'o>(path: &str, options: impl Iterator<Item = &'o str>) -> String {
 
 #[test]
 fn every_command_is_listed_with_its_options() {
-    let listed: BTreeSet<String> = include_str!("../../../../docs/guide/commands.md")
+    let listed: BTreeSet<String> = include_str!("../../../../docs/reference/commands.md")
         .lines()
         .filter_map(|row| row.strip_prefix("| `sekali "))
         .map(|row| {

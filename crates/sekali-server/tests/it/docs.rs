@@ -1,19 +1,31 @@
-//! Compares the reference pages with the program, and follows the links of all pages. `guide` runs the walkthroughs.
+//! Compares the reference pages with the program. `links` follows all links, and `guide` runs the walkthroughs.
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
 
 use sekali_model::reason::Reason;
 
 use crate::forwarded::APPLICATION_SECRET;
 use crate::released::receiver_with_a_history;
-use crate::support::{Server, Start};
+use crate::support::{ROOT, Server, Start};
 
-const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+mod links;
 
-fn page(name: &str) -> String {
-    fs::read_to_string(format!("{ROOT}/docs/guide/{name}.md")).unwrap()
+/// Reads a file of the repository.
+pub(crate) fn read(path: &str) -> String {
+    fs::read_to_string(format!("{ROOT}/{path}")).unwrap_or_else(|error| panic!("{path}: {error}"))
+}
+
+/// Reads a page of the manual, such as `use/table`.
+pub(crate) fn manual(name: &str) -> String {
+    read(&format!("docs/{name}.md"))
+}
+
+/// Returns the text below a second-level heading, with its subsections.
+pub(crate) fn section<'p>(page: &'p str, title: &str) -> &'p str {
+    page.split("\n## ")
+        .find_map(|section| section.strip_prefix(title)?.strip_prefix('\n'))
+        .unwrap_or_else(|| panic!("the page has no section {title:?}"))
 }
 
 /// Returns the cells of each table row that starts with a name in backticks.
@@ -40,12 +52,12 @@ fn assert_listed(what: &str, listed: &BTreeSet<String>, real: &BTreeSet<String>)
 
 #[test]
 fn every_reason_is_listed_with_its_sentence() {
-    let listed = rows(&page("reasons")).map(|row| row.join(" | ")).collect();
+    let listed = rows(section(&manual("reference/codes"), "Reasons")).map(|row| row.join(" | ")).collect();
     let real = Reason::ALL
         .iter()
         .map(|reason| format!("`{reason}` | {}", reason.sentence()))
         .collect();
-    assert_listed("reasons.md", &listed, &real);
+    assert_listed("codes.md", &listed, &real);
 }
 
 #[test]
@@ -53,7 +65,8 @@ fn every_table_is_listed_and_the_described_ones_have_their_columns() {
     const TABLES: &str = "select name from sqlite_schema where type in ('table', 'view') \
         and (name like 'webhook%' or name like 'sekali%')";
     const COLUMNS: &str = "select name from pragma_table_info(?)";
-    let (server, page) = (Server::start(""), page("tables"));
+    let server = Server::start("");
+    let page = manual("reference/tables");
     let sections: Vec<_> = page.split("\n## ").skip(1).collect();
     assert!(sections.len() > 1);
     for section in sections {
@@ -75,10 +88,10 @@ fn every_metric_is_listed_with_its_type_and_labels() {
     let (server, _api) = receiver_with_a_history();
     let text = server.internal("/metrics").text();
     let real: BTreeSet<String> = text.split("# TYPE ").skip(1).map(metric_row).collect();
-    let listed = rows(&page("metrics"))
+    let listed = rows(section(&manual("reference/monitoring"), "Metrics"))
         .map(|row| row[..3].join(" | ").replace('`', ""))
         .collect();
-    assert_listed("metrics.md", &listed, &real);
+    assert_listed("monitoring.md", &listed, &real);
 }
 
 /// Turns what follows `# TYPE ` into `name | type | label, label`.
@@ -105,7 +118,7 @@ fn the_examples_of_effects_pass_a_strict_check() {
         create table invoices (id integer primary key, code text unique, customer_id text, total numeric, is_open boolean, reminders integer not null);
         create table balances (account text primary key, amount numeric);
         create table inventory (sku text primary key, stock integer);";
-    let examples: String = page("effects")
+    let examples: String = manual("reference/effects")
         .split("```toml\n")
         .skip(1)
         .map(|block| block.split("```").next().unwrap())
@@ -122,79 +135,8 @@ fn the_examples_of_effects_pass_a_strict_check() {
 }
 
 #[test]
-fn links_lead_to_files_and_headings() {
-    let mut pages = pages_in(Path::new(ROOT));
-    for folder in [
-        "bench",
-        "docs",
-        "docs/decisions",
-        "docs/deploy",
-        "docs/guide",
-    ] {
-        pages.extend(pages_in(&Path::new(ROOT).join(folder)));
-    }
-    let (mut followed, mut broken) = (0, Vec::new());
-    for page in pages {
-        let text = fs::read_to_string(&page).unwrap();
-        for link in local_links(&text) {
-            followed += 1;
-            if !leads_somewhere(&page, link) {
-                broken.push(format!("{}: {link}", page.display()));
-            }
-        }
-    }
-    assert!(followed > 0 && broken.is_empty(), "{broken:#?}");
-}
-
-fn pages_in(folder: &Path) -> Vec<PathBuf> {
-    fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path())
-        .filter(|path| path.extension().is_some_and(|extension| extension == "md"))
-        .collect()
-}
-
-/// Returns the lines outside of code blocks.
-fn prose(text: &str) -> impl Iterator<Item = &str> {
-    text.split("```").step_by(2).flat_map(str::lines)
-}
-
-/// Returns the targets of `[text](target)` and `[name]: target`, except URLs.
-fn local_links(text: &str) -> impl Iterator<Item = &str> {
-    prose(text)
-        .flat_map(|line| {
-            let inline = line.split("](").skip(1);
-            let named = line
-                .strip_prefix('[')
-                .and_then(|line| line.split_once("]: "));
-            inline
-                .filter_map(|rest| rest.split(')').next())
-                .chain(named.map(|(_, target)| target))
-        })
-        .filter(|target| !target.contains("://"))
-}
-
-fn leads_somewhere(from: &Path, link: &str) -> bool {
-    let (file, heading) = link.split_once('#').unwrap_or((link, ""));
-    let target = match file {
-        "" => from.to_owned(),
-        file => from.with_file_name(file),
-    };
-    if heading.is_empty() {
-        return target.exists();
-    }
-    fs::read_to_string(target).is_ok_and(|text| {
-        prose(&text)
-            .filter(|line| line.starts_with('#'))
-            .any(|line| anchor(line) == heading)
-    })
-}
-
-/// Returns the anchor that GitHub gives a heading.
-fn anchor(heading: &str) -> String {
-    heading
-        .trim_start_matches(['#', ' '])
-        .to_lowercase()
-        .replace(' ', "-")
-        .replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+fn the_readme_starts_with_the_demo_and_the_tests() {
+    let readme = read("README.md");
+    let blocks: Vec<_> = readme.split("```").skip(1).step_by(2).collect();
+    assert_eq!(blocks[..2], ["sh\ncargo run -- demo\n", "sh\n./test\n"]);
 }

@@ -1,4 +1,4 @@
-//! Runs the walkthroughs of the guide. Writes a page's files, runs its commands in one shell, and checks the output
+//! Runs the walkthroughs of the manual. Writes a page's files, runs its commands in one shell, and checks the output
 //! that the page shows.
 
 use std::fs::File;
@@ -10,14 +10,14 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use sekali_testkit::nats::Nats;
-use sekali_testkit::postgres::Postgres;
 use sekali_testkit::rabbitmq::RabbitMq;
 use sekali_testkit::redis::Redis;
 use sekali_testkit::{free_port, python};
 use tempfile::TempDir;
 
+use crate::docs::{manual, read, section};
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
-use crate::support::{CA, Group, PATIENCE, ROOT, installed};
+use crate::support::{CA, Group, Kind, PATIENCE, ROOT, Start, TestStore, installed};
 
 /// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
@@ -119,7 +119,7 @@ impl Page {
                 std::thread::sleep(Duration::from_millis(20));
             }
         };
-        for (number, (language, text)) in blocks(&with_opening(page)).enumerate() {
+        for (number, (language, text)) in blocks(page).enumerate() {
             let first = text.lines().next().unwrap_or_default();
             let sql_file = first
                 .strip_prefix("-- ")
@@ -157,18 +157,6 @@ impl Page {
     }
 }
 
-/// Puts the opening that the destinations' pages share before a page that links to it.
-fn with_opening(page: &str) -> String {
-    const DELIVER: &str = include_str!("../../../../docs/guide/deliver.md");
-    if page.contains("(deliver.md#try-a-destination)") {
-        let mut sections = DELIVER.split("\n## ");
-        let opening = sections.find(|section| section.starts_with("Try a destination"));
-        format!("{}{page}", opening.unwrap())
-    } else {
-        page.to_owned()
-    }
-}
-
 /// Lists the blocks of a page, with their languages.
 fn blocks(page: &str) -> impl Iterator<Item = (&str, String)> {
     page.split("\n```").skip(1).step_by(2).map(|block| {
@@ -177,86 +165,111 @@ fn blocks(page: &str) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-macro_rules! page {
-    ($name:literal) => {
-        include_str!(concat!("../../../../docs/guide/", $name, ".md"))
-    };
-}
-
 fn play_on_postgres(text: &str) {
-    let server = Postgres::start(&[]);
+    let database = TestStore::on(Kind::Postgres);
     let mut page = Page::new(APPLICATION, free_port());
-    page.env.push(("DATABASE_URL", server.database()));
+    page.env.push(("DATABASE_URL", database.url.clone()));
     page.play(text);
 }
 
-#[test]
-fn the_first_event_of_the_readme() {
-    const README: &str = include_str!("../../../../README.md");
-    let (_, commands) = blocks(README)
-        .find(|(_, text)| text.contains("sekali init"))
+/// Returns a page whose Python has Django and the library for handlers.
+fn with_python(application: &'static str) -> Page {
+    let port = free_port();
+    let mut page = Page {
+        clients: Some(&**DJANGO),
+        ..Page::new(application, port)
+    };
+    page.env.extend([
+        ("PORT", port.to_string()),
+        ("XDG_CACHE_HOME", page.folder.path().display().to_string()),
+        ("PYTHONPATH", format!("{ROOT}/libraries/python")),
+        ("PYTHONUNBUFFERED", "1".to_owned()),
+        ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
+    ]);
+    page
+}
+
+/// Returns the walkthrough that all brokers share, with one broker's section before Sekali starts.
+fn broker_walkthrough(title: &str) -> String {
+    let text = manual("reference/destinations");
+    let (source, sending) = section(&text, "Try a broker")
+        .split_once("With the consumer running")
         .unwrap();
-    // Between blocks, `play` moves the server to free ports, and waits until it is ready.
-    let (setup, rest) = commands.split_once("sekali serve & sleep 1\n").unwrap();
-    let script: String = [setup, "sekali serve &\n", rest]
-        .map(|block| format!("\n```sh\n{block}```\n"))
-        .concat();
-    let mut page = Page::new(APPLICATION, free_port());
-    let folder = page.folder.path().display().to_string();
-    page.env.push(("TMPDIR", folder));
-    page.play(&(script + "\n```text\n200     duplicate  1\n202     accepted   1\n```"));
+    [source, section(&text, title), sending].concat()
 }
 
 #[test]
-fn first_hour() {
-    play_on_postgres(page!("first-hour"));
+fn the_first_event() {
+    Page::new(APPLICATION, free_port()).play(&manual("start/first-event"));
+}
+
+#[test]
+fn mapping_a_table() {
+    play_on_postgres(&manual("use/table"));
+}
+
+#[test]
+fn paid_stays_paid() {
+    Page::new(APPLICATION, free_port()).play(&manual("use/payments"));
 }
 
 #[test]
 fn repairing_emptied_rows() {
-    play_on_postgres(page!("partial-events"));
-}
-
-fn play_with_django(text: &str) {
-    let server = Postgres::start(&[]);
-    let mut page = Page {
-        clients: Some(&**DJANGO),
-        ..Page::new(APPLICATION, free_port())
-    };
-    page.env.push(("DATABASE_URL", server.database()));
-    page.play(text);
+    play_on_postgres(section(&manual("reference/columns"), "Missing fields"));
 }
 
 #[test]
 fn billing_with_django() {
-    play_with_django(page!("django"));
+    let database = TestStore::on(Kind::Postgres);
+    let mut page = with_python(APPLICATION);
+    page.env.push(("DATABASE_URL", database.url.clone()));
+    page.play(&read("examples/django-billing/README.md"));
 }
 
 #[test]
-fn migrations_under_load_with_django() {
-    play_with_django(page!("deploys"));
+fn changing_tables_while_events_arrive() {
+    play_on_postgres(&manual("run/change"));
 }
 
 #[test]
 fn handlers_in_django() {
-    let mut page = Page {
-        clients: Some(&**DJANGO),
-        ..Page::new("127.0.0.1:8000", free_port())
-    };
-    let cache = page.folder.path().display().to_string();
-    page.env.extend([
-        ("XDG_CACHE_HOME", cache),
-        ("PYTHONPATH", format!("{ROOT}/libraries/python")),
-    ]);
-    page.env
-        .extend(["PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE"].map(|name| (name, "1".to_owned())));
-    page.play(page!("handlers"));
+    let text = manual("use/handler") + section(&manual("reference/handlers"), "Test a handler");
+    with_python("127.0.0.1:8000").play(&text);
+}
+
+#[test]
+fn answering_the_sender() {
+    with_python(APPLICATION).play(&manual("use/answer"));
+}
+
+#[test]
+fn the_file_for_platforms_has_no_warning() {
+    let database = TestStore::on(Kind::Postgres);
+    let (_, config) = blocks(&manual("run/platforms")).next().unwrap();
+    let printed = Start::new("")
+        .file("sekali.toml", config)
+        .env("PORT", "8080")
+        .env("DATABASE_URL", &database.url)
+        .env("STRIPE_MODE", "live")
+        .env("STRIPE_WEBHOOK_SECRET", SECRET)
+        .env("APP_URL", "http://127.0.0.1:8000/sekali")
+        .env("SEKALI_APP_SECRET", "fake-secret-of-the-application-on-a-platform")
+        .succeeds(&["check", "--strict=all"]);
+    assert!(printed.contains("source stripe"), "{printed}");
+}
+
+#[test]
+fn redrive_rebuild_and_replay() {
+    let text = manual("run/repair");
+    let titles = ["Redrive dead letters", "Rebuild a table", "Replay events"];
+    Page::new(APPLICATION, free_port()).play(&titles.map(|title| section(&text, title)).concat());
 }
 
 #[test]
 fn finding_webhooks_that_never_came() {
     const TABLE: &str = "\n[source.api]\n";
-    let text = page!("reconcile");
+    let repair = manual("run/repair");
+    let text = section(&repair, "Find webhooks that never came");
     assert!(text.contains(TABLE), "the page would call the real Stripe");
     let api = StandIn::start(&STRIPE);
     api.lose(1);
@@ -272,19 +285,19 @@ fn finding_webhooks_that_never_came() {
 #[test]
 fn rabbitmq() {
     let broker = RabbitMq::start();
-    Page::of_broker("127.0.0.1:5672", broker.port()).play(page!("rabbitmq"));
+    Page::of_broker("127.0.0.1:5672", broker.port()).play(&broker_walkthrough("RabbitMQ"));
 }
 
 #[test]
 fn nats() {
     let broker = Nats::start();
-    Page::of_broker("127.0.0.1:4222", broker.port()).play(page!("nats"));
+    Page::of_broker("127.0.0.1:4222", broker.port()).play(&broker_walkthrough("NATS"));
 }
 
 #[test]
 fn redis_streams() {
     let broker = Redis::start(&[]);
-    Page::of_broker("127.0.0.1:6379", broker.port()).play(page!("redis-streams"));
+    Page::of_broker("127.0.0.1:6379", broker.port()).play(&broker_walkthrough("Redis Streams"));
 }
 
 #[test]
@@ -292,15 +305,12 @@ fn testing_in_ci() {
     let mut page = Page::new(APPLICATION, free_port());
     let folder = page.folder.path().display().to_string();
     page.env.push(("XDG_CACHE_HOME", folder));
-    let (_, verdict) = blocks(include_str!("../../../../README.md"))
-        .find(|(language, _)| *language == "text")
-        .unwrap();
-    page.play(&format!("{}\n```text\n{verdict}```", page!("testing")));
+    page.play(&manual("use/test"));
 }
 
 #[test]
-fn files() {
-    Page::new(APPLICATION, free_port()).play(page!("files"));
+fn sending_to_a_file() {
+    Page::new(APPLICATION, free_port()).play(&manual("use/send"));
 }
 
 #[test]
@@ -313,7 +323,7 @@ fn an_application() {
         let text = std::fs::read_to_string(Path::new(EXAMPLE).join(name)).unwrap();
         page.write(&format!("examples/handing-on/{name}"), &text);
     }
-    page.play(page!("http"));
+    page.play(section(&manual("reference/destinations"), "HTTP"));
 }
 
 #[cfg(feature = "sqs")]
@@ -328,5 +338,5 @@ fn sqs() {
     page.env.push(("AWS_DEFAULT_REGION", "eu-west-1".into()));
     let login = sekali_testkit::sqs::LOGIN.map(|(name, value)| (name, value.into()));
     page.env.extend(login);
-    page.play(page!("sqs"));
+    page.play(&broker_walkthrough("Amazon SQS"));
 }

@@ -5,9 +5,9 @@ use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
+use crate::docs::{manual, section};
 use crate::support::{Connection, Group, ORDERS, Reply, Server, Start, eventually, hook, order};
 
-const GUIDE: &str = include_str!("../../../../docs/guide/pull.md");
 const SECRET: &str = "not-a-real-secret-of-workers";
 
 fn start(settings: &str) -> Start {
@@ -41,7 +41,8 @@ fn ask(server: &Server, what: &str, body: &Value) -> Reply {
 
 /// Starts a program of the guide, whose output is read.
 fn start_program(server: &Server, language: &str, program: &[&str]) -> Group {
-    let (_, text) = GUIDE.split_once(&format!("```{language}\n")).unwrap();
+    let page = manual("reference/destinations");
+    let (_, text) = section(&page, "Pull").split_once(&format!("```{language}\n")).unwrap();
     let (text, _) = text.split_once("```").unwrap();
     assert!(text.lines().count() <= 20, "{language} takes too long");
     let url = format!("http://{}/pull/jobs", server.internal_address());

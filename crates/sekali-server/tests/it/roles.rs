@@ -1,4 +1,4 @@
-//! Each role in `docs/guide/database-roles.md` has the privileges that it needs, and no more.
+//! Each role in `docs/run/database-roles.md` has the privileges that it needs, and no more.
 
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;

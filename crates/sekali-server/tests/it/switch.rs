@@ -12,7 +12,8 @@ use crate::support::{Kind, Language, ROOT, TestStore};
 mod handlers;
 mod import;
 
-const GUIDE: &str = include_str!("../../../../docs/guide/switch.md");
+const GUIDE: &str = include_str!("../../../../docs/use/switch.md");
+const REFERENCE: &str = include_str!("../../../../docs/reference/operations.md");
 
 fn folder_of(language: Language) -> &'static str {
     match language {
@@ -64,12 +65,11 @@ fn read_sql(name: &str) -> String {
     std::fs::read_to_string(format!("{ROOT}/examples/switch/{name}")).unwrap()
 }
 
-/// Returns the guide's first code block that contains a text.
+/// Returns the first code block of the guide or its reference that contains a text.
 fn guide_block(part: &str) -> &'static str {
-    let block = GUIDE
-        .split("\n```")
-        .skip(1)
-        .step_by(2)
+    let block = [GUIDE, REFERENCE]
+        .into_iter()
+        .flat_map(|page| page.split("\n```").skip(1).step_by(2))
         .find(|block| block.contains(part));
     block.unwrap().split_once('\n').unwrap().1
 }

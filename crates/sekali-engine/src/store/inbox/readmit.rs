@@ -178,7 +178,7 @@ async fn set_identity(conn: &mut Conn<'_>, stored: &ClaimedEvent, event: &NewEve
             .step(STEP)?
     {
         return Err(conflict(format!(
-            "{} needs another id, entity or time, which this database role may not change; see docs/guide/database-roles.md",
+            "{} needs another id, entity or time, which this database role may not change; see docs/run/database-roles.md",
             stored.position.event_id
         )));
     }

@@ -114,7 +114,7 @@ fn custom_source(id: &str, secret: &str) -> String {
     format!(
         "\n# POST /hooks/{id}\n[[source]]\nid = \"{id}\"\n\
          # A sample does not show how the provider signs. This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
-         # docs/guide/own-provider.md describes others.\n\
+         # docs/reference/own-provider.md describes others.\n\
          scheme = \"body-hmac\"\nsecrets = [\"env:{secret}\"]\n\
          unusable = \"store\"     # events of other shapes are stored, not refused\n"
     )

@@ -1,4 +1,4 @@
-//! An application that follows `docs/guide/app-protocol.md` in memory, with one `each` and one `latest` handler.
+//! An application that follows `docs/reference/app-protocol.md` in memory, with one `each` and one `latest` handler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
