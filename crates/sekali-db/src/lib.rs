@@ -1,11 +1,11 @@
-//! Database access: connections, transactions, and everything that differs between the databases.
+//! Database access: connections, transactions, and the dialects of the databases.
 //!
 //! Every unit of work is a [`Transaction`]: a named value that runs against a [`Conn`] and commits or rolls back as a
 //! whole. SQLite has one writer on its own thread, so a transaction costs one thread switch. Admission has priority,
 //! but one other transaction may run after each of its transactions. Reads use separate connections. PostgreSQL and
 //! MySQL use connection pools, and retry a transaction that conflicts with another.
 //!
-//! Queries on Sekali's own tables belong in the crates above this one.
+//! Queries on Sekali's own tables belong in the crates above this one. Some of those have a form for each dialect.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
 //! Programs depend on `sekali`.
