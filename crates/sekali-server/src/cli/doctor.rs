@@ -121,7 +121,10 @@ async fn run_checks(
         report(check_signature(source));
     }
     for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-        report(warned(warning.to_string(), "see docs/reference/warnings.md"));
+        report(warned(
+            warning.to_string(),
+            "see docs/reference/warnings.md",
+        ));
     }
     check_secret_expiry(&config)
         .into_iter()

@@ -52,7 +52,9 @@ fn assert_listed(what: &str, listed: &BTreeSet<String>, real: &BTreeSet<String>)
 
 #[test]
 fn every_reason_is_listed_with_its_sentence() {
-    let listed = rows(section(&manual("reference/codes"), "Reasons")).map(|row| row.join(" | ")).collect();
+    let listed = rows(section(&manual("reference/codes"), "Reasons"))
+        .map(|row| row.join(" | "))
+        .collect();
     let real = Reason::ALL
         .iter()
         .map(|reason| format!("`{reason}` | {}", reason.sentence()))

@@ -253,7 +253,10 @@ fn the_file_for_platforms_has_no_warning() {
         .env("STRIPE_MODE", "live")
         .env("STRIPE_WEBHOOK_SECRET", SECRET)
         .env("APP_URL", "http://127.0.0.1:8000/sekali")
-        .env("SEKALI_APP_SECRET", "fake-secret-of-the-application-on-a-platform")
+        .env(
+            "SEKALI_APP_SECRET",
+            "fake-secret-of-the-application-on-a-platform",
+        )
         .succeeds(&["check", "--strict=all"]);
     assert!(printed.contains("source stripe"), "{printed}");
 }

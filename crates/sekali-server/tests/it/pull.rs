@@ -42,7 +42,9 @@ fn ask(server: &Server, what: &str, body: &Value) -> Reply {
 /// Starts a program of the guide, whose output is read.
 fn start_program(server: &Server, language: &str, program: &[&str]) -> Group {
     let page = manual("reference/destinations");
-    let (_, text) = section(&page, "Pull").split_once(&format!("```{language}\n")).unwrap();
+    let (_, text) = section(&page, "Pull")
+        .split_once(&format!("```{language}\n"))
+        .unwrap();
     let (text, _) = text.split_once("```").unwrap();
     assert!(text.lines().count() <= 20, "{language} takes too long");
     let url = format!("http://{}/pull/jobs", server.internal_address());

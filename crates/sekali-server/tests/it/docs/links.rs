@@ -77,13 +77,23 @@ fn text_files() -> impl Iterator<Item = (PathBuf, String)> {
 
 /// Lists the files below a folder, except for what tools have built, installed or recorded.
 fn files_in(folder: &Path) -> Vec<PathBuf> {
-    const SKIPPED: [&str; 7] = ["target", "build", "dist", "node_modules", "vendor", "corpus", "seeds"];
+    const SKIPPED: [&str; 7] = [
+        "target",
+        "build",
+        "dist",
+        "node_modules",
+        "vendor",
+        "corpus",
+        "seeds",
+    ];
     let mut files = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
         let entry = entry.unwrap();
         let kind = entry.file_type().unwrap();
         let name = entry.file_name().into_string().unwrap();
-        let is_skipped = name.starts_with('.') || SKIPPED.contains(&name.as_str()) || folder.ends_with("fixtures/released");
+        let is_skipped = name.starts_with('.')
+            || SKIPPED.contains(&name.as_str())
+            || folder.ends_with("fixtures/released");
         if kind.is_file() {
             files.push(entry.path());
         } else if kind.is_dir() && !is_skipped {
