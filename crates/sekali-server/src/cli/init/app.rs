@@ -119,9 +119,9 @@ impl Framework {
         let paragraphs = self.starter().handlers.split_inclusive("\n\n");
         let mut handlers: String = paragraphs.filter(|text| text.contains("SOURCE")).collect();
         for name in ["count", "keep_state", "keepState", "notify"] {
-            handlers = handlers.replace(name, &format!("{name}_{suffix}"));
+            handlers = handlers.replace(name, &format!("{name}_SUFFIX"));
         }
-        for_source(&handlers, source)
+        for_source(&handlers.replace("SUFFIX", &suffix), source)
     }
 
     pub(super) fn handlers(self, source: &str) -> String {
