@@ -153,8 +153,8 @@ pub enum WarningCode {
 impl WarningCode {
     /// Returns whether `check --strict` fails on it.
     ///
-    /// People start with `check --strict && serve`, so in a file without `edition` only the codes of 0.1.1 are strict. A newer one would
-    /// stop a file that worked.
+    /// People start with `check --strict && serve`, so both lists are frozen: the codes of 0.1.1, and with edition 2 those of 0.1.2.
+    /// A newer code would stop a file that worked, so only `--strict=all` fails on it.
     #[doc(hidden)]
     pub fn is_strict(self, edition: Edition) -> bool {
         match self {
