@@ -16,6 +16,7 @@ use crate::actor::Actor;
 use crate::reports::EventRow;
 
 mod kept;
+mod matching;
 mod notes;
 mod origins;
 mod plan;
@@ -23,8 +24,9 @@ mod search;
 mod steps;
 mod words;
 
+pub use matching::{Hits, Matching};
 pub use plan::{FindEntities, Plan, Selection, StoredEvent, plan};
-pub use search::{Found, search};
+pub use search::{Found, FoundEntity, search};
 
 use kept::{DeleteKept, find_kept};
 use notes::scrub_notes;
@@ -90,7 +92,7 @@ pub async fn erase(
         &key,
         &(&plan.entities - &unfinished),
         &events,
-        selection.text.as_deref(),
+        &selection.words,
     )
     .await?;
     for batch in events.chunks(BATCH_LEN) {
@@ -180,7 +182,7 @@ pub async fn hide_if_last(store: &Store, event: &EventRow) -> Result<Hidden> {
         &key,
         &entities,
         &store.read(events.clone()).await?,
-        None,
+        &BTreeSet::new(),
     )
     .await?;
     if !store

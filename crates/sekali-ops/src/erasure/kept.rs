@@ -7,8 +7,8 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_model::erased::parts;
 use sekali_model::event::EntityKey;
 
+use super::matching::{Hits, is_whole, readings};
 use super::plan::Selection;
-use super::search::{holds, readings};
 use super::words::Words;
 use crate::corrections::overwrite_deleted;
 
@@ -30,16 +30,20 @@ pub(super) async fn find_kept(
         .map(|(source, id)| (source, id.to_ascii_lowercase()))
         .collect();
     let words = Words::new(ids.iter().flat_map(|(_, id)| parts(id)))?;
-    let text = selection.text.as_deref().map(str::to_lowercase);
     let mut kept = store.read(ReadKept).await?;
     kept.retain(|request| {
         let content = readings(&request.content).join("\n").to_ascii_lowercase();
-        let found: HashSet<&str> = words.find(&content).map(|found| &content[found]).collect();
+        let found: HashSet<&str> = words
+            .find(&content)
+            .filter(|found| is_whole(&content, found))
+            .map(|found| &content[found])
+            .collect();
         ids.iter().any(|(source, id)| {
             *source == request.source && parts(id).all(|part| found.contains(part))
-        }) || text
+        }) || selection
+            .search
             .as_ref()
-            .is_some_and(|text| holds(&request.content, text))
+            .is_some_and(|(text, matching)| matching.takes(&Hits::find(&request.content, text)))
     });
     Ok(kept.into_iter().map(|request| request.id).collect())
 }

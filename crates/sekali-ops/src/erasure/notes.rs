@@ -60,13 +60,13 @@ static OF_EVENTS: [Notes; 2] = [
     },
 ];
 
-/// Replaces a text, the ids of entities, and those ids of their events that are masked with them.
+/// Replaces words, the ids of entities, and those ids of their events that are masked with them.
 pub(super) async fn scrub_notes(
     store: &Store,
     key: &ErasureKey,
     entities: &BTreeSet<EntityKey>,
     events: &[StoredEvent],
-    text: Option<&str>,
+    words: &BTreeSet<String>,
 ) -> Result<()> {
     let is_masked = |event: &&StoredEvent| {
         entities.contains(&event.about)
@@ -80,7 +80,7 @@ pub(super) async fn scrub_notes(
     let all = entities
         .iter()
         .map(|entity| &*entity.entity_id)
-        .chain(text)
+        .chain(words.iter().map(String::as_str))
         .chain(event_ids.iter().copied());
     scrub(store, &OF_OPERATORS, all.collect()).await?;
     scrub(store, &OF_EVENTS, event_ids).await

@@ -12,6 +12,7 @@ use sekali_model::event::EntityKey;
 
 use super::SCAN_TIMEOUT;
 use super::kept::find_kept;
+use super::matching::{Hits, Matching};
 use crate::display::format::counted;
 
 const STEP: &str = "find what to erase";
@@ -34,7 +35,9 @@ pub struct Selection {
     /// The numbers of events without an entity.
     events: Vec<i64>,
     /// The text by which the rest was found.
-    pub(super) text: Option<String>,
+    pub(super) search: Option<(String, Matching)>,
+    /// That text, and the addresses and ids that it matched.
+    pub(super) words: BTreeSet<String>,
 }
 
 impl Selection {
@@ -55,12 +58,31 @@ impl Selection {
     }
 
     /// Selects what a search for `text` has found.
-    pub fn of_search(text: &str, found: &super::Found) -> Self {
+    pub fn of_search(text: &str, found: &super::Found, matching: Matching) -> Self {
+        let mut words = BTreeSet::from([text.to_owned()]);
+        let mut take = |hits: &Hits| {
+            let is_taken = matching.takes(hits);
+            if is_taken {
+                words.extend(hits.words().iter().cloned());
+            }
+            is_taken
+        };
         Self {
-            entities: found.entities.keys().cloned().collect(),
+            entities: found
+                .entities
+                .iter()
+                .filter(|(_, entity)| take(&entity.hits))
+                .map(|(key, _)| key.clone())
+                .collect(),
             tenant: None,
-            events: found.other_events.iter().map(|event| event.seq).collect(),
-            text: Some(text.to_owned()),
+            events: found
+                .other_events
+                .iter()
+                .filter(|(_, hits)| take(hits))
+                .map(|(seq, _)| *seq)
+                .collect(),
+            search: Some((text.to_owned(), matching)),
+            words,
         }
     }
 }
@@ -158,6 +180,13 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Returns whether it removes the event with this number.
+    pub fn has_event(&self, seq: i64) -> bool {
+        self.events
+            .binary_search_by_key(&seq, |event| event.seq)
+            .is_ok()
+    }
+
     /// Returns the mask and the highest version of the tenant and of each entity.
     pub(super) fn marks(&self, key: &ErasureKey) -> Vec<(String, Option<i64>)> {
         let tenant = self

@@ -1,12 +1,9 @@
-//! Searches everything that Sekali has stored about events for a text, ignoring case and the usual encodings.
+//! Searches everything that Sekali has stored about events for a text.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
-use percent_encoding::percent_decode_str;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::store::payloads::StoredBody;
@@ -14,6 +11,7 @@ use sekali_model::event::EntityKey;
 
 use super::SCAN_TIMEOUT;
 use super::kept::ReadKept;
+use super::matching::Hits;
 use super::plan::{StoredEvent, entity_of, is_absent_or_masked};
 
 const STEP: &str = "search for a text";
@@ -90,18 +88,29 @@ static PLACES: [Place; 6] = [
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Found {
-    /// The entities, each with the number of its events that hold the text. That is 0 if only the entity's id does.
-    pub entities: BTreeMap<EntityKey, usize>,
-    /// The events that have no entity.
-    pub other_events: Vec<StoredEvent>,
-    /// The numbers of the kept requests.
-    pub kept_requests: Vec<i64>,
+    /// The entities.
+    pub entities: BTreeMap<EntityKey, FoundEntity>,
+    /// The events that have no entity, by number.
+    pub other_events: BTreeMap<i64, Hits>,
+    /// The kept requests, by number.
+    pub kept_requests: BTreeMap<i64, Hits>,
+}
+
+/// Where an entity holds a text.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct FoundEntity {
+    /// How many of its events hold it. That is 0 if only the entity's id does.
+    pub events: usize,
+    /// The hits in its id and its events.
+    pub hits: Hits,
 }
 
 /// Reads all stored content, and finds what holds `text`. `progress` gets the number of rows so far.
 pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Result<Found> {
-    let text: Arc<str> = text.to_lowercase().into();
-    let (mut seqs, mut rows) = (BTreeSet::new(), 0);
+    let text: Arc<str> = text.into();
+    let mut events = BTreeMap::<i64, Hits>::new();
+    let mut rows = 0;
     for place in &PLACES {
         let mut after = Some(0);
         while let Some(from) = after {
@@ -112,25 +121,34 @@ pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Resu
                     text: text.clone(),
                 })
                 .await?;
-            after = page.last().map(|(id, _)| *id);
+            after = page.last().map(|row| row.id);
             rows += page.len();
-            seqs.extend(page.into_iter().filter_map(|(_, seq)| seq));
+            for row in page.into_iter().filter(|row| !row.hits.is_empty()) {
+                events.entry(row.seq).or_default().merge(row.hits);
+            }
             progress(rows);
         }
     }
     let mut found = store
         .read(Resolve {
-            seqs: seqs.into_iter().collect(),
+            events,
             text: text.clone(),
         })
         .await?;
     let kept = store.read(ReadKept).await?;
     found.kept_requests = kept
         .iter()
-        .filter(|request| holds(&request.content, &text))
-        .map(|request| request.id)
+        .map(|request| (request.id, Hits::find(&request.content, &text)))
+        .filter(|(_, hits)| !hits.is_empty())
         .collect();
     Ok(found)
+}
+
+struct SearchedRow {
+    id: i64,
+    /// The number of its event.
+    seq: i64,
+    hits: Hits,
 }
 
 struct SearchPage {
@@ -140,8 +158,7 @@ struct SearchPage {
 }
 
 impl Transaction for SearchPage {
-    /// The id of each row, with its event if it holds the text.
-    type Output = Vec<(i64, Option<i64>)>;
+    type Output = Vec<SearchedRow>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -166,10 +183,11 @@ impl Transaction for SearchPage {
                 content.push(b'\n');
                 content.extend(row.get::<Option<String>>(name)?.unwrap_or_default().bytes());
             }
-            Ok((
-                row.get("row_id")?,
-                Some(row.get("event_seq")?).filter(|_| holds(&content, &self.text)),
-            ))
+            Ok(SearchedRow {
+                id: row.get("row_id")?,
+                seq: row.get("event_seq")?,
+                hits: Hits::find(&content, &self.text),
+            })
         })
         .await
         .step(STEP)
@@ -178,7 +196,7 @@ impl Transaction for SearchPage {
 
 /// Finds the entities of events, and those whose id holds the text. An entity outlives its events.
 struct Resolve {
-    seqs: Vec<i64>,
+    events: BTreeMap<i64, Hits>,
     text: Arc<str>,
 }
 
@@ -195,114 +213,27 @@ impl Transaction for Resolve {
         let mut found = Found::default();
         conn.query(ENTITIES, &[], |row| {
             let id: String = row.get("entity_id")?;
-            if !is_absent_or_masked(&id) && holds(id.as_bytes(), &self.text) {
-                found.entities.insert(entity_of(row)?, 0);
+            let hits = Hits::find(id.as_bytes(), &self.text);
+            if !is_absent_or_masked(&id) && !hits.is_empty() {
+                found
+                    .entities
+                    .insert(entity_of(row)?, FoundEntity { events: 0, hits });
             }
             Ok(())
         })
         .await
         .step(STEP)?;
-        for event in StoredEvent::by_seq(conn, &self.seqs).await? {
-            match event.entity() {
-                Some(entity) => *found.entities.entry(entity).or_default() += 1,
-                None => found.other_events.push(event),
+        let seqs: Vec<i64> = self.events.keys().copied().collect();
+        for event in StoredEvent::by_seq(conn, &seqs).await? {
+            let hits = self.events[&event.seq].clone();
+            if let Some(entity) = event.entity() {
+                let entity = found.entities.entry(entity).or_default();
+                entity.events += 1;
+                entity.hits.merge(hits);
+            } else {
+                found.other_events.insert(event.seq, hits);
             }
         }
         Ok(found)
-    }
-}
-
-/// Returns whether content holds a text, which must be in lower case.
-pub(super) fn holds(content: &[u8], text: &str) -> bool {
-    readings(content)
-        .iter()
-        .any(|reading| reading.to_lowercase().contains(text))
-}
-
-/// Returns content as it is, and with JSON's escapes, percent-encoding and base64 undone.
-pub(super) fn readings(content: &[u8]) -> Vec<String> {
-    let mut readings = vec![String::from_utf8_lossy(content).into_owned()];
-    // A form may have JSON in a field, and JSON may have base64 of more JSON.
-    for decode in [
-        without_percents,
-        without_escapes,
-        from_base64,
-        without_escapes,
-    ] {
-        let decoded: Vec<String> = readings
-            .iter()
-            .filter_map(|reading| decode(reading))
-            .collect();
-        readings.extend(decoded);
-    }
-    readings
-}
-
-fn without_percents(text: &str) -> Option<String> {
-    let is_form = text.contains('%') || (text.contains('+') && text.contains('='));
-    is_form.then(|| {
-        percent_decode_str(&text.replace('+', " "))
-            .decode_utf8_lossy()
-            .into_owned()
-    })
-}
-
-fn without_escapes(text: &str) -> Option<String> {
-    let mut parts = text.split('\\');
-    let mut units: Vec<u16> = parts
-        .next()
-        .filter(|first| first.len() < text.len())?
-        .encode_utf16()
-        .collect();
-    for part in parts {
-        let unit = part
-            .strip_prefix('u')
-            .and_then(|rest| u16::from_str_radix(rest.get(..4)?, 16).ok());
-        units.extend(unit);
-        units.extend(part[unit.map_or(0, |_| 5)..].encode_utf16());
-    }
-    Some(String::from_utf16_lossy(&units))
-}
-
-fn from_base64(text: &str) -> Option<String> {
-    let runs = text
-        .split(|character: char| !character.is_ascii_alphanumeric() && !"+/-_".contains(character));
-    let decode = |run: &str| {
-        String::from_utf8(
-            STANDARD_NO_PAD
-                .decode(run.replace('-', "+").replace('_', "/"))
-                .ok()?,
-        )
-        .ok()
-    };
-    let decoded: Vec<String> = runs
-        .filter(|run| run.len() >= 12)
-        .filter_map(decode)
-        .collect();
-    (!decoded.is_empty()).then(|| decoded.join("\n"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_text_is_found_in_any_case_and_encoding() {
-        for content in [
-            r#"{"to": "Zoë+x@Example.test"}"#,
-            r#"{"to": "zo\u00eb+x\u0040example.test"}"#,
-            "to=zo%C3%AB%2Bx%40example.test&n=1",
-            "payload=%7B%22to%22%3A%22zo%5Cu00eb%2Bx%40example.test%22%7D",
-            &format!(
-                r#"{{"data": "{}=="}}"#,
-                STANDARD_NO_PAD.encode(r#"{"to": "zo\u00eb+x@example.test"}"#)
-            ),
-        ] {
-            assert!(holds(content.as_bytes(), "zoë+x@example.test"), "{content}");
-            assert!(
-                !holds(content.as_bytes(), "zoe+x@example.test"),
-                "{content}"
-            );
-        }
     }
 }

@@ -6,6 +6,8 @@ use aho_corasick::{AhoCorasick, MatchKind};
 use sekali_db::error::{Error, Result};
 use sekali_model::erased::is_word;
 
+use super::matching::is_whole;
+
 /// A set of words. The case of ASCII letters does not matter.
 pub(super) struct Words(AhoCorasick);
 
@@ -31,6 +33,10 @@ impl Words {
     pub(super) fn scrub(&self, text: &str) -> Option<String> {
         let (mut scrubbed, mut copied) = (String::new(), 0);
         for found in self.find(text) {
+            // `cus_12.pdf` still names the customer, but a longer address is another person's.
+            if text[found.clone()].contains('@') && !is_whole(text, &found) {
+                continue;
+            }
             scrubbed.push_str(&text[copied..found.start]);
             scrubbed.push_str("[erased]");
             copied = found.end;

@@ -17,6 +17,7 @@ use super::{ConfigArgs, DONE, audit};
 use crate::run;
 
 mod erase;
+mod search;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Entities {
@@ -29,7 +30,7 @@ pub(crate) enum Entities {
     /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
     Reset(Reset),
     /// List the entities whose events hold a text, such as a person's email address
-    Search(erase::Search),
+    Search(search::Search),
     /// Erase entities or a tenant from all of Sekali's tables
     Erase(erase::EraseArgs),
 }

@@ -419,3 +419,48 @@ fn an_event_that_arrives_during_an_erasure_is_reported() {
         0
     );
 }
+
+#[test]
+fn a_longer_address_is_named_and_erased_only_with_partial() {
+    const MARY: &str = "mary.jane@example.test";
+    const ABROAD: &str = "jane@example.test.au";
+    let store = TestStore::sqlite();
+    let server = store.receiver(PEOPLE, TABLES).serve();
+    for email in [JANE, MARY, ABROAD] {
+        apply(&server, &store, &event(email, 100, "name"));
+    }
+    hook("unused", event(MARY, 50, "forged").to_string())
+        .to("people")
+        .secret("a-fake-secret-of-nobody")
+        .send(&server);
+    let kept = || store.query("select count(*) from webhook_rejected_requests");
+    eventually("it is kept", || kept() == "1");
+    server
+        .start
+        .succeeds(&["entities", "reset", "people", MARY, "--scope", "a", "--yes"]);
+    let traces = || [MARY, ABROAD].map(|email| tables_with(&store, email));
+    let before = traces();
+    let erase = |more: &[&'static str]| [&["entities", "erase", "--matching"], more].concat();
+
+    let preview = server.start.fails(&erase(&[JANE]));
+    assert_has(
+        &preview,
+        &format!("matched:\n  {JANE} in people a {JANE}\nnot erased"),
+    );
+    assert_has(&preview, &format!("{MARY} in kept request 1"));
+    let erased = server.run(&erase(&[JANE, "--yes", "--json"]));
+    assert!(erased.status.success());
+    let erased: Value = serde_json::from_slice(&erased.stdout).unwrap();
+    assert_eq!(erased["entities"], 1);
+    assert_eq!(erased["not_erased"][1]["matched"], json!([MARY]));
+    assert_has(
+        &server.start.fails(&erase(&[JANE, "--yes"])),
+        "or add --partial",
+    );
+    assert_eq!(traces(), before);
+
+    server.start.succeeds(&erase(&["@example.test", "--yes"]));
+    assert_eq!(traces(), [Vec::new(), before[1].clone()]);
+    server.start.succeeds(&erase(&[JANE, "--partial", "--yes"]));
+    assert_eq!(tables_with(&store, "jane@"), [""; 0]);
+}

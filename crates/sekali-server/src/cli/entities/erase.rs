@@ -1,98 +1,19 @@
-//! `sekali entities search` and `erase`.
+//! `sekali entities erase`.
 
 use anyhow::bail;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use sekali_db::Store;
-use sekali_model::event::EntityKey;
 use sekali_ops::display::format::counted;
-use sekali_ops::erasure::{self, Erased, FindEntities, Found, Plan, Selection};
+use sekali_ops::erasure::{self, Erased, FindEntities, Found, Matching, Plan, Selection};
 use serde_json::{Value, json};
 
-use super::{quoted_list, shell_quote};
+use super::quoted_list;
+use super::search::{
+    MAX_LISTED, Match, entity_json, entity_row, listed, matches, parse_text, print_matches, search,
+};
 use crate::cli::{ConfigArgs, DONE, FAILED, audit, output};
 use crate::run;
-
-/// The most entities or events that a summary names.
-const MAX_LISTED: usize = 20;
-
-#[derive(Debug, Args)]
-pub(crate) struct Search {
-    #[command(flatten)]
-    config: ConfigArgs,
-    /// What to look for, such as an email address. Case does not matter
-    #[arg(value_parser = parse_text)]
-    text: String,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-fn parse_text(text: &str) -> Result<String, &'static str> {
-    let text = text.trim();
-    if text.chars().count() < 3 {
-        Err("use at least 3 characters")
-    } else {
-        Ok(text.to_owned())
-    }
-}
-
-impl Search {
-    pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load_for_source(None)?).await?;
-        let found = search(&store, &self.text).await?;
-        let numbers: Vec<i64> = found.other_events.iter().map(|event| event.seq).collect();
-        if self.json {
-            let entity = |(entity, events): (&EntityKey, &usize)| {
-                let mut entity = entity_json(entity);
-                entity["events"] = json!(events);
-                entity
-            };
-            let entities: Vec<Value> = found.entities.iter().map(entity).collect();
-            output::json(
-                &json!({ "entities": entities, "other_events": numbers, "kept_requests": found.kept_requests }),
-            )?;
-            return Ok(DONE);
-        }
-        if found.entities.is_empty() && numbers.is_empty() && found.kept_requests.is_empty() {
-            output::line("no event, entity or kept request holds this text");
-            return Ok(DONE);
-        }
-        if !found.entities.is_empty() {
-            let row = |(entity, events): (&EntityKey, &usize)| {
-                [entity_row(entity), vec![events.to_string()]].concat()
-            };
-            output::table(
-                &["source", "tenant", "type", "id", "events with it"],
-                found.entities.iter().map(row).collect(),
-            );
-        }
-        if !numbers.is_empty() {
-            output::line(&format!("events without an entity: {}", listed(&numbers)));
-        }
-        if !found.kept_requests.is_empty() {
-            output::line(&format!("kept requests: {}", found.kept_requests.len()));
-        }
-        output::line(&format!(
-            "to erase all of this: sekali entities erase --matching {}",
-            shell_quote(&self.text)
-        ));
-        Ok(DONE)
-    }
-}
-
-async fn search(store: &Store, text: &str) -> anyhow::Result<Found> {
-    // The text is what must not be stored.
-    audit::actor()
-        .record(store, "entities.search", "all sources")
-        .await?;
-    let found = erasure::search(store, text, |rows| {
-        output::progress(&format!("searched {rows} rows"))
-    })
-    .await;
-    output::progress("");
-    Ok(found?)
-}
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").args(["ids", "tenant", "matching"]).required(true))]
@@ -117,9 +38,12 @@ pub(crate) struct EraseArgs {
     /// Erase all events and entities of this tenant
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     tenant: Option<String>,
-    /// Erase everything that `entities search` finds for this text
+    /// Erase everything that holds this whole address, id or text. `@example.com` matches a domain
     #[arg(long, value_name = "TEXT", value_parser = parse_text)]
     matching: Option<String>,
+    /// Also erase what holds the text only as part of a longer address or id, such as joann@… for ann@…
+    #[arg(long, requires = "matching", conflicts_with_all = ["source", "ids", "tenant"])]
+    partial: bool,
     /// Also erase unfinished events, dead letters and unsent messages. They will never run
     #[arg(long)]
     force: bool,
@@ -135,31 +59,63 @@ impl EraseArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         // A source that is no longer configured can still hold a person's events.
         let store = run::open_store(&self.config.load_for_source(None)?).await?;
-        let selection = self.select(&store).await?;
+        let found = match &self.matching {
+            Some(text) => search(&store, text).await?,
+            None => Found::default(),
+        };
+        let selection = self.select(&store, &found).await?;
         let plan = erasure::plan(&store, &selection).await?;
-        if plan.entities.is_empty() && plan.events.is_empty() && plan.kept_requests.is_empty() {
+        let (taken, spared): (Vec<_>, Vec<_>) = matches(&found)
+            .into_iter()
+            .partition(|one| one.is_in(&plan));
+        let is_empty =
+            plan.entities.is_empty() && plan.events.is_empty() && plan.kept_requests.is_empty();
+        if is_empty && spared.is_empty() {
             bail!("nothing is stored for this tenant or text; it may have been erased already");
         }
+        let print_json = |mut json: Value| {
+            if self.matching.is_some() {
+                json["matches"] = taken.iter().map(Match::json).collect();
+                json["not_erased"] = spared.iter().map(Match::json).collect();
+            }
+            output::json(&json)
+        };
         if !self.json {
             self.print_plan(&plan);
+            print_matches("matched", &taken);
+            print_matches(
+                "not erased without --partial, since the text is only part of a longer address or id",
+                &spared,
+            );
+        } else if is_empty || !self.yes {
+            print_json(plan_json(&plan))?;
+        }
+        if is_empty {
+            bail!("nothing was erased; give the whole address or id, or add --partial");
         }
         if !self.yes {
-            if self.json {
-                output::json(&plan_json(&plan))?;
-            }
             bail!("nothing was erased; erasing cannot be undone, so repeat the command with --yes");
         }
         let progress = |done, all| output::progress(&format!("erased {done} of {all} events"));
         let erased =
             erasure::erase(&store, &audit::actor(), &selection, self.force, progress).await;
         output::progress("");
-        self.report(&erased?)
+        let erased = erased?;
+        if self.json {
+            print_json(json!(erased))?;
+        }
+        Ok(self.report(&erased))
     }
 
-    async fn select(&self, store: &Store) -> anyhow::Result<Selection> {
+    async fn select(&self, store: &Store, found: &Found) -> anyhow::Result<Selection> {
         let source = self.source.clone().unwrap_or_default();
         if let Some(text) = &self.matching {
-            return Ok(Selection::of_search(text, &search(store, text).await?));
+            let matching = if self.partial {
+                Matching::Partial
+            } else {
+                Matching::Whole
+            };
+            return Ok(Selection::of_search(text, found, matching));
         } else if let Some(tenant) = &self.tenant {
             return Ok(Selection::of_tenant(source, tenant.clone()));
         }
@@ -246,10 +202,8 @@ impl EraseArgs {
         }
     }
 
-    fn report(&self, erased: &Erased) -> anyhow::Result<u8> {
-        if self.json {
-            output::json(erased)?;
-        } else {
+    fn report(&self, erased: &Erased) -> u8 {
+        if !self.json {
             output::line(&format!(
                 "erased {}, {} and {}; your own tables, backups and logs are unchanged",
                 counted(erased.entities, "entity id"),
@@ -258,7 +212,7 @@ impl EraseArgs {
             ));
         }
         if erased.skipped.is_empty() {
-            return Ok(DONE);
+            return DONE;
         }
         let advice = if self.force {
             "repeat the command in a moment"
@@ -269,7 +223,7 @@ impl EraseArgs {
             "error: these events are unfinished or have just arrived, and remain with their entities' ids: {}; {advice}",
             listed(&erased.skipped)
         ));
-        Ok(FAILED)
+        FAILED
     }
 }
 
@@ -288,32 +242,4 @@ fn plan_json(plan: &Plan) -> Value {
         "unfinished": unfinished(plan),
         "kept_requests": plan.kept_requests.len(),
     })
-}
-
-fn entity_json(entity: &EntityKey) -> Value {
-    json!({ "source": &*entity.source, "scope": entity.scope, "entity_type": entity.entity_type, "entity_id": entity.entity_id })
-}
-
-fn entity_row(entity: &EntityKey) -> Vec<String> {
-    [
-        &*entity.source,
-        &entity.scope,
-        &entity.entity_type,
-        &entity.entity_id,
-    ]
-    .map(str::to_owned)
-    .into()
-}
-
-/// Lists the first events by number, as in "#3, #4 and 12 more".
-fn listed(seqs: &[i64]) -> String {
-    let first: Vec<String> = seqs
-        .iter()
-        .take(MAX_LISTED)
-        .map(|seq| format!("#{seq}"))
-        .collect();
-    match seqs.len() - first.len() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
 }

@@ -1,0 +1,236 @@
+//! `sekali entities search`, and the output that `entities erase` shares with it.
+
+use clap::Args;
+use sekali_db::Store;
+use sekali_model::event::EntityKey;
+use sekali_ops::erasure::{self, Found, FoundEntity, Hits, Plan};
+use serde_json::{Value, json};
+
+use super::shell_quote;
+use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::run;
+
+/// The most entities or events that a summary names.
+pub(super) const MAX_LISTED: usize = 20;
+/// The most addresses or ids that a line shows.
+const MAX_WORDS: usize = 3;
+
+#[derive(Debug, Args)]
+pub(crate) struct Search {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// What to look for, such as an email address. Case does not matter
+    #[arg(value_parser = parse_text)]
+    text: String,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+pub(super) fn parse_text(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
+    if text.chars().count() < 3 {
+        Err("use at least 3 characters")
+    } else {
+        Ok(text.to_owned())
+    }
+}
+
+impl Search {
+    pub(super) async fn run(self) -> anyhow::Result<u8> {
+        let store = run::open_store(&self.config.load_for_source(None)?).await?;
+        let found = search(&store, &self.text).await?;
+        if self.json {
+            output::json(&found_json(&found))?;
+        } else {
+            self.print(&found);
+        }
+        Ok(DONE)
+    }
+
+    fn print(&self, found: &Found) {
+        let matches = matches(found);
+        if matches.is_empty() {
+            output::line("no event, entity or kept request holds this text");
+            return;
+        }
+        if !found.entities.is_empty() {
+            let row = |(key, entity): (&EntityKey, &FoundEntity)| {
+                [
+                    entity_row(key),
+                    vec![entity.events.to_string(), words(&entity.hits)],
+                ]
+                .concat()
+            };
+            output::table(
+                &[
+                    "source",
+                    "tenant",
+                    "type",
+                    "id",
+                    "events with it",
+                    "matched",
+                ],
+                found.entities.iter().map(row).collect(),
+            );
+        }
+        if !found.other_events.is_empty() {
+            let numbers: Vec<i64> = found.other_events.keys().copied().collect();
+            output::line(&format!("events without an entity: {}", listed(&numbers)));
+        }
+        if !found.kept_requests.is_empty() {
+            output::line(&format!("kept requests: {}", found.kept_requests.len()));
+        }
+        let (partial, whole): (Vec<_>, Vec<_>) =
+            matches.into_iter().partition(|one| one.hits.is_partial());
+        print_matches(
+            "only part of a longer address or id, so erased only with --partial",
+            &partial,
+        );
+        if !whole.is_empty() {
+            let what = if partial.is_empty() {
+                "all of this"
+            } else {
+                "the others"
+            };
+            output::line(&format!(
+                "to erase {what}: sekali entities erase --matching {}",
+                shell_quote(&self.text)
+            ));
+        }
+    }
+}
+
+/// One result of a search.
+pub(super) struct Match<'f> {
+    holder: Holder<'f>,
+    hits: &'f Hits,
+}
+
+enum Holder<'f> {
+    Entity(&'f EntityKey),
+    Event(i64),
+    KeptRequest(i64),
+}
+
+pub(super) fn matches(found: &Found) -> Vec<Match<'_>> {
+    let entities = found
+        .entities
+        .iter()
+        .map(|(key, entity)| (Holder::Entity(key), &entity.hits));
+    let events = found
+        .other_events
+        .iter()
+        .map(|(seq, hits)| (Holder::Event(*seq), hits));
+    let kept = found
+        .kept_requests
+        .iter()
+        .map(|(id, hits)| (Holder::KeptRequest(*id), hits));
+    entities
+        .chain(events)
+        .chain(kept)
+        .map(|(holder, hits)| Match { holder, hits })
+        .collect()
+}
+
+impl Match<'_> {
+    pub(super) fn is_in(&self, plan: &Plan) -> bool {
+        match self.holder {
+            Holder::Entity(key) => plan.entities.contains(key),
+            Holder::Event(seq) => plan.has_event(seq),
+            Holder::KeptRequest(id) => plan.kept_requests.contains(&id),
+        }
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let mut json = match self.holder {
+            Holder::Entity(key) => json!({ "entity": entity_json(key) }),
+            Holder::Event(seq) => json!({ "event": seq }),
+            Holder::KeptRequest(id) => json!({ "kept_request": id }),
+        };
+        json["matched"] = json!(self.hits.words());
+        json["partial"] = json!(self.hits.is_partial());
+        json
+    }
+}
+
+pub(super) fn print_matches(title: &str, matches: &[Match<'_>]) {
+    if matches.is_empty() {
+        return;
+    }
+    output::line(&format!("{title}:"));
+    for Match { holder, hits } in matches.iter().take(MAX_LISTED) {
+        let holder = match holder {
+            Holder::Entity(key) => {
+                let mut parts = entity_row(key);
+                parts.retain(|part| !part.is_empty());
+                parts.join(" ")
+            }
+            Holder::Event(seq) => format!("event #{seq}"),
+            Holder::KeptRequest(id) => format!("kept request {id}"),
+        };
+        output::line(&format!("  {} in {holder}", words(hits)));
+    }
+    if let more @ 1.. = matches.len().saturating_sub(MAX_LISTED) {
+        output::line(&format!("  and {more} more; --json lists all"));
+    }
+}
+
+fn found_json(found: &Found) -> Value {
+    let entities = found.entities.iter().map(|(key, entity)| {
+        let mut json = entity_json(key);
+        json["events"] = json!(entity.events);
+        json
+    });
+    json!({
+        "entities": Value::from_iter(entities),
+        "other_events": Vec::from_iter(found.other_events.keys()),
+        "kept_requests": Vec::from_iter(found.kept_requests.keys()),
+        "matches": Value::from_iter(matches(found).iter().map(Match::json)),
+    })
+}
+
+pub(super) async fn search(store: &Store, text: &str) -> anyhow::Result<Found> {
+    // The text is what must not be stored.
+    audit::actor()
+        .record(store, "entities.search", "all sources")
+        .await?;
+    let found = erasure::search(store, text, |rows| {
+        output::progress(&format!("searched {rows} rows"))
+    })
+    .await;
+    output::progress("");
+    Ok(found?)
+}
+
+pub(super) fn entity_json(entity: &EntityKey) -> Value {
+    json!({ "source": &*entity.source, "scope": entity.scope, "entity_type": entity.entity_type, "entity_id": entity.entity_id })
+}
+
+pub(super) fn entity_row(entity: &EntityKey) -> Vec<String> {
+    [
+        &*entity.source,
+        &entity.scope,
+        &entity.entity_type,
+        &entity.entity_id,
+    ]
+    .map(str::to_owned)
+    .into()
+}
+
+/// Lists the first events by number, as in "#3, #4 and 12 more".
+pub(super) fn listed(seqs: &[i64]) -> String {
+    abridged(seqs.iter().map(|seq| format!("#{seq}")), MAX_LISTED)
+}
+
+fn words(hits: &Hits) -> String {
+    abridged(hits.words().iter().cloned(), MAX_WORDS)
+}
+
+fn abridged(mut items: impl Iterator<Item = String>, max: usize) -> String {
+    let first: Vec<String> = items.by_ref().take(max).collect();
+    match items.count() {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}
