@@ -72,7 +72,7 @@ pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColu
 pub use tables::{
     Checked, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow,
     RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome, is_same_table,
-    quoted, read_referrers,
+    quoted, read_left_behind, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

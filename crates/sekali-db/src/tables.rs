@@ -16,6 +16,7 @@ use crate::convert::Vendor;
 use crate::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
 use crate::{Conn, Sql, Transaction, Value};
 
+mod attached;
 mod copy;
 mod describe;
 mod find;
@@ -32,6 +33,7 @@ mod state;
 mod targets;
 mod watch;
 
+pub use attached::read_left_behind;
 pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};

@@ -33,7 +33,7 @@ use build::Build;
 use index::Index;
 pub use report::{Report, Tally};
 use store::NextEntities;
-pub use store::{FindReferrers, SwapTables};
+pub use store::{CheckSwap, SwapTables};
 
 /// The number of entities per transaction. It is small so that workers do not wait long for their locks.
 const ENTITIES_PER_TRANSACTION: i64 = 50;

@@ -1,7 +1,9 @@
 //! The statements of a rebuild: listing a source's entities, and swapping two tables.
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value, is_same_table, quoted, read_referrers};
+use sekali_db::{
+    Conn, Transaction, Value, is_same_table, quoted, read_left_behind, read_referrers,
+};
 use sekali_model::event::EntityKey;
 
 /// Reads the next page of a source's entities, in key order.
@@ -63,29 +65,41 @@ impl Transaction for NextEntities {
     }
 }
 
-/// Fails if other tables refer to a table. After a swap, their foreign keys would refer to the old one.
-pub struct FindReferrers {
+/// Checks that a table can be swapped. It changes nothing, but must be run as a write.
+pub struct CheckSwap {
     /// The table to replace.
     pub table: String,
+    /// The replacement.
+    pub fresh: String,
 }
 
-impl Transaction for FindReferrers {
-    type Output = ();
-    const STEP: &'static str = "read the foreign keys to a table";
+impl Transaction for CheckSwap {
+    /// The views, triggers, grants and the like that would stay with the old table.
+    type Output = Vec<String>;
+    const STEP: &'static str = "read what depends on a table";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let table = &self.table;
-        let mut referrers = read_referrers(conn, table).await.step(Self::STEP)?;
-        referrers.retain(|other| !is_same_table(&other.replace('"', ""), table));
-        if referrers.is_empty() {
-            return Ok(());
-        }
-        let problem = format!(
-            "{table} cannot be swapped, because the foreign keys of {} would go on referring to the old table; rebuild it in place",
-            referrers.join(", ")
-        );
-        Err(Error::Conflict { problem })
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        refuse_referrers(conn, &self.table).await?;
+        read_left_behind(conn, &self.table, &self.fresh)
+            .await
+            .step(Self::STEP)
     }
+}
+
+/// Fails if other tables refer to a table. After a swap, their foreign keys would refer to the old one.
+async fn refuse_referrers(conn: &mut Conn<'_>, table: &str) -> Result<()> {
+    let mut referrers = read_referrers(conn, table)
+        .await
+        .step("read the foreign keys to a table")?;
+    referrers.retain(|other| !is_same_table(&other.replace('"', ""), table));
+    if referrers.is_empty() {
+        return Ok(());
+    }
+    let problem = format!(
+        "{table} cannot be swapped, because the foreign keys of {} would go on referring to the old table; rebuild it in place",
+        referrers.join(", ")
+    );
+    Err(Error::Conflict { problem })
 }
 
 /// Replaces a table with another one, and keeps the original under a new name.
@@ -105,11 +119,7 @@ impl Transaction for SwapTables {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
-        FindReferrers {
-            table: table.clone(),
-        }
-        .run(conn)
-        .await?;
+        refuse_referrers(conn, table).await?;
         let sql = match conn {
             // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use sekali_db::{ReadTable, Store};
 use sekali_engine::sources::source::Sources;
 use sekali_ops::display::format::parse_time;
-use sekali_ops::rebuild::{FindReferrers, Rebuild, Rebuilt, Report, SwapTables};
+use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, SwapTables};
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::run;
@@ -32,6 +32,9 @@ pub(crate) struct RebuildArgs {
     /// Swap even if some events are no longer usable, which may leave rows incomplete
     #[arg(long, requires = "swap")]
     force: bool,
+    /// Swap even if views, triggers, grants or row-level security stay with the old table
+    #[arg(long, requires = "swap")]
+    leave_behind: bool,
     /// Use only stored events; do not copy other rows and values from the original table
     #[arg(long, requires = "into")]
     events_only: bool,
@@ -70,11 +73,7 @@ impl RebuildArgs {
             rebuild = rebuild.until(until);
         }
         if self.swap {
-            store
-                .read(FindReferrers {
-                    table: self.table.clone(),
-                })
-                .await?;
+            self.check_swap(&store, into).await?;
         }
         let rebuilt = self.fill(&store, &rebuild, into).await?;
         output::line(&format!(
@@ -186,6 +185,23 @@ impl RebuildArgs {
         Ok(all)
     }
 
+    /// Names what would stay with the old table. That stops a swap without `--leave-behind`.
+    async fn check_swap(&self, store: &Store, fresh: &str) -> anyhow::Result<Vec<String>> {
+        let table = &self.table;
+        let check = CheckSwap {
+            table: table.clone(),
+            fresh: fresh.to_owned(),
+        };
+        let left = store.write(check).await?;
+        ensure!(
+            left.is_empty() || self.leave_behind,
+            "nothing is swapped, because these would stay with the old table: {}. Rebuild in place with `sekali rebuild {table}`, \
+             or add --leave-behind and create them again afterwards. Grants and row-level security are best given to {fresh} first",
+            left.join(", ")
+        );
+        Ok(left)
+    }
+
     async fn swap(
         &self,
         store: &Store,
@@ -211,6 +227,8 @@ impl RebuildArgs {
                 key.parent
             ));
         }
+        // Filling the table may have taken hours.
+        let left = self.check_swap(store, &fresh).await?;
         store
             .write(SwapTables {
                 table: table.clone(),
@@ -223,6 +241,12 @@ impl RebuildArgs {
         output::note(&format!(
             "the tables are swapped; if this command is interrupted now, run `sekali rebuild {table}` to catch up"
         ));
+        if !left.is_empty() {
+            output::note(&format!(
+                "warning: these stayed with {old}; create them again for {table}: {}",
+                left.join(", ")
+            ));
+        }
         let swapped = Rebuild::new(store, sources, table, table)
             .await?
             .after(filled);

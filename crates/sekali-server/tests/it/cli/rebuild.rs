@@ -1,7 +1,80 @@
-//! `rebuild` swaps in a table with a new column while the server runs.
+//! `rebuild` swaps in a table with a new column while the server runs, and names what a swap leaves behind.
 
 use super::beside;
-use crate::support::{ORDERS, Server, hook, order};
+use crate::support::{Kind, ORDERS, Server, TestStore, assert_has, hook, on_each_store, order};
+
+on_each_store! {
+    a_swap_names_the_views_and_triggers_that_stay_behind;
+}
+
+const SWAP: [&str; 5] = ["rebuild", "orders", "--into", "orders_new", "--swap"];
+
+/// Starts a server that has one order, and an empty `orders_new`.
+fn with_two_tables(store: &TestStore) -> Server {
+    for table in ["orders", "orders_new"] {
+        store.run(&format!("create table {table} (entity_id varchar(99) primary key, status text, version bigint, last_event_id text)"));
+    }
+    let server = store.receiver(ORDERS, "").serve();
+    hook("a", order("a", 1, "paid")).send(&server);
+    store.wait_applied();
+    server
+}
+
+fn a_swap_names_the_views_and_triggers_that_stay_behind(store: &TestStore) {
+    let server = with_two_tables(store);
+    let action = match store.kind {
+        None => "begin select 1; end",
+        Some(Kind::Postgres) => "execute function suppress_redundant_updates_trigger()",
+        Some(Kind::MySql(_)) => "set @seen = 1",
+    };
+    store.run(&format!(
+        "create view paid as select status from orders;
+         create view unrelated as select 1 as orders;
+         create trigger lost before delete on orders for each row {action};
+         create trigger copied before update on orders for each row {action};
+         create trigger its_copy before update on orders_new for each row {action}"
+    ));
+    let (left, in_view) = match store.kind {
+        Some(Kind::MySql(_)) => ("trigger lost", "changed"),
+        None | Some(Kind::Postgres) => ("trigger lost, view paid", "paid"),
+    };
+    let refusal = server.start.fails(&[&SWAP[..], &["--force"]].concat());
+    assert_has(&refusal, &format!("the old table: {left}. "));
+    assert_eq!(store.query("select count(*) from orders_new"), "0");
+
+    let said = server
+        .start
+        .succeeds(&[&SWAP[..], &["--leave-behind"]].concat());
+    assert_has(&said, &format!("create them again for orders: {left}\n"));
+    store.run("update orders set status = 'changed'");
+    assert_eq!(store.query("select status from paid"), in_view);
+}
+
+#[test]
+fn a_swap_waits_for_grants_and_row_level_security_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let server = with_two_tables(&store);
+    let protect = |table: &str| {
+        store.run(&format!(
+            "grant select on {table} to pg_monitor; grant select (status) on {table} to public;
+             alter table {table} enable row level security;
+             create policy only_paid on {table} using (exists (select where status = 'paid'))"
+        ));
+    };
+    protect("orders");
+    store.run(
+        "create materialized view totals as select count(*) from orders;
+         create table notes (id text); create policy of_orders on notes using (id in (select entity_id from orders))",
+    );
+    assert_has(
+        &server.start.fails(&SWAP),
+        ": grants to pg_monitor, grants to public, materialized view totals, policy of_orders on table notes, policy only_paid, \
+         row-level security. ",
+    );
+    protect("orders_new");
+    store.run("drop materialized view totals; drop table notes");
+    assert_has(&server.start.succeeds(&SWAP), "orders is the new table");
+}
 
 #[test]
 fn a_new_column_is_filled_from_old_events() {
@@ -36,7 +109,11 @@ fn a_new_column_is_filled_from_old_events() {
         occurred("orders_new"),
         "2026-01-02T03:04:05Z 2026-01-02T03:04:05Z"
     );
-    beside(&server, &[&rebuild[..], &["--swap"]].concat()).assert(0, "orders_old");
+    beside(
+        &server,
+        &[&rebuild[..], &["--swap", "--leave-behind"]].concat(),
+    )
+    .assert(0, "orders_old");
     assert!(occurred("orders").starts_with("2026"));
     assert_eq!(occurred("orders_old"), "- -");
     server.edit("update orders set status = 'broken'");

@@ -1,0 +1,99 @@
+//! Finds what is attached to a table itself and not to its name, and so stays with it if another table takes that name.
+
+use super::describe::query_catalogue;
+use super::quoted;
+use crate::Conn;
+use crate::error::DbError;
+
+/// A view, trigger, grant or the like.
+struct Attached {
+    /// Its kind and name, as in "view mailing_list".
+    label: String,
+    /// What it does, without its own name or its table's. `None` if another table cannot have an equivalent.
+    definition: Option<String>,
+}
+
+/// SQLite records no dependencies, but a rename rewrites whatever uses the table. So the table briefly gets this name.
+const PROBE: &str = "sekali_swap_probe";
+
+const ON_SQLITE: &str = "select type || ' ' || name as label,
+        case when tbl_name = ?1 then substr(sql, length('create trigger ' || name) + 1) end as definition
+    from sqlite_schema where type in ('view', 'trigger') and instr(sql, ?1) > 0";
+
+const ON_POSTGRES: &str = "with t as (select * from pg_class where oid = to_regclass(?))
+    select case when r.rulename = '_RETURN' then pg_describe_object('pg_class'::regclass, r.ev_class, 0)
+            else pg_describe_object(d.classid, d.objid, 0) end as label, null::text as definition
+        from t join pg_depend d on (d.refclassid, d.refobjid) in (('pg_class'::regclass, t.oid), ('pg_type'::regclass, t.reltype))
+        left join pg_rewrite r on d.classid = 'pg_rewrite'::regclass and r.oid = d.objid
+        left join pg_policy p on d.classid = 'pg_policy'::regclass and p.oid = d.objid
+        where r.oid is not null or p.polrelid <> t.oid or d.classid = 'pg_proc'::regclass
+    union all select 'trigger ' || g.tgname,
+            concat_ws(' ', 'trigger', g.tgtype, g.tgenabled, substring(pg_get_triggerdef(g.oid) from ' UPDATE OF (.+) ON '),
+                substring(pg_get_triggerdef(g.oid) from ' FOR EACH .*'))
+        from t join pg_trigger g on g.tgrelid = t.oid where not g.tgisinternal
+    union all select 'grants to ' || case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
+            concat_ws(' ', 'grant', a.grantee, a.privilege_type, a.is_grantable, acls.attname)
+        from (select null::name as attname, coalesce(relacl, acldefault('r', relowner)) as acl from t
+            union all select attname, attacl from t join pg_attribute on attrelid = t.oid where not attisdropped) acls,
+            aclexplode(acls.acl) a
+    union all select 'row-level security', 'security' from t where relrowsecurity
+    union all select 'forced row-level security', 'forced security' from t where relforcerowsecurity
+    union all select 'policy ' || p.polname,
+            replace(concat_ws(' ', 'policy', p.polcmd, p.polpermissive, p.polroles, pg_get_expr(p.polqual, t.oid), 'check',
+                pg_get_expr(p.polwithcheck, t.oid)), quote_ident(t.relname) || '.', '')
+        from t join pg_policy p on p.polrelid = t.oid
+    union all select 'publication ' || p.pubname, 'publication ' || p.pubname
+        from t join pg_publication_rel r on r.prrelid = t.oid join pg_publication p on p.oid = r.prpubid
+    union all select 'parent table ' || i.inhparent::regclass::text, null from t join pg_inherits i on i.inhrelid = t.oid";
+
+/// Views and grants refer to the name here, so they apply to the new table.
+const ON_MYSQL: &str = "select concat('trigger ', trigger_name) as label,
+        concat_ws(' ', action_timing, event_manipulation, action_statement) as definition
+    from information_schema.triggers
+    where event_object_schema = coalesce(nullif(?, ''), database()) and event_object_table = ?";
+
+/// Names what is attached to `table`, unless `replacement` has an equivalent. It changes nothing, but needs a transaction that may write.
+pub async fn read_left_behind(
+    conn: &mut Conn<'_>,
+    table: &str,
+    replacement: &str,
+) -> Result<Vec<String>, DbError> {
+    let old = read_attached(conn, table).await?;
+    let new = read_attached(conn, replacement).await?;
+    let has_equivalent = |old: &Attached| {
+        old.definition.is_some() && new.iter().any(|new| new.definition == old.definition)
+    };
+    let mut labels: Vec<String> = old
+        .into_iter()
+        .filter(|old| !has_equivalent(old))
+        .map(|old| old.label)
+        .collect();
+    labels.sort_unstable();
+    labels.dedup();
+    Ok(labels)
+}
+
+async fn read_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Attached>, DbError> {
+    if !conn.is_local() {
+        return query_attached(conn, table).await;
+    }
+    conn.savepoint(true).await?;
+    conn.change_tables(&format!(
+        "alter table {} rename to {PROBE}",
+        quoted(table, '"')
+    ))
+    .await?;
+    let attached = query_attached(conn, PROBE).await?;
+    conn.roll_back_to_savepoint().await?;
+    Ok(attached)
+}
+
+async fn query_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Attached>, DbError> {
+    query_catalogue(conn, table, [ON_SQLITE, ON_POSTGRES, ON_MYSQL], |row| {
+        Ok(Attached {
+            label: row.get("label")?,
+            definition: row.get("definition")?,
+        })
+    })
+    .await
+}
