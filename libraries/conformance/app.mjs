@@ -49,6 +49,17 @@ await webhooks.migrate();
 const sql = (tx, text) => database.execute(tx, text, []);
 const ignore = () => {};
 
+/** Runs statements in a transaction of the stack's own, within the handler's. */
+const nest = {
+  prisma: (tx, texts) => tx.$transaction(texts.map((text) => tx.$executeRawUnsafe(text))),
+  drizzle: (tx, texts) => tx.transaction((inner) => inOrder(inner, texts)),
+  mysql2: (tx, texts) => tx.beginTransaction().then(() => inOrder(tx, texts)).then(tx.commit, tx.rollback),
+}[STACK];
+
+async function inOrder(tx, texts) {
+  for (const text of texts) await sql(tx, text);
+}
+
 async function pause(point, event) {
   const hold = `hold-${point}-${event.id}`;
   if (!existsSync(hold) || existsSync(`at-${point}-${event.id}`)) return;
@@ -69,6 +80,12 @@ async function credit(event, tx, attempt) {
   await pause("inside", event);
   const cross = () => sql(tx, `update balances set amount = amount + 1 where id = '${other}'`);
   if (then === "catch" && event.attempt === 1) await sql(tx, "select * from no_such_table").catch(ignore);
+  if (then === "nest") {
+    const entry = `insert into ledger values ('${event.id}')`;
+    await nest(tx, [entry, entry]);
+    await nest(tx, [entry, "delete from no_such_table"]).catch(ignore);
+    if (event.attempt === 1) throw new Error("after the nested transactions");
+  }
   if (then === "cross") await cross();
   if (then === "cross and catch") await cross().catch(writeLedger).catch(ignore);
   if (then === "commit") await sql(tx, "/* unnoticed */ commit").then(() => Promise.reject(new Error("after the commit")));

@@ -14,6 +14,8 @@ export interface Database<Tx extends object> {
   /** Returns the number of changed rows. If `isLast` is set, the commit may be sent with the statement. */
   execute(tx: Tx, sql: string, values: unknown[], isLast?: boolean): Promise<number>;
   query(tx: Tx, sql: string, values: unknown[]): Promise<unknown[]>;
+  /** Wraps `tx` so that the transactions that a handler starts on it become savepoints. `expectOpen` throws once `tx` has ended. */
+  nesting?(tx: Tx, expectOpen: () => void): Tx;
 }
 
 /** An open transaction, as the library uses it. */
@@ -30,7 +32,7 @@ export class Transaction<Tx extends object> {
     private readonly tx: Tx,
   ) {
     this.dialect = database.dialect;
-    this.forHandlers = this.guard.watch(tx);
+    this.forHandlers = this.guard.watch(database.nesting?.(tx, () => this.open()) ?? tx);
   }
 
   execute(sql: string, values: unknown[] = [], isLast = false): Promise<number> {

@@ -15,6 +15,7 @@ const ENDS_TRANSACTION = /^\s*(begin|start\s+transaction|commit|end|abort|rollba
 export class Guard {
   private isOpen = true;
   private readonly running = new Set<Promise<unknown>>();
+  private readonly subjects = new WeakMap<object, object>();
 
   /** Returns a proxy whose calls are watched. `depth` reaches models such as `tx.user` and `tx.query.users`. */
   watch<T extends object>(subject: T, depth = 2): T {
@@ -23,7 +24,9 @@ export class Guard {
       if (typeof value === "function" && name !== "constructor") return (...values: unknown[]) => this.call(target, name, value as () => unknown, values);
       return depth > 0 && typeof value === "object" && value !== null ? this.watch(value, depth - 1) : value;
     };
-    return new Proxy(subject, { get });
+    const proxy = new Proxy(subject, { get });
+    this.subjects.set(proxy, subject);
+    return proxy;
   }
 
   /** Refuses new calls, and waits for those that have started. */
@@ -39,8 +42,8 @@ export class Guard {
     if (typeof text === "string" && /query|execute/.test(String(name)) && ENDS_TRANSACTION.test(text)) {
       throw new Error("a handler must not begin or end a transaction; use a savepoint");
     }
-    const isNesting = /^\$?transaction$/.test(String(name)) && typeof first === "function";
-    const result: unknown = Reflect.apply(method, target, isNesting ? [(inner: object) => first(this.watch(inner)), ...values.slice(1)] : values);
+    const isNesting = /^\$?transaction$/.test(String(name));
+    const result: unknown = Reflect.apply(method, target, isNesting ? [this.nested(first), ...values.slice(1)] : values);
     if (result instanceof Promise) {
       const end = (): boolean => this.running.delete(ended);
       const ended: Promise<unknown> = result.then(end, end);
@@ -49,5 +52,11 @@ export class Guard {
     }
     // The queries of Prisma and Drizzle start when they are awaited.
     return typeof Object(result).then === "function" ? this.watch(result as object, 0) : result;
+  }
+
+  /** Adapts the work of a nested transaction. A list of queries counts as one call, so `close` lets all of it run. */
+  private nested(work: unknown): unknown {
+    if (typeof work === "function") return (inner: object) => work(this.watch(inner));
+    return Array.isArray(work) ? work.map((query: object) => this.subjects.get(query) ?? query) : work;
   }
 }

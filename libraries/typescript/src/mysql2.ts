@@ -22,5 +22,24 @@ export function withMysql2(pool: Pool): Database<PoolConnection> {
     },
     execute: async (connection, sql, values) => (await connection.query<ResultSetHeader>(sql, values))[0].affectedRows,
     query: async (connection, sql, values) => (await connection.query<RowDataPacket[]>(sql, values))[0],
+    nesting,
   };
+}
+
+/** Turns `beginTransaction` and its `commit` or `rollback` into a savepoint. MySQL would commit the event's transaction first. */
+function nesting(connection: PoolConnection): PoolConnection {
+  let depth = 0;
+  const methods: Pick<PoolConnection, "beginTransaction" | "commit" | "rollback"> = {
+    async beginTransaction() {
+      await connection.query(`savepoint sekali_${++depth}`);
+    },
+    async commit() {
+      // Without a savepoint, the writes commit with the event.
+      if (depth > 0) await connection.query(`release savepoint sekali_${depth--}`);
+    },
+    async rollback() {
+      await connection.query(depth > 0 ? `rollback to savepoint sekali_${depth--}` : "rollback");
+    },
+  };
+  return new Proxy(connection, { get: (target, name) => Reflect.get(Object.hasOwn(methods, name) ? methods : target, name) });
 }

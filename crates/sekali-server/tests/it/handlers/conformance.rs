@@ -53,6 +53,7 @@ fn on_mysql() -> TestStore {
 }
 
 fn conforms(stack: Stack, database: &TestStore) {
+    let nests = matches!(stack.1, "prisma" | "drizzle" | "mysql2");
     database.run(SCHEMA);
     let app = App::start(stack, &database.url);
     let sekali = receiver(&config(app.port)).serve();
@@ -68,6 +69,9 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_mistyped_type();
     setup.a_caught_error();
     setup.a_wait();
+    if nests {
+        setup.nested_transactions();
+    }
     setup.a_failure_and_a_rejection();
     setup.a_failing_after();
     setup.a_commit_in_a_handler();
@@ -306,6 +310,12 @@ impl Setup<'_> {
                 "the library runs it again: {said:?}"
             );
         }
+    }
+
+    fn nested_transactions(&self) {
+        self.pay("nested", "nest");
+        assert_has(&self.done("nested"), "processed 2 ");
+        assert_eq!(self.money("nested"), "10|3");
     }
 
     fn a_wait(&self) {
