@@ -39,6 +39,7 @@ mod settle;
 mod signatures;
 mod stalls;
 mod summaries;
+pub mod undecodable;
 mod variants;
 
 pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};

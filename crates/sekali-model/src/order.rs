@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 
+mod json;
 pub mod origins;
 pub mod owner;
 pub mod row;
@@ -25,6 +26,8 @@ pub mod shared;
 pub mod sort_key;
 pub mod states;
 pub mod tick;
+
+pub use json::Undecodable;
 
 /// An event's position in its entity's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

@@ -64,6 +64,8 @@ pub async fn erase(
 ) -> Result<Erased> {
     let key = store.write(ObtainKey).await?;
     let before = plan(store, selection).await?;
+    // Undecodable origins cannot be masked. That must fail while a second run can still find the entities.
+    find_origins(store, &before.entities).await?;
     actor
         .record(store, "entities.erase", &before.subject(&key))
         .await?;
@@ -162,6 +164,8 @@ pub async fn hide_if_last(store: &Store, event: &EventRow) -> Result<Hidden> {
     {
         return Ok(Hidden::HasOtherEvents);
     }
+    let entities = BTreeSet::from([entity.clone()]);
+    let is_origin = !find_origins(store, &entities).await?.is_empty();
     let key = store.write(ObtainKey).await?;
     let marks = vec![(key.entity(&entity).entity_id, None)];
     store
@@ -170,7 +174,6 @@ pub async fn hide_if_last(store: &Store, event: &EventRow) -> Result<Hidden> {
             blocks: false,
         })
         .await?;
-    let entities = BTreeSet::from([entity.clone()]);
     let events = IndexedEvents {
         entity,
         also: Some(event.seq),
@@ -201,7 +204,7 @@ pub async fn hide_if_last(store: &Store, event: &EventRow) -> Result<Hidden> {
         })
         .await?;
     } else {
-        remains = !find_origins(store, &entities).await?.is_empty();
+        remains = is_origin;
     }
     Ok(if remains {
         Hidden::ExceptInOrder

@@ -300,7 +300,7 @@ impl<'e> Batch<'e> {
             inherit(conn, prepared, key, state).await?;
         }
         let entity = key.map(|key| (key, &self.ledger.entities[key]));
-        let origins = entity.map(|(_, state)| state.origins());
+        let origins = entity.map(|(key, state)| state.origins(key)).transpose()?;
         let last_reset = origins.as_ref().and_then(|origins| origins.epoch);
         let comparison = match gate(
             conn,
@@ -317,7 +317,7 @@ impl<'e> Batch<'e> {
                 return Ok(waiting(prepared, Reason::WaitingForVersion, until).into());
             }
         };
-        let compared = Compared::if_for_app(prepared, entity.map(|(_, state)| state), comparison);
+        let compared = Compared::if_for_app(prepared, entity, last_reset, comparison);
         let refused = |not_ready| match not_ready {
             NotReady::Refused(failure) => Ok(EventDecision {
                 comparison: Some(comparison),

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
 use sekali_db::Transaction as _;
+use sekali_db::error::Error;
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 
@@ -147,13 +148,15 @@ impl Worker {
         forwarder: &dyn Forwarder,
     ) -> Result<Forwarded, Failure> {
         let event = &prepared.event;
-        // The mark is a hint, so a failed read does not hold up the event.
         let is_stale = event.position.is_placed()
             && !event.entity_id.is_empty()
-            && self
-                .order_forward(&prepared)
-                .await
-                .is_ok_and(|order| order.is_late);
+            && match self.order_forward(&prepared).await {
+                Ok(order) => order.is_late,
+                // Its order is undecodable, so it could not be committed after the call.
+                Err(Error::Conflict { problem }) => return Err(forward_failed(problem)),
+                // The mark is a hint, so a failed read does not hold up the event.
+                Err(_) => false,
+            };
         let answer = match forward.call(event, (&headers, body), is_stale, self.clock.now_ms()) {
             Ok(call) => forwarder.call(call).await,
             Err(problem) => Err(problem),

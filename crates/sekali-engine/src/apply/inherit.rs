@@ -65,6 +65,8 @@ async fn last_under(
     }
     let own = &prepared.event.position;
     if last_is_about != Some(false) {
+        // An error must name the entity under which the origins are stored.
+        state.origins(former)?;
         return Ok(Some(state));
     } else if is_newer(prepared, own, Some(last)) {
         return Ok(None);

@@ -35,7 +35,8 @@ impl Compared {
     /// Keeps the gate's comparison, if the source has messages that need a sort key.
     pub(super) fn if_for_app(
         prepared: &Prepared,
-        entity: Option<&EntityState>,
+        entity: Option<(&EntityKey, &EntityState)>,
+        last_reset: Option<i64>,
         comparison: Comparison,
     ) -> Option<Self> {
         prepared
@@ -44,8 +45,8 @@ impl Compared {
             .iter()
             .any(Effect::is_for_app)
             .then(|| Self {
-                last: entity.and_then(|state| state.position.clone()),
-                last_reset: entity.and_then(|state| state.origins().epoch),
+                last: entity.and_then(|(_, state)| state.position.clone()),
+                last_reset,
                 comparison,
             })
     }
@@ -88,7 +89,7 @@ impl Compared {
             });
         };
         inherit(conn, prepared, key, &mut state).await?;
-        let last_reset = state.origins().epoch;
+        let last_reset = state.origins(key)?.epoch;
         let comparison = compare_with_entity(conn, prepared, (key, &state), last_reset).await?;
         Ok(Self {
             last: state.position,

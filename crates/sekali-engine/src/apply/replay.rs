@@ -196,9 +196,11 @@ impl Worker {
         let (mut seqs, mut planned) = (Vec::new(), Vec::new());
         for past in events {
             let event = &past.event;
-            let is_match = filter
-                .as_ref()
-                .map_or(Ok(true), |filter| filter.try_choose(event.body.as_deref()));
+            let is_match = match (&past.damage, &filter) {
+                (Some(damage), _) => Err(damage.clone()),
+                (None, Some(filter)) => filter.try_choose(event.body.as_deref()),
+                (None, None) => Ok(true),
+            };
             match (is_match, &replay.destination) {
                 (Ok(false), _) => {}
                 (Ok(true), None) => seqs.push(event.seq),
@@ -213,7 +215,7 @@ impl Worker {
                         replay = replay.id,
                         event_id = event.position.event_id,
                         error,
-                        "replay skipped an event because its payload filter failed"
+                        "replay skipped an event because its payload filter failed or its stored data is damaged"
                     );
                     *skipped += 1;
                 }

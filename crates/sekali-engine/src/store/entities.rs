@@ -9,6 +9,8 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
 use sekali_model::order::origins::Origins;
 
+use super::undecodable;
+
 /// An entity's stored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntityState {
@@ -29,15 +31,16 @@ pub struct EntityState {
 }
 
 impl EntityState {
-    /// Decodes its origins.
-    pub fn origins(&self) -> Origins {
+    /// Decodes its origins. `key` names it in the error.
+    pub fn origins(&self, key: &EntityKey) -> Result<Origins> {
         let mut origins = Origins::decode(
             self.origins.as_deref(),
             self.position.as_ref(),
             self.is_deleted,
-        );
+        )
+        .map_err(|cause| undecodable::entity(key, &cause))?;
         origins.epoch = self.reset_at.or(origins.epoch);
-        origins
+        Ok(origins)
     }
 
     /// Replaces its origins. `tables` names the tables that its source writes in order.
@@ -150,7 +153,7 @@ async fn select(
             is_deleted: row.get("deleted")?,
             reset_at: row.get("reset_at")?,
             machine_state: row.get("state")?,
-            origins: row.get("origins")?,
+            origins: undecodable::read_json(row, "origins"),
             is_shared: row.get::<Option<i64>>("shared_at")?.is_some(),
             has_moved: false,
         };

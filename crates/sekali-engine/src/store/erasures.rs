@@ -13,6 +13,7 @@ use sekali_model::order::origins::Origins;
 use sha2::{Digest as _, Sha256};
 
 use super::entities::{columns, lock_entities};
+use super::undecodable::{PLACEHOLDER, read_json};
 
 /// The key of all masks. The first erasure creates it.
 #[derive(Clone)]
@@ -178,8 +179,10 @@ pub async fn copy_entity(
                 row.get::<Option<String>>("last_event_id")?
                     .map(|id| rename(&id)),
                 row.get("state")?,
-                row.get::<Option<String>>("origins")?
-                    .and_then(|json| Origins::rename_events(&json, &rename)),
+                // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
+                read_json(row, "origins").map(|json| {
+                    Origins::rename_events(&json, &rename).unwrap_or_else(|| PLACEHOLDER.to_owned())
+                }),
             ];
             Ok((numbers?, texts))
         })

@@ -10,6 +10,7 @@ use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
 
 use super::entities::columns;
+use super::undecodable::read_json;
 
 /// The key of an entry: a table, and the digest of a row's key or of a list's parent.
 pub(crate) type OriginsKey = (String, String);
@@ -86,7 +87,9 @@ async fn select(
     for (table, key) in keys {
         rows.push([Value::Text(table), Value::Text(key)]);
     }
-    let found = conn.select_all(query, &rows, |index, row| Ok((index, row.get("origins")?)));
+    let found = conn.select_all(query, &rows, |index, row| {
+        Ok((index, read_json(row, "origins")))
+    });
     Ok(found
         .await
         .step("read the origins of rows")?
@@ -154,9 +157,11 @@ pub(crate) async fn read_owner(
 ) -> Result<Option<Option<String>>> {
     const OWNER: &str =
         "select owner from webhook_row_owners where table_name = ? and key_columns = ?";
-    conn.query_value(OWNER, &[Value::Text(table), Value::Text(key)])
-        .await
-        .step("read the owner of a table")
+    conn.query_one(OWNER, &[Value::Text(table), Value::Text(key)], |row| {
+        Ok(read_json(row, "owner"))
+    })
+    .await
+    .step("read the owner of a table")
 }
 
 /// Stores a table's owner unless it has one, and returns the one that counts.

@@ -8,7 +8,7 @@ use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::reason::Status;
 use serde::Deserialize;
 
-use super::entities::columns;
+use super::entities::read_entity;
 use super::leases::event;
 
 /// A batch ends once its bodies reach this size. The last body may exceed the limit.
@@ -59,6 +59,28 @@ pub struct PastEvent {
     pub(crate) status: Status,
     /// Whether another event set its entity's current position.
     pub(crate) is_superseded: bool,
+    /// What is wrong with its entity's order.
+    pub(crate) damage: Option<String>,
+}
+
+impl PastEvent {
+    async fn read(conn: &mut Conn<'_>, status: Status, event: ClaimedEvent) -> Result<Self> {
+        let mut is_superseded = false;
+        let mut damage = None;
+        if let Some(key) = event.entity() {
+            let state = read_entity(conn, &key).await?;
+            damage = state.origins(&key).err().map(|error| error.to_string());
+            is_superseded = state
+                .position
+                .is_some_and(|last| last.event_id != event.position.event_id);
+        }
+        Ok(Self {
+            event,
+            status,
+            is_superseded,
+            damage,
+        })
+    }
 }
 
 /// Reads events in the given order until their bodies reach [`MAX_BODY_BYTES`].
@@ -66,9 +88,6 @@ pub struct ReadPast {
     /// The events' numbers in the inbox.
     pub seqs: Vec<i64>,
 }
-
-const LAST_EVENT_ID: &str = "select last_event_id from webhook_entities \
-    where source = ? and scope = ? and entity_type = ? and entity_id = ?";
 
 impl Transaction for ReadPast {
     /// The events, and how many entries of `seqs` were consumed.
@@ -86,11 +105,7 @@ impl Transaction for ReadPast {
                 continue;
             };
             bytes += event.body.as_ref().map_or(0, Vec::len);
-            events.push(PastEvent {
-                is_superseded: is_superseded(conn, &event).await?,
-                event,
-                status,
-            });
+            events.push(PastEvent::read(conn, status, event).await?);
         }
         Ok((events, consumed))
     }
@@ -141,17 +156,4 @@ impl Transaction for ReadAppliedEffects {
         }
         Ok(effects)
     }
-}
-
-async fn is_superseded(conn: &mut Conn<'_>, event: &ClaimedEvent) -> Result<bool> {
-    let Some(entity) = event.entity() else {
-        return Ok(false);
-    };
-    let entity = columns(&entity);
-    let last = conn
-        .query_value::<Option<String>>(LAST_EVENT_ID, &entity)
-        .await
-        .step(ReadPast::STEP)?
-        .flatten();
-    Ok(last.is_some_and(|last| last != event.position.event_id))
 }

@@ -32,6 +32,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::Position;
+use super::json::{Undecodable, check_indexes};
 use super::row::{RowChange, RowOrigins, WriteExtent};
 
 /// The index of an event in [`Origins`], or `None` if no event gave the value.
@@ -195,29 +196,49 @@ impl IncomingEvent {
 
 impl Origins {
     /// Decodes the stored origins of an entity whose last event is `last`. `is_deleted` is its tombstone.
-    pub fn decode(json: Option<&str>, last: Option<&Position>, is_deleted: bool) -> Self {
-        json.and_then(|json| serde_json::from_str::<StoredOrigins>(json).ok())
-            .map(|stored| Self {
-                events: stored.events.into_iter().map(Position::from).collect(),
-                unlisted: TableRow::all_from(
-                    stored.unlisted,
-                    stored.rest_deleted.unwrap_or(is_deleted),
-                ),
-                tables: stored
-                    .tables
-                    .into_iter()
-                    .map(|(table, row)| (table, row.into_row(is_deleted)))
-                    .collect(),
-                shared: stored.shared,
-                epoch: stored.epoch,
-            })
-            // A reset, or a node of an earlier release, changes the position without updating the origins.
-            .filter(|origins| origins.events.first() == last)
-            .unwrap_or_else(|| Self {
-                events: last.cloned().into_iter().collect(),
-                unlisted: TableRow::all_from(last.and(LAST), is_deleted),
-                ..Self::default()
-            })
+    pub fn decode(
+        json: Option<&str>,
+        last: Option<&Position>,
+        is_deleted: bool,
+    ) -> Result<Self, Undecodable> {
+        // A reset, or a node of an earlier release, changes the position without updating the origins.
+        if let (Some(json), Some(last)) = (json, last) {
+            let origins = Self::from_json(json, is_deleted)?;
+            if origins.events.first() == Some(last) {
+                return Ok(origins);
+            }
+        }
+        Ok(Self {
+            events: last.cloned().into_iter().collect(),
+            unlisted: TableRow::all_from(last.and(LAST), is_deleted),
+            ..Self::default()
+        })
+    }
+
+    fn from_json(json: &str, is_deleted: bool) -> Result<Self, Undecodable> {
+        let stored: StoredOrigins = serde_json::from_str(json)?;
+        let mut tables: BTreeMap<_, _> = stored
+            .tables
+            .into_iter()
+            .map(|(table, row)| (table, row.into_row(is_deleted)))
+            .collect();
+        let indexes = tables
+            .values_mut()
+            .flat_map(TableRow::iter_mut)
+            .map(|index| *index)
+            .chain(stored.shared.values().copied())
+            .chain([stored.unlisted, LAST]);
+        check_indexes(indexes.flatten(), stored.events.len())?;
+        Ok(Self {
+            events: stored.events.into_iter().map(Position::from).collect(),
+            unlisted: TableRow::all_from(
+                stored.unlisted,
+                stored.rest_deleted.unwrap_or(is_deleted),
+            ),
+            tables,
+            shared: stored.shared,
+            epoch: stored.epoch,
+        })
     }
 
     /// Returns stored origins with other ids for their events, or `None` if they cannot be read.
@@ -446,7 +467,7 @@ mod tests {
         change: RowChange,
         columns: &[&str],
     ) -> Option<String> {
-        let mut origins = Origins::decode(text, Some(&at(version - 1)), false);
+        let mut origins = Origins::decode(text, Some(&at(version - 1)), false).unwrap();
         let event = origins.add(at(version), vec![true; origins.events().len()]);
         write(&mut origins, &event, change, columns);
         encode(origins, version)
@@ -470,12 +491,12 @@ mod tests {
     /// The example in the module's documentation.
     #[test]
     fn a_late_event_writes_the_columns_that_newer_ones_left_alone() {
-        let mut origins = Origins::decode(None, Some(&at(1)), false);
+        let mut origins = Origins::decode(None, Some(&at(1)), false).unwrap();
         let newest = origins.add(at(3), vec![true]);
         assert!(write(&mut origins, &newest, RowChange::Upsert, &["name"]).is_whole);
         let stored = encode(origins, 3);
 
-        let mut origins = Origins::decode(stored.as_deref(), Some(&at(3)), false);
+        let mut origins = Origins::decode(stored.as_deref(), Some(&at(3)), false).unwrap();
         assert_eq!(origins.events(), [at(3), at(1)]);
         let late = origins.add(at(2), vec![false, true]);
         let extent = write(&mut origins, &late, RowChange::Upsert, &["email", "name"]);
@@ -494,7 +515,7 @@ mod tests {
     #[test]
     fn an_update_is_stored_beside_the_upsert_before_it() {
         let stored = next(None, 2, RowChange::Update, &["email", "name"]);
-        let origins = Origins::decode(stored.as_deref(), Some(&at(2)), false);
+        let origins = Origins::decode(stored.as_deref(), Some(&at(2)), false).unwrap();
         let row = origins
             .row("people")
             .map(|index| origins.events()[*index].version);
@@ -504,7 +525,7 @@ mod tests {
     #[test]
     fn origins_that_an_older_node_left_behind_are_dropped() {
         let stored = next(None, 2, RowChange::Upsert, &["name"]);
-        let origins = Origins::decode(stored.as_deref(), Some(&at(7)), false);
+        let origins = Origins::decode(stored.as_deref(), Some(&at(7)), false).unwrap();
         assert_eq!(origins.events(), [at(7)]);
         assert_eq!(origins.row("people").of_column("email"), Some(&0));
     }

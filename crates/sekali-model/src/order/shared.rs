@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::json::{Undecodable, check_indexes};
 use super::row::RowOrigins;
 use super::states::{Report, Reports};
 use super::{EqualVersion, Position, RULES, Standing, compare};
@@ -196,17 +197,23 @@ struct StoredRow {
     reports: Vec<Report<usize>>,
 }
 
-impl From<StoredRow> for SharedRow {
-    fn from(stored: StoredRow) -> Self {
-        let report = |report: &Report<usize>| {
-            Some(report.with_origin(stored.events.get(report.origin)?.clone()))
-        };
-        Self {
-            reports: Reports(stored.reports.iter().filter_map(report).collect()),
+impl TryFrom<StoredRow> for SharedRow {
+    type Error = Undecodable;
+
+    fn try_from(stored: StoredRow) -> Result<Self, Undecodable> {
+        let reported = stored.reports.iter().map(|report| report.origin);
+        check_indexes(
+            stored.row.events().copied().chain(reported),
+            stored.events.len(),
+        )?;
+        let report =
+            |report: &Report<usize>| report.with_origin(stored.events[report.origin].clone());
+        Ok(Self {
+            reports: Reports(stored.reports.iter().map(report).collect()),
             origins: stored.row.map(|index| stored.events.get(*index).cloned()),
             waiting: stored.waiting,
             child: stored.child.unwrap_or_default(),
-        }
+        })
     }
 }
 
@@ -240,11 +247,9 @@ impl From<&SharedRow> for StoredRow {
 }
 
 impl SharedRow {
-    /// Decodes a row. Text that cannot be read counts as a row that no event wrote.
-    pub fn decode(json: &str) -> Self {
-        serde_json::from_str::<StoredRow>(json)
-            .map(Self::from)
-            .unwrap_or_default()
+    /// Decodes a row.
+    pub fn decode(json: &str) -> Result<Self, Undecodable> {
+        serde_json::from_str::<StoredRow>(json)?.try_into()
     }
 
     /// Encodes it for `webhook_origins.origins`.
@@ -312,11 +317,12 @@ impl SharedList {
         self.key == key && self.rows.contains(values)
     }
 
-    /// Decodes a list. Text that cannot be read counts as a list that no event had.
-    pub fn decode(json: &str) -> (Self, Option<AlikeRows>) {
-        let stored: StoredList<'_> = serde_json::from_str(json).unwrap_or_default();
-        let alike = stored.alike.map(|state| AlikeRows {
-            state: state.into(),
+    /// Decodes a list.
+    pub fn decode(json: &str) -> Result<(Self, Option<AlikeRows>), Undecodable> {
+        let stored: StoredList<'_> = serde_json::from_str(json)?;
+        let state = stored.alike.map(SharedRow::try_from).transpose()?;
+        let alike = state.map(|state| AlikeRows {
+            state,
             key: stored.key.to_string(),
             rows: &*stored.rows - &stored.unlike,
         });
@@ -325,7 +331,7 @@ impl SharedList {
             key: stored.key.into_owned(),
             rows: stored.rows.into_owned(),
         };
-        (list, alike)
+        Ok((list, alike))
     }
 
     /// Encodes it for `webhook_origins.origins`. `alike` is a state, and the keys of those of its rows that have it.
@@ -343,6 +349,13 @@ impl SharedList {
     }
 }
 
+/// Checks that JSON is that of a row or a list.
+pub fn check(json: &str) -> Result<(), Undecodable> {
+    SharedRow::decode(json)
+        .map(drop)
+        .or_else(|_| SharedList::decode(json).map(drop))
+}
+
 /// Replaces origins in the JSON of a row or a list. Returns `None` if `replace` takes none of them.
 ///
 /// With `forgets_rows`, a list whose newest event is replaced loses the keys of its rows.
@@ -350,7 +363,7 @@ pub fn replace_origins(
     json: &str,
     replace: impl Fn(&Origin) -> Option<Origin>,
     forgets_rows: bool,
-) -> Option<String> {
+) -> Result<Option<String>, Undecodable> {
     let replace_all = |origins: &mut [Arc<Origin>]| {
         let replaced = origins
             .iter_mut()
@@ -358,9 +371,10 @@ pub fn replace_origins(
         replaced.count() > 0
     };
     if let Ok(mut row) = serde_json::from_str::<StoredRow>(json) {
-        return replace_all(&mut row.events).then(|| serde_json::to_string(&row).ok())?;
+        let replaced = replace_all(&mut row.events).then(|| serde_json::to_string(&row));
+        return Ok(replaced.transpose()?);
     }
-    let mut list: StoredList<'_> = serde_json::from_str(json).ok()?;
+    let mut list: StoredList<'_> = serde_json::from_str(json)?;
     let had_newest = replace_all(list.newest.as_mut_slice());
     let had_rows = list
         .alike
@@ -372,5 +386,6 @@ pub fn replace_origins(
             ..StoredList::default()
         };
     }
-    (had_newest || had_rows).then(|| serde_json::to_string(&list).ok())?
+    let replaced = (had_newest || had_rows).then(|| serde_json::to_string(&list));
+    Ok(replaced.transpose()?)
 }

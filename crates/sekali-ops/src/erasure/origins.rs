@@ -7,6 +7,7 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::store::erasures::ErasureKey;
+use sekali_engine::store::undecodable;
 use sekali_model::event::EntityKey;
 use sekali_model::order::shared::{self, Origin};
 
@@ -26,7 +27,7 @@ pub(super) enum Lists {
 /// The key of an entry of `webhook_origins`: a table and a digest.
 type OriginsKey = (String, String);
 
-/// Finds the entries of `webhook_origins` that may name one of the entities.
+/// Finds the entries of `webhook_origins` that may name one of the entities. Fails if one cannot be decoded.
 pub(super) async fn find_origins(
     store: &Store,
     entities: &BTreeSet<EntityKey>,
@@ -77,12 +78,17 @@ impl Transaction for FindOrigins {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let condition = vec!["origins like ? escape '!'"; self.0.len()].join(" or ");
         let values: Vec<_> = self.0.iter().map(|pattern| Value::Text(pattern)).collect();
-        let sql = format!("select table_name, row_key from webhook_origins where {condition}");
-        conn.query(&sql, &values, |row| {
-            Ok((row.get("table_name")?, row.get("row_key")?))
-        })
-        .await
-        .step(Self::STEP)
+        let sql =
+            format!("select table_name, row_key, origins from webhook_origins where {condition}");
+        let entries = conn.query(&sql, &values, |row| {
+            let key = (row.get("table_name")?, row.get("row_key")?);
+            let json = undecodable::read_json(row, "origins").unwrap_or_default();
+            Ok(match shared::check(&json) {
+                Ok(()) => Ok(key),
+                Err(cause) => Err(undecodable::entry(&key, &cause)),
+            })
+        });
+        entries.await.step(Self::STEP)?.into_iter().collect()
     }
 }
 
@@ -164,15 +170,15 @@ impl Transaction for MaskOrigins {
             })
         };
         let mut changed = Vec::new();
-        for (table, row) in &self.entries {
+        for entry @ (table, row) in &self.entries {
             let json = conn
                 .query_value::<Option<String>>(&read, &[Value::Text(table), Value::Text(row)])
                 .await
                 .step(Self::STEP)?;
-            if let Some(masked) = json
-                .flatten()
-                .and_then(|json| shared::replace_origins(&json, mask, self.lists == Lists::Forget))
-            {
+            let Some(json) = json.flatten() else { continue };
+            let masked = shared::replace_origins(&json, mask, self.lists == Lists::Forget)
+                .map_err(|cause| undecodable::entry(entry, &cause))?;
+            if let Some(masked) = masked {
                 conn.execute(WRITE, &[&masked, table, row].map(|text| Value::Text(text)))
                     .await
                     .step(Self::STEP)?;

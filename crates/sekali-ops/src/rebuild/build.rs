@@ -99,7 +99,7 @@ impl Pass<'_> {
             rows.extend(writes.rows.keys().map(|id| (id, writes)));
         }
         if self.build.job.mode == Mode::InPlace {
-            self.advance(key, &events);
+            self.advance(key, &events)?;
         }
         let is_unusable = |known: &Known| known.writes.is_none();
         let mut is_complete =
@@ -228,7 +228,7 @@ impl Pass<'_> {
             && let Some(origins) = folded.origins()
         {
             if is_own {
-                self.record_own(key, &origins);
+                self.record_own(key, &origins)?;
             } else {
                 let child = Child {
                     has_left,
@@ -365,9 +365,9 @@ impl Pass<'_> {
     }
 
     /// Stores the new origins of an own row, so that late events are compared with the rebuilt row.
-    fn record_own(&mut self, key: &EntityKey, row: &RowOrigins<Arc<Origin>>) {
+    fn record_own(&mut self, key: &EntityKey, row: &RowOrigins<Arc<Origin>>) -> Result<()> {
         let Some((source, table)) = self.build.job.ordered_table(&key.source) else {
-            return;
+            return Ok(());
         };
         if let Some(state) = self
             .ledger
@@ -375,7 +375,7 @@ impl Pass<'_> {
             .get_mut(key)
             .filter(|state| state.position.is_some())
         {
-            let mut origins = state.origins();
+            let mut origins = state.origins(key)?;
             origins.replace(
                 &table.name,
                 &table.columns,
@@ -386,6 +386,7 @@ impl Pass<'_> {
             state.set_origins(origins, source.ordered_table_names());
             state.has_moved = has_moved || state.origins != former;
         }
+        Ok(())
     }
 
     async fn record_shared(
@@ -432,12 +433,12 @@ impl Pass<'_> {
     }
 
     /// Moves an entity to an event that matched no effect when it arrived, and has now written rows.
-    fn advance(&mut self, key: &EntityKey, events: &EntityEvents) {
+    fn advance(&mut self, key: &EntityKey, events: &EntityEvents) -> Result<()> {
         let (Some(source), Some(state)) = (
             self.build.job.sources.get(&key.source),
             self.ledger.entities.get_mut(key),
         ) else {
-            return;
+            return Ok(());
         };
         let newest = events.events.iter().rev().find(|known| {
             known
@@ -450,10 +451,11 @@ impl Pass<'_> {
                 && self.history.follows_position(known.origin.seq)
                 && state.reset_at.is_none()
         }) {
-            let origins = state.origins();
+            let origins = state.origins(key)?;
             state.position = Some(newest.origin.position.clone());
             state.set_origins(origins, source.ordered_table_names());
         }
+        Ok(())
     }
 }
 

@@ -94,7 +94,8 @@ impl<'j> History<'j> {
                 .rev()
                 .find(|event| event.precedes_reset)
                 .map(|event| event.seq);
-            revive(conn, &state, &mut all).await?;
+            let origins = state.origins(key)?;
+            revive(conn, &origins, &mut all).await?;
             let discarded = all
                 .iter()
                 .rposition(|event| event.precedes_reset)
@@ -119,7 +120,7 @@ impl<'j> History<'j> {
                         follows_position,
                     },
                 );
-                let epoch = state.origins().epoch.filter(|_| reset_at.is_none());
+                let epoch = origins.epoch.filter(|_| reset_at.is_none());
                 let known = self.read(conn, ledger, (source, key), event, epoch).await?;
                 if known.is_none()
                     && event.status == Some(Status::Processed)

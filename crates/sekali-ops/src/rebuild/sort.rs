@@ -4,8 +4,9 @@ use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_engine::apply::stored::PositionedEvent;
 use sekali_engine::sources::source::Source;
-use sekali_engine::store::{EntityState, EventSummary, read_attempts};
+use sekali_engine::store::{EventSummary, read_attempts};
 use sekali_model::event::EntityKey;
+use sekali_model::order::origins::Origins;
 use sekali_model::order::{Position, Standing};
 use sekali_model::reason::{Reason, Status};
 
@@ -25,10 +26,9 @@ pub(super) fn is_applied(status: Option<Status>) -> bool {
 /// Moves the events that arrived before the entity's last reset, and were applied after it, behind those that it discarded.
 pub(super) async fn revive(
     conn: &mut Conn<'_>,
-    state: &EntityState,
+    origins: &Origins,
     events: &mut Vec<EventSummary>,
 ) -> Result<()> {
-    let origins = state.origins();
     let Some((reset_ms, last)) = origins
         .epoch
         .zip(events.iter().rposition(|event| event.precedes_reset))

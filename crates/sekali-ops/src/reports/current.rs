@@ -94,7 +94,8 @@ pub async fn current_entity(
     entity: &EntityKey,
 ) -> Result<CurrentEntity> {
     let (state, seqs) = store.read(ReadOrigins(entity.clone())).await?;
-    let (origins, tables) = (state.origins(), Tables::new(source.effects.iter()));
+    let origins = state.origins(entity)?;
+    let tables = Tables::new(source.effects.iter());
     let events = origin_events(store, source, seqs).await?;
     let mut rows = Vec::new();
     for table in source.ordered_tables() {

@@ -12,6 +12,7 @@ mod cli;
 mod compression;
 mod console;
 mod conversions;
+mod damage;
 mod databases;
 mod delivery;
 mod deploys;

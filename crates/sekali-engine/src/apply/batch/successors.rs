@@ -29,7 +29,7 @@ impl Batch<'_> {
         key: &EntityKey,
     ) -> Result<Option<String>> {
         let Prepared { source, event, .. } = &self.events[index];
-        let origins = self.ledger.entities[key].origins();
+        let origins = self.ledger.entities[key].origins(key)?;
         let Some(last) = origins.events().first() else {
             return Ok(None);
         };
@@ -110,7 +110,7 @@ impl Batch<'_> {
                 ..Comparison::NEWER
             },
         );
-        let entity = Some((key, self.ledger.entities[key].origins()));
+        let entity = Some((key, self.ledger.entities[key].origins(key)?));
         let mut order = EventOrder::begin(conn, &self.ledger, later, entity, standing).await?;
         let steps = match Readying::new(later, &mut order, &mut self.ledger, true)
             .all(conn, &targets[0], &mut decisions)

@@ -23,6 +23,7 @@ use sekali_model::order::shared::{AlikeRows, KeyValues, SharedList, SharedRow};
 use super::targets::ListId;
 use crate::sources::effect::{KeyShape, RowId};
 use crate::store::origins::{ChangedOrigins, OriginsKey, lock_origins, read_origins};
+use crate::store::undecodable;
 
 /// The shared rows and lists that a transaction has locked.
 #[derive(Default)]
@@ -75,13 +76,18 @@ impl<T: PartialEq> Entry<T> {
 }
 
 impl ListEntry {
-    fn decode(json: Option<String>) -> Self {
-        let (list, alike) = json.as_deref().map(SharedList::decode).unwrap_or_default();
-        Self {
+    fn decode(key: &OriginsKey, json: Option<String>) -> Result<Self> {
+        let (list, alike) = match &json {
+            Some(json) => {
+                SharedList::decode(json).map_err(|cause| undecodable::entry(key, &cause))?
+            }
+            None => Default::default(),
+        };
+        Ok(Self {
             list: Entry::new(list),
             alike,
             is_new: json.is_none(),
-        }
+        })
     }
 
     fn state_if_alike(&self, id: &RowId) -> Option<&SharedRow> {
@@ -133,11 +139,11 @@ impl Entries {
             Some(now) => lock_origins(conn, &Vec::from_iter(wanted.keys()), now).await?,
             None => Default::default(),
         };
-        for (index, id) in wanted.into_values().enumerate() {
+        for (index, (key, id)) in wanted.into_iter().enumerate() {
             let json = stored.remove(&index).flatten();
             match id {
-                Wanted::Row(id) => self.add_row((id, None), decode_row(json)),
-                Wanted::List(id) => drop(self.lists.insert(id, ListEntry::decode(json))),
+                Wanted::Row(id) => self.add_row((id, None), decode_row(&key, json)?),
+                Wanted::List(id) => drop(self.lists.insert(id, ListEntry::decode(&key, json)?)),
             }
         }
         self.read_residents(conn, rows).await?;
@@ -162,7 +168,8 @@ impl Entries {
         let keys: Vec<OriginsKey> = unread.iter().map(|(id, _)| row_key(id)).collect();
         let mut stored = read_origins(conn, &Vec::from_iter(&keys)).await?;
         for (index, row) in unread.into_iter().enumerate() {
-            self.add_row(row, decode_row(stored.remove(&index).flatten()));
+            let json = stored.remove(&index).flatten();
+            self.add_row(row, decode_row(&keys[index], json)?);
         }
         Ok(())
     }
@@ -174,8 +181,10 @@ impl Entries {
         id: &ListId,
     ) -> Result<&ListEntry> {
         if !self.lists.contains_key(id) && !self.peeked.contains_key(id) {
-            let json = read_one(conn, &list_key(id)).await?;
-            self.peeked.insert(id.clone(), ListEntry::decode(json));
+            let key = list_key(id);
+            let json = read_one(conn, &key).await?;
+            self.peeked
+                .insert(id.clone(), ListEntry::decode(&key, json)?);
         }
         Ok(self.lists.get(id).unwrap_or_else(|| &self.peeked[id]))
     }
@@ -191,7 +200,8 @@ impl Entries {
         {
             return Ok(state);
         }
-        read_one(conn, &row_key(id)).await.map(decode_row)
+        let key = row_key(id);
+        decode_row(&key, read_one(conn, &key).await?)
     }
 
     /// Encodes the entries that have changed.
@@ -286,8 +296,11 @@ fn list_key(id: &ListId) -> OriginsKey {
     (id.table.to_string(), id.digest.to_string())
 }
 
-fn decode_row(json: Option<String>) -> SharedRow {
-    json.as_deref().map(SharedRow::decode).unwrap_or_default()
+fn decode_row(key: &OriginsKey, json: Option<String>) -> Result<SharedRow> {
+    match json {
+        Some(json) => SharedRow::decode(&json).map_err(|cause| undecodable::entry(key, &cause)),
+        None => Ok(SharedRow::default()),
+    }
 }
 
 async fn read_one(conn: &mut Conn<'_>, key: &OriginsKey) -> Result<Option<String>> {

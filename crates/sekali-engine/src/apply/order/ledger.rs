@@ -387,7 +387,7 @@ impl<'s> Ledger<'s> {
             .merge(&unrecorded, |one, other| one.is_after(other));
         entry.row.set(row);
         if is_final && !table.has_several_keys {
-            let mut origins = state.origins();
+            let mut origins = state.origins(&owner)?;
             origins.share(&table.name);
             state.set_origins(origins, source.ordered_table_names());
         }
@@ -539,7 +539,7 @@ async fn unrecorded(
     state: &EntityState,
     table: &OrderedTable,
 ) -> Result<Option<RowOrigins<Arc<Origin>>>> {
-    let origins = state.origins();
+    let origins = state.origins(owner)?;
     if state.position.is_none() || origins.is_shared(&table.name) {
         return Ok(None);
     }

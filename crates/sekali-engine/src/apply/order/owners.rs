@@ -13,6 +13,7 @@ use super::entries::HomedRow;
 use super::targets::ListOwner;
 use crate::sources::effect::{KeyShape, RowId, digest};
 use crate::store::origins::{OriginsKey, claim_owner, may_order_rows, read_owner};
+use crate::store::undecodable;
 
 /// How long the answers are used. An owner never changes, but grants do, and a database may be restored.
 const KEEP: Duration = Duration::from_secs(60);
@@ -104,14 +105,14 @@ impl OwnersInUse<'_> {
         }
         let key: OriginsKey = (shape.table.clone(), digest([Some(&*shape.columns)]));
         if let Some(json) = read_owner(conn, &key).await? {
-            let owner = decode(json);
+            let owner = decode(&key, json)?;
             if let Some(all) = &mut *shared.lock() {
                 all.owners.insert(shape.clone(), owner.clone());
             }
             known.owners.insert(shape.clone(), owner);
         } else if let Some(claim) = claim {
             let json = claim().and_then(|owner| serde_json::to_string(&owner).ok());
-            let owner = decode(claim_owner(conn, &key, json.as_deref()).await?);
+            let owner = decode(&key, claim_owner(conn, &key, json.as_deref()).await?)?;
             known.owners.insert(shape.clone(), owner);
             self.has_claimed = true;
         }
@@ -152,6 +153,8 @@ impl OwnersInUse<'_> {
     }
 }
 
-fn decode(json: Option<String>) -> Option<Arc<Owner>> {
-    serde_json::from_str(&json?).ok().map(Arc::new)
+fn decode(key: &OriginsKey, json: Option<String>) -> Result<Option<Arc<Owner>>> {
+    json.map(|json| serde_json::from_str(&json).map(Arc::new))
+        .transpose()
+        .map_err(|cause| undecodable::owner(key, &cause.into()))
 }

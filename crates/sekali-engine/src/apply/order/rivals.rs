@@ -150,7 +150,8 @@ impl<'e> Rivals<'e> {
             let positioned = PositionedEvent::of(self.prepared, &self.own.entity);
             positioned.compare(conn, Some(&other.position)).await?.0 == Standing::Newer
         } else {
-            ledger.entity(conn, &other.entity).await?.origins().epoch > other.epoch
+            let state = ledger.entity(conn, &other.entity).await?;
+            state.origins(&other.entity)?.epoch > other.epoch
         };
         self.known.insert(other.clone(), overwrites);
         Ok(overwrites)

@@ -185,7 +185,7 @@ impl Transaction for ReadOrigins {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let state = read_entity(conn, &self.0).await?;
-        let origins = state.origins();
+        let origins = state.origins(&self.0)?;
         let mut seqs = Vec::new();
         for origin in origins.events() {
             seqs.extend(find_event_seq(conn, &self.0, &origin.event_id).await?);

@@ -1,0 +1,30 @@
+//! What can be wrong with the JSON in which an order is stored.
+
+/// A stored order is damaged, or has the format of a later version.
+#[derive(Debug, thiserror::Error)]
+pub enum Undecodable {
+    /// It is not JSON, or has another shape. The parser's message is left out, because it may quote an id.
+    #[error("unexpected JSON at byte {0}")]
+    Json(usize),
+    /// An origin is not in its list of events.
+    #[error("it refers to an event that it does not list")]
+    UnknownEvent,
+}
+
+impl From<serde_json::Error> for Undecodable {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Json(error.column())
+    }
+}
+
+/// Checks that each origin is an index into a list of `len` events.
+pub(super) fn check_indexes(
+    mut origins: impl Iterator<Item = usize>,
+    len: usize,
+) -> Result<(), Undecodable> {
+    if origins.all(|index| index < len) {
+        Ok(())
+    } else {
+        Err(Undecodable::UnknownEvent)
+    }
+}

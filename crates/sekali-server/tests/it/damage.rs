@@ -1,0 +1,116 @@
+//! Stored data that is damaged is an error for whatever needs it, and stops nothing else.
+
+use serde_json::json;
+
+use crate::erase::{PEOPLE, TABLES, event, send};
+use crate::support::{Kind, Server, TestStore, assert_has, eventually};
+
+const JANE: &str = "jane@example.test";
+
+/// Starts a server that has applied and delivered Jane's newest event.
+fn with_jane(store: &TestStore, more: &str) -> Server {
+    let server = store.receiver(&format!("{more}\n{PEOPLE}"), TABLES).serve();
+    send(&server, &event(JANE, 100, "New"));
+    eventually("it is delivered", || {
+        store.query("select processing_status from webhook_outbox") == "processed"
+    });
+    server
+}
+
+/// Damages an order, sends a late event with one of another shop, and follows the error's advice. `other` is that one's status.
+fn a_late_event_fails_until_the_repair(store: &TestStore, damage: &str, table: &str, other: &str) {
+    drop(with_jane(store, ""));
+    store.run(damage);
+    // Without workers, so that the next node applies both in one batch.
+    let server = store
+        .receiver(&format!("[worker]\ncount = 0\n{PEOPLE}"), TABLES)
+        .serve();
+    let mut late = event(JANE, 200, "Old");
+    late["phones"] = json!([{ "number": "old" }]);
+    let mut bob = event("bob@example.test", 100, "Bob");
+    bob["shop"] = json!("b");
+    send(&server, &late);
+    send(&server, &bob);
+    drop(server);
+    let server = store.receiver(PEOPLE, TABLES).serve();
+    store.wait_applied();
+    let statuses = || store.query("select processing_status from webhook_inbox order by seq");
+    assert_eq!(
+        statuses(),
+        format!("processed\ndead_letter\n{other}"),
+        "{damage}"
+    );
+    let error = store.query("select error_message from webhook_inbox where seq = 2");
+    assert_has(&server.start.fails(&["rebuild", table]), &error);
+
+    store.run(error.split('`').nth(1).unwrap());
+    server.start.succeeds(&["rebuild", table]);
+    server.start.succeeds(&["events", "redrive", "#2"]);
+    store.wait_applied();
+    assert_ne!(statuses().lines().nth(1), Some("dead_letter"), "{damage}");
+    let rows = format!(
+        "select name, last_name, phone from people natural join phones, shops where email = '{JANE}' and id = 'a'"
+    );
+    assert_eq!(store.query(&rows), "New|New|phone-of-jan", "{damage}");
+}
+
+fn cut_origins(table: &str) -> String {
+    format!(
+        "update webhook_origins set origins = substr(origins, 1, length(origins) - 1) where table_name = '{table}'"
+    )
+}
+
+#[test]
+fn undecodable_origins_fail_only_their_events() {
+    for (damage, table) in [
+        (&*cut_origins("shops"), "shops"),
+        (&cut_origins("phones"), "phones"),
+        (
+            "update webhook_origins set origins = json_set(origins, '$.row.newest', 7) where table_name = 'shops'",
+            "shops",
+        ),
+        (
+            "update webhook_entities set origins = json_set(origins, '$.rest', 7)",
+            "people",
+        ),
+        (
+            "update webhook_entities set origins = cast(x'ff' as text)",
+            "people",
+        ),
+    ] {
+        a_late_event_fails_until_the_repair(&TestStore::sqlite(), damage, table, "processed");
+    }
+}
+
+#[test]
+fn undecodable_origins_fail_only_their_events_on_postgres() {
+    a_late_event_fails_until_the_repair(
+        &TestStore::on(Kind::Postgres),
+        &cut_origins("shops"),
+        "shops",
+        "processed",
+    );
+}
+
+#[test]
+fn an_undecodable_owner_fails_the_events_of_its_table() {
+    let damage = "update webhook_row_owners set owner = '{' where table_name = 'people'";
+    a_late_event_fails_until_the_repair(&TestStore::sqlite(), damage, "people", "dead_letter");
+}
+
+#[test]
+fn an_erasure_does_not_begin_with_origins_that_it_cannot_mask() {
+    let store = TestStore::sqlite();
+    let server = with_jane(&store, "");
+    store.run(&cut_origins("shops"));
+    store.run("update webhook_entities set origins = entity_id");
+    let erase = ["entities", "erase", "--matching", JANE, "--yes"];
+    let error = server.start.fails(&erase);
+    assert_eq!(store.query("select count(*) from webhook_payloads"), "1");
+    store.run(error.split('`').nth(1).unwrap());
+    server.start.succeeds(&erase);
+    assert_eq!(
+        store.query("select origins from webhook_entities"),
+        "damaged"
+    );
+}
