@@ -52,6 +52,8 @@ impl Admin {
                 Some(last) if !is_whole => Some(last.seq),
                 _ => batch.next,
             };
+            let damaged = events.iter().filter(|event| event.body_damaged);
+            found.damaged.extend(damaged.map(|event| event.row.seq));
             let matches = |event: &StoredEvent| {
                 let body = event.body.as_deref().unwrap_or_default();
                 let body = self.shown_body(&event.row.source, body);

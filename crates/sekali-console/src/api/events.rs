@@ -55,6 +55,9 @@ struct Events {
     events: Vec<EventRow>,
     /// The value of `before` for the next page. Null if no more events can match.
     next: Option<i64>,
+    /// The numbers of the events that were not searched for `text`, because their bodies are damaged.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    damaged: Vec<i64>,
 }
 
 impl List for Events {
@@ -72,6 +75,7 @@ async fn events(call: ApiCall<EventQuery>) -> ApiResult<Page<Events>> {
         list: Events {
             events: page.events,
             next: page.next,
+            damaged: page.damaged,
         },
     })
 }
@@ -112,8 +116,7 @@ async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
     if input.body {
         admin.audit_body_view(&actor, &history).await?;
         shown = history
-            .body
-            .as_deref()
+            .checked_body()?
             .map(|body| admin.shown_body(&history.event.source, body));
     }
     Ok(EventDetails {

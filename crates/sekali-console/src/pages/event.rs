@@ -146,6 +146,7 @@ fn body_section(admin: &Admin, history: &EventHistory, is_open: bool) -> Markup 
     html! {
         h2 { "Body" }
         @match (&history.body, is_open) {
+            (None, _) if history.body_damaged => p.problem role="alert" { "The stored body is damaged. Restore it from a backup, or erase the event." },
             (None, _) => p { "The body is no longer stored." },
             (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
             (Some(body), true) => pre tabindex="0" data-copy="" { (admin.shown_body(&history.event.source, body)) },

@@ -33,6 +33,9 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         Ok(html! {
             (top)
             (retry)
+            @for seq in &page.damaged {
+                p.problem role="alert" { "The body of " a href={ "/events/" (seq) } { "event #" (seq) } " is damaged, so it was not searched." }
+            }
             // A search in bodies is audited, so it is not repeated.
             @if which.before.is_none() && which.text.is_none() {
                 div.notice aria-live="polite" { a #new-events .button.primary href=(url("/events", kept())) hidden {} }

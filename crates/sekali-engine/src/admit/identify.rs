@@ -111,6 +111,11 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     let mut event = event.map_err(|refusal| Error::Conflict {
         problem: refusal.reason.sentence().into(),
     })?;
+    if hex::decode(&variant.payload_hash).is_ok_and(|hash| hash != event.payload_hash) {
+        return Err(Error::Conflict {
+            problem: "the stored body of this variant is damaged".into(),
+        });
+    }
     if matches!(event.initial_state, InitialState::Leased(_)) {
         // No request waits for it, so a worker applies it.
         event.initial_state = InitialState::Due;

@@ -307,7 +307,7 @@ static HELD: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
-     case when o.body is null then p.encoding end as encoding, p.raw_bytes, \
+     case when o.body is null then p.encoding end as encoding, p.raw_bytes, case when o.body is null then i.payload_hash end as payload_hash, \
      case when o.body is null then 0 else 1 end as is_transformed, o.sort_key, o.replayed_at, o.latest_only, \
      case when o.status_reason = 'waiting_for_row' then \
      (select max(a.started_at) from webhook_outbox_attempts a where a.message_seq = o.seq) end as waits_since",
@@ -389,11 +389,9 @@ fn random_id(seq: i64, nonce: &str) -> String {
 
 fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
     let seq = row.get("seq")?;
-    let (body, is_damaged) = match StoredBody::read(row)? {
-        Some(StoredBody::Raw(body)) => (Some(Bytes::from(body)), false),
-        Some(StoredBody::Damaged(_)) => (None, true),
-        None => (None, false),
-    };
+    let stored = StoredBody::read(row)?;
+    let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
+    let body = stored.and_then(StoredBody::intact).map(Bytes::from);
     Ok(LeasedMessage {
         seq,
         id: message_id(row, seq)?,

@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_model::event::{ClaimedEvent, EntityKey};
-use sekali_model::reason::Status;
+use sekali_model::fingerprint::payload_hash;
+use sekali_model::reason::{Reason, Status};
 use serde::Deserialize;
 
 use super::entities::read_entity;
@@ -54,17 +55,17 @@ pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedE
 
 /// A stored event, read without a lease.
 pub struct PastEvent {
-    /// The event with its body.
+    /// The event, with its body unless that is damaged.
     pub event: ClaimedEvent,
     pub(crate) status: Status,
     /// Whether another event set its entity's current position.
     pub(crate) is_superseded: bool,
-    /// What is wrong with its entity's order.
+    /// What is wrong with its body or its entity's order.
     pub(crate) damage: Option<String>,
 }
 
 impl PastEvent {
-    async fn read(conn: &mut Conn<'_>, status: Status, event: ClaimedEvent) -> Result<Self> {
+    async fn read(conn: &mut Conn<'_>, status: Status, mut event: ClaimedEvent) -> Result<Self> {
         let mut is_superseded = false;
         let mut damage = None;
         if let Some(key) = event.entity() {
@@ -73,6 +74,12 @@ impl PastEvent {
             is_superseded = state
                 .position
                 .is_some_and(|last| last.event_id != event.position.event_id);
+        }
+        if let Some(body) = &event.body
+            && event.payload_hash != payload_hash(body)
+        {
+            event.body = None;
+            damage = Some(Reason::PayloadDamaged.sentence().to_owned());
         }
         Ok(Self {
             event,

@@ -1,7 +1,7 @@
 //! The stored form of an event's body: its bytes as they arrived, or one zstd frame.
 //!
 //! Each row names its own form, so a node reads both, whatever `store.compression` says. Every query that selects
-//! `webhook_payloads.body` must also select `encoding` and `raw_bytes`, and read them with [`StoredBody::read`].
+//! `webhook_payloads.body` must also select `encoding`, `raw_bytes` and the inbox's `payload_hash`, and read them with [`StoredBody::read`].
 //!
 //! The frames need no dictionary, so any zstd library opens them.
 
@@ -11,6 +11,7 @@ use bytes::Bytes;
 use sekali_db::error::DbError;
 use sekali_db::{Compression, NamedRow, Value};
 use sekali_model::event::NewEvent;
+use sekali_model::fingerprint::payload_hash;
 use zstd::bulk::{Compressor, Decompressor};
 
 /// The value of `encoding` for a zstd frame.
@@ -63,13 +64,39 @@ pub(super) fn columns(event: &NewEvent) -> [Value<'_>; 3] {
 pub enum StoredBody {
     /// The bytes as they arrived.
     Raw(Vec<u8>),
-    /// The stored bytes, which cannot be decompressed.
+    /// The stored bytes, which cannot be decompressed or do not have the hash of those that arrived.
     Damaged(Vec<u8>),
 }
 
 impl StoredBody {
-    /// Reads the columns `body`, `encoding` and `raw_bytes`. Returns `None` if there is no body.
+    /// Reads the columns `body`, `encoding`, `raw_bytes` and `payload_hash`. Returns `None` if there is no body.
+    ///
+    /// The hash is null for a body that Sekali has built itself.
     pub fn read(row: &NamedRow<'_>) -> Result<Option<Self>, DbError> {
+        let stored = Self::read_decoded(row)?;
+        let hash: Option<Vec<u8>> = row.get("payload_hash")?;
+        Ok(match (stored, hash) {
+            (Some(Self::Raw(body)), Some(hash)) if hash != payload_hash(&body) => {
+                Some(Self::Damaged(body))
+            }
+            (stored, _) => stored,
+        })
+    }
+
+    /// Returns whether it differs from the body that arrived.
+    pub fn is_damaged(&self) -> bool {
+        matches!(self, Self::Damaged(_))
+    }
+
+    /// Returns its bytes, unless it is damaged.
+    pub fn intact(self) -> Option<Vec<u8>> {
+        match self {
+            Self::Raw(body) => Some(body),
+            Self::Damaged(_) => None,
+        }
+    }
+
+    fn read_decoded(row: &NamedRow<'_>) -> Result<Option<Self>, DbError> {
         let Some(stored) = row.get::<Option<Vec<u8>>>("body")? else {
             return Ok(None);
         };
@@ -80,9 +107,9 @@ impl StoredBody {
         }))
     }
 
-    /// Reads a body for a caller that compares its hash, or only shows it. Either then reveals a damaged one.
-    pub fn read_bytes(row: &NamedRow<'_>) -> Result<Option<Vec<u8>>, DbError> {
-        Ok(Self::read(row)?.map(|(Self::Raw(bytes) | Self::Damaged(bytes))| bytes))
+    /// Reads a body for a caller that compares its hash or its fingerprint, which reveals a damaged one.
+    pub(super) fn read_bytes(row: &NamedRow<'_>) -> Result<Option<Vec<u8>>, DbError> {
+        Ok(Self::read_decoded(row)?.map(|(Self::Raw(bytes) | Self::Damaged(bytes))| bytes))
     }
 
     fn decode(stored: Vec<u8>, encoding: &str, raw_bytes: Option<i64>) -> Self {

@@ -1,6 +1,6 @@
 //! Searches everything that Sekali has stored about events for a text.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,11 +35,11 @@ const NO_BODY: &str = "null as body";
 
 static PLACES: [Place; 6] = [
     Place {
-        from: "webhook_payloads t",
+        from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
         id: "seq",
         seq: "t.seq",
         texts: &["headers", "context"],
-        body: "t.body, t.encoding, t.raw_bytes",
+        body: "t.body, t.encoding, t.raw_bytes, i.payload_hash",
     },
     Place {
         from: "webhook_inbox t",
@@ -52,14 +52,14 @@ static PLACES: [Place; 6] = [
             "producer",
             "error_message",
         ],
-        body: "t.response as body, null as encoding",
+        body: "t.response as body, null as encoding, null as payload_hash",
     },
     Place {
         from: "webhook_variants t",
         id: "id",
         seq: "t.inbox_seq",
         texts: &["event_id", "headers"],
-        body: "t.body, null as encoding",
+        body: "t.body, null as encoding, t.payload_hash",
     },
     Place {
         from: "webhook_attempts t",
@@ -73,7 +73,7 @@ static PLACES: [Place; 6] = [
         id: "seq",
         seq: "t.inbox_seq",
         texts: &["topic", "error_message"],
-        body: "t.body, null as encoding",
+        body: "t.body, null as encoding, null as payload_hash",
     },
     Place {
         from: "webhook_outbox_attempts t join webhook_outbox o on o.seq = t.message_seq",
@@ -94,6 +94,8 @@ pub struct Found {
     pub other_events: BTreeMap<i64, Hits>,
     /// The kept requests, by number.
     pub kept_requests: BTreeMap<i64, Hits>,
+    /// The events with a damaged body, which was not searched.
+    pub damaged: BTreeSet<i64>,
 }
 
 /// Where an entity holds a text.
@@ -110,6 +112,7 @@ pub struct FoundEntity {
 pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Result<Found> {
     let text: Arc<str> = text.into();
     let mut events = BTreeMap::<i64, Hits>::new();
+    let mut damaged = BTreeSet::new();
     let mut rows = 0;
     for place in &PLACES {
         let mut after = Some(0);
@@ -123,6 +126,7 @@ pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Resu
                 .await?;
             after = page.last().map(|row| row.id);
             rows += page.len();
+            damaged.extend(page.iter().filter(|row| row.is_damaged).map(|row| row.seq));
             for row in page.into_iter().filter(|row| !row.hits.is_empty()) {
                 events.entry(row.seq).or_default().merge(row.hits);
             }
@@ -135,6 +139,7 @@ pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Resu
             text: text.clone(),
         })
         .await?;
+    found.damaged = damaged;
     let kept = store.read(ReadKept).await?;
     found.kept_requests = kept
         .iter()
@@ -148,6 +153,7 @@ struct SearchedRow {
     id: i64,
     /// The number of its event.
     seq: i64,
+    is_damaged: bool,
     hits: Hits,
 }
 
@@ -174,11 +180,14 @@ impl Transaction for SearchPage {
             texts.join(", t.")
         );
         conn.query(&sql, &[self.after.into()], |row| {
-            let mut content = if *body == NO_BODY {
-                Vec::new()
+            let stored = if *body == NO_BODY {
+                None
             } else {
-                StoredBody::read_bytes(row)?.unwrap_or_default()
+                StoredBody::read(row)?
             };
+            let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
+            // The damage may have turned another person's address into this one.
+            let mut content = stored.and_then(StoredBody::intact).unwrap_or_default();
             for name in *texts {
                 content.push(b'\n');
                 content.extend(row.get::<Option<String>>(name)?.unwrap_or_default().bytes());
@@ -186,6 +195,7 @@ impl Transaction for SearchPage {
             Ok(SearchedRow {
                 id: row.get("row_id")?,
                 seq: row.get("event_seq")?,
+                is_damaged,
                 hits: Hits::find(&content, &self.text),
             })
         })

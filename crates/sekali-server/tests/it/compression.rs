@@ -215,6 +215,10 @@ fn a_damaged_body_is_neither_applied_nor_sent(store: &TestStore) {
     });
     assert!(bodies(&application).iter().all(|sent| *sent == body));
 
+    assert_has(
+        &server.start.fails(&["events", "export"]),
+        "skipped e-1 (#1)",
+    );
     server
         .start
         .succeeds(&["events", "replay", "e-1", "--force"]);

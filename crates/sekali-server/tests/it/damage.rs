@@ -1,9 +1,9 @@
 //! Stored data that is damaged is an error for whatever needs it, and stops nothing else.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::erase::{PEOPLE, TABLES, event, send};
-use crate::support::{Kind, Server, TestStore, assert_has, eventually};
+use crate::support::{Connection, Kind, Server, TestStore, assert_has, eventually};
 
 const JANE: &str = "jane@example.test";
 
@@ -113,4 +113,64 @@ fn an_erasure_does_not_begin_with_origins_that_it_cannot_mask() {
         store.query("select origins from webhook_entities"),
         "damaged"
     );
+}
+
+#[test]
+fn every_reader_names_a_body_that_is_valid_but_altered() {
+    let store = TestStore::sqlite();
+    let server = with_jane(&store, "[admin]\nlisten = '127.0.0.1:0'");
+    send(&server, &event("bob@example.test", 100, "Bob"));
+    store.wait_applied();
+    store.run(
+        "drop trigger webhook_payloads_append_only;
+         update webhook_payloads set body = cast(replace(cast(body as text), 'New', 'Now') as blob)",
+    );
+    let exported = server.run(&["events", "export"]);
+    assert_eq!(exported.status.code(), Some(1));
+    let only: Value = serde_json::from_slice(&exported.stdout).unwrap();
+    assert_eq!(only["body"]["name"], "Bob");
+    let sekali = &server.start;
+    assert_has(&sekali.succeeds(&["events", "show", "#1"]), "(damaged)");
+    assert_has(
+        &sekali.fails(&["events", "show", "#1", "--body"]),
+        "#1 is damaged",
+    );
+    assert_has(
+        &sekali.fails(&["entities", "search", "nobody"]),
+        "damaged: #1;",
+    );
+    sekali.succeeds(&[
+        "events",
+        "replay",
+        "--source",
+        "people",
+        "--to",
+        "out",
+        "--because",
+        "a test",
+    ]);
+    eventually("the replay skips it", || {
+        server.log().contains("replay skipped an event")
+    });
+
+    let token = server.run(&["token", "create", "ada", "--role", "operator"]);
+    let bearer = format!("Bearer {}", String::from_utf8_lossy(&token.stdout).trim());
+    for (path, status, says) in [
+        ("/%231", 200, "body_damaged"),
+        ("/%231?body=true", 409, "#1 is damaged"),
+        ("?text=Now", 200, r#""damaged":[1]"#),
+    ] {
+        let reply = Connection::open(&server.admin_address()).ask(
+            &format!("GET /api/v1/events{path}"),
+            &[("Authorization", &bearer)],
+            "",
+        );
+        assert_eq!(reply.status, status, "{path}");
+        assert_has(&reply.text(), says);
+    }
+
+    let erase = |text| ["entities", "erase", "--matching", text, "--force", "--yes"];
+    assert_has(&sekali.fails(&erase("bob@example.test")), "damaged: #1;");
+    sekali.succeeds(&erase(JANE));
+    assert_eq!(store.query("select count(*) from webhook_payloads"), "0");
 }

@@ -17,8 +17,10 @@ pub struct StoredEvent {
     pub row: EventRow,
     /// The stored headers, as a JSON object.
     pub headers: String,
-    /// The raw body, or `None` if it was pruned or erased.
+    /// The raw body, or `None` if it was pruned or erased, or is damaged.
     pub body: Option<Vec<u8>>,
+    /// Whether the stored body differs from the one that arrived.
+    pub body_damaged: bool,
 }
 
 /// Reads events in the given order until their bodies reach 16 MiB.
@@ -32,9 +34,9 @@ const NUMBER: &[Kind] = &[Kind::Int];
 
 static EVENTS: Select = Select::new(event_columns!(), "webhook_inbox", "seq = {0}", NUMBER);
 static PAYLOADS: Select = Select::new(
-    "headers, body, encoding, raw_bytes",
-    "webhook_payloads",
-    "seq = {0}",
+    "p.headers, p.body, p.encoding, p.raw_bytes, i.payload_hash",
+    "webhook_payloads p join webhook_inbox i on i.seq = p.seq",
+    "p.seq = {0}",
     NUMBER,
 );
 static LENGTHS: Select = Select::new(
@@ -67,7 +69,7 @@ impl Transaction for ReadEvents {
                     index,
                     (
                         row.get::<Option<String>>("headers")?,
-                        StoredBody::read_bytes(row)?,
+                        StoredBody::read(row)?,
                     ),
                 ))
             })
@@ -79,7 +81,8 @@ impl Transaction for ReadEvents {
             let (headers, body) = payloads.remove(&index).unwrap_or_default();
             StoredEvent {
                 headers: headers.unwrap_or_default(),
-                body,
+                body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged),
+                body: body.and_then(StoredBody::intact),
                 row,
             }
         };

@@ -62,9 +62,12 @@ pub struct EventHistory {
     pub event: EventRow,
     /// Its stored headers, as a JSON object.
     pub headers: Option<String>,
-    /// Its body, if it is still stored.
+    /// Its body, if it is still stored and not damaged.
     #[serde(skip)]
     pub body: Option<Vec<u8>>,
+    /// Whether the stored body differs from the one that arrived. Only present if it does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub body_damaged: bool,
     /// Its deliveries, oldest first.
     pub deliveries: Vec<DeliveryRow>,
     /// Its variants, oldest first.
@@ -77,6 +80,20 @@ pub struct EventHistory {
     pub sends: Vec<SendRow>,
     /// Its entity, with that entity's latest events.
     pub entity: Option<EntityHistory>,
+}
+
+impl EventHistory {
+    /// Returns its body, if that is still stored. Fails if it is damaged.
+    pub fn checked_body(&self) -> Result<Option<&[u8]>> {
+        if self.body_damaged {
+            let problem = format!(
+                "the stored body of event #{} is damaged; restore it from a backup, or erase the event",
+                self.event.seq
+            );
+            return Err(Error::Conflict { problem });
+        }
+        Ok(self.body.as_deref())
+    }
 }
 
 /// Reads the full history of an event.
@@ -101,8 +118,8 @@ const BY_ID: &str = concat!(
     event_columns!(),
     " from webhook_inbox where event_id = ? and (? is null or source = ?)"
 );
-const PAYLOAD: &str =
-    "select headers, body, encoding, raw_bytes from webhook_payloads where seq = ?";
+const PAYLOAD: &str = "select p.headers, p.body, p.encoding, p.raw_bytes, i.payload_hash \
+    from webhook_payloads p join webhook_inbox i on i.seq = p.seq where p.seq = ?";
 const DELIVERIES: &str = "select received_at, outcome, reason, http_status, payload_hash, signature_valid, remote_address, \
     duration_us from webhook_deliveries where inbox_seq = ? order by id limit 200";
 const VARIANTS: &str = "select id, event_id, payload_hash, seen, first_at, last_at, decision, headers, body \
@@ -119,7 +136,7 @@ impl Transaction for ShowEvent {
         let seq = [event.seq.into()];
         let (headers, body) = conn
             .query_one(PAYLOAD, &seq, |row| {
-                Ok((row.get("headers")?, StoredBody::read_bytes(row)?))
+                Ok((row.get("headers")?, StoredBody::read(row)?))
             })
             .await
             .step(Self::STEP)?
@@ -152,7 +169,8 @@ impl Transaction for ShowEvent {
         Ok(EventHistory {
             event,
             headers,
-            body,
+            body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged),
+            body: body.and_then(StoredBody::intact),
             deliveries,
             variants,
             attempts,

@@ -11,7 +11,7 @@ use sekali_engine::store::payloads::StoredBody;
 pub struct Latest {
     /// The event's version, or the entity's current version if the event was pruned.
     pub version: Option<i64>,
-    /// The event's body, if it is still stored.
+    /// The event's body, if it is still stored and not damaged.
     pub body: Option<Vec<u8>>,
 }
 
@@ -27,7 +27,7 @@ const VERSIONS: &str = concat!(
     super::entity_list::has_events!()
 );
 
-const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body, p.encoding, p.raw_bytes \
+const NEWEST: &str = "select i.entity_type, i.entity_id, i.source_version, p.body, p.encoding, p.raw_bytes, i.payload_hash \
     from (select max(seq) as seq from webhook_inbox where source = ? and scope = '' group by entity_type, entity_id) newest \
     join webhook_inbox i on i.seq = newest.seq left join webhook_payloads p on p.seq = i.seq";
 
@@ -50,7 +50,8 @@ impl Transaction for ReadLatest {
             .into_iter()
             .collect();
         let newest = conn.query(NEWEST, &source, |row| {
-            let (version, body) = (row.get("source_version")?, StoredBody::read_bytes(row)?);
+            let version = row.get("source_version")?;
+            let body = StoredBody::read(row)?.and_then(StoredBody::intact);
             Ok((
                 (row.get("entity_type")?, row.get("entity_id")?),
                 Latest { version, body },

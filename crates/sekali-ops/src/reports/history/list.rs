@@ -43,6 +43,8 @@ pub struct EventPage {
     pub events: Vec<EventRow>,
     /// The `before_seq` for the next page, or `None` if no more events can match.
     pub next: Option<i64>,
+    /// The events that a search in bodies has left out, because theirs are damaged.
+    pub damaged: Vec<i64>,
 }
 
 impl Transaction for ListEvents {
@@ -152,6 +154,7 @@ impl Search<'_> {
     fn page(self) -> EventPage {
         let next = (self.below > self.min_seq).then_some(self.below);
         EventPage {
+            damaged: Vec::new(),
             events: self.events,
             next,
         }

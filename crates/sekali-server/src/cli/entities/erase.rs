@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 
 use super::quoted_list;
 use super::search::{
-    MAX_LISTED, Match, entity_json, entity_row, listed, matches, parse_text, print_matches, search,
+    MAX_LISTED, Match, entity_json, entity_row, fail_if_damaged, listed, matches, parse_text,
+    print_matches, search,
 };
 use crate::cli::{ConfigArgs, DONE, FAILED, audit, output};
 use crate::run;
@@ -68,14 +69,22 @@ impl EraseArgs {
         let (taken, spared): (Vec<_>, Vec<_>) = matches(&found)
             .into_iter()
             .partition(|one| one.is_in(&plan));
+        let damaged: Vec<i64> = found
+            .damaged
+            .iter()
+            .copied()
+            .filter(|seq| !plan.has_event(*seq))
+            .collect();
         let is_empty =
             plan.entities.is_empty() && plan.events.is_empty() && plan.kept_requests.is_empty();
         if is_empty && spared.is_empty() {
+            fail_if_damaged(&damaged)?;
             bail!("nothing is stored for this tenant or text; it may have been erased already");
         }
         let print_json = |mut json: Value| {
             if self.matching.is_some() {
                 json["matches"] = taken.iter().map(Match::json).collect();
+                json["damaged"] = json!(damaged);
                 json["not_erased"] = spared.iter().map(Match::json).collect();
             }
             output::json(&json)
@@ -87,6 +96,12 @@ impl EraseArgs {
                 "not erased without --partial, since the text is only part of a longer address or id",
                 &spared,
             );
+            if !damaged.is_empty() {
+                output::line(&format!(
+                    "not searched, since their bodies are damaged: {}",
+                    listed(&damaged)
+                ));
+            }
         } else if is_empty || !self.yes {
             print_json(plan_json(&plan))?;
         }
@@ -104,7 +119,9 @@ impl EraseArgs {
         if self.json {
             print_json(json!(erased))?;
         }
-        Ok(self.report(&erased))
+        let code = self.report(&erased);
+        fail_if_damaged(&damaged)?;
+        Ok(code)
     }
 
     async fn select(&self, store: &Store, found: &Found) -> anyhow::Result<Selection> {

@@ -1,5 +1,6 @@
 //! `sekali entities search`, and the output that `entities erase` shares with it.
 
+use anyhow::ensure;
 use clap::Args;
 use sekali_db::Store;
 use sekali_model::event::EntityKey;
@@ -45,6 +46,7 @@ impl Search {
         } else {
             self.print(&found);
         }
+        fail_if_damaged(&Vec::from_iter(found.damaged))?;
         Ok(DONE)
     }
 
@@ -99,6 +101,15 @@ impl Search {
             ));
         }
     }
+}
+
+pub(super) fn fail_if_damaged(seqs: &[i64]) -> anyhow::Result<()> {
+    ensure!(
+        seqs.is_empty(),
+        "these events may hold the text, but their stored bodies are damaged: {}; restore them from a backup, or use `sekali events erase`",
+        listed(seqs)
+    );
+    Ok(())
 }
 
 /// One result of a search.
@@ -186,6 +197,7 @@ fn found_json(found: &Found) -> Value {
         "entities": Value::from_iter(entities),
         "other_events": Vec::from_iter(found.other_events.keys()),
         "kept_requests": Vec::from_iter(found.kept_requests.keys()),
+        "damaged": found.damaged,
         "matches": Value::from_iter(matches(found).iter().map(Match::json)),
     })
 }

@@ -4,8 +4,9 @@ use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
+use sekali_ops::display::format::counted;
 use sekali_ops::display::unsafe_text::escape_json;
 use sekali_ops::reports::{EventRow, StoredEvent};
 use serde::Serialize;
@@ -109,13 +110,21 @@ impl Export {
                 Ok(())
             })
             .await
-            .and_then(|()| Ok(out.flush()?));
-        match written {
+            .and_then(|damaged| {
+                out.flush()?;
+                Ok(damaged)
+            });
+        let damaged = match written {
             // The reader, such as `head`, closed the pipe.
             Err(error) if path.is_none() && is_broken_pipe(&error) => return Ok(DONE),
             written => written.context("could not write the events")?,
-        }
+        };
         output::note(&format!("{count} events exported"));
+        ensure!(
+            damaged == 0,
+            "the export lacks {} with a damaged body; restore those from a backup, or erase them",
+            counted(damaged, "event")
+        );
         Ok(DONE)
     }
 }

@@ -9,7 +9,7 @@ use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
 use sekali_ops::reports::{ReadEvents, StoredEvent};
 
 use super::filter::FilterArgs;
-use crate::cli::matches_where;
+use crate::cli::{matches_where, output};
 
 /// How many sequence numbers one query returns at most.
 const PAGE_SIZE: usize = 5_000;
@@ -97,18 +97,26 @@ impl EventScan<'_> {
         Ok(seqs)
     }
 
-    /// Calls `visit` with each matching event, including its body.
+    /// Calls `visit` with each matching event, including its body. Names the events whose bodies are damaged instead, and
+    /// returns how many those are.
     pub(super) async fn for_each(
         mut self,
         mut visit: impl FnMut(StoredEvent) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<usize> {
+        let mut damaged = 0;
         while let Some(mut seqs) = self.next_page().await? {
             while !seqs.is_empty() {
                 let read = ReadEvents { seqs: seqs.clone() };
                 let (events, scanned) = self.store.read(read).await?;
                 seqs.drain(..scanned);
                 for event in events {
-                    if matches_where(
+                    if event.body_damaged {
+                        damaged += 1;
+                        output::note(&format!(
+                            "skipped {} (#{}): its stored body is damaged",
+                            event.row.event_id, event.row.seq
+                        ));
+                    } else if matches_where(
                         self.payload.as_ref(),
                         &event.row.event_id,
                         event.body.as_deref(),
@@ -118,6 +126,6 @@ impl EventScan<'_> {
                 }
             }
         }
-        Ok(())
+        Ok(damaged)
     }
 }

@@ -5,7 +5,7 @@ use sekali_engine::store::VariantRow;
 use sekali_model::reason::Reason;
 use sekali_ops::display::format::{columns_note, decision_text, signature};
 use sekali_ops::display::redact::redact_story;
-use sekali_ops::reports::{EventHistory, EventRow};
+use sekali_ops::reports::EventHistory;
 
 use super::EventArgs;
 use crate::cli::output::{self, or_dash, time, time_ns};
@@ -29,10 +29,12 @@ impl ShowEventArgs {
         let config = self.one.config.load()?;
         redact_story(&mut history, &store, config.private()).await?;
         let redact = config.redactor();
-        let redacted = history
-            .body
-            .as_deref()
-            .map(|body| redact(&history.event.source, body));
+        let body = if self.body {
+            history.checked_body()?
+        } else {
+            None
+        };
+        let redacted = body.map(|body| redact(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
         if self.json {
             let mut value = serde_json::to_value(&history)?;
@@ -45,9 +47,7 @@ impl ShowEventArgs {
             return Ok(DONE);
         }
         print_history(&history);
-        if self.body
-            && let Some(body) = body
-        {
+        if let Some(body) = body {
             output::line(&format!("\nBody\n{body}"));
         }
         Ok(DONE)
@@ -55,7 +55,7 @@ impl ShowEventArgs {
 }
 
 fn print_history(history: &EventHistory) {
-    print_details(&history.event, history.body.is_some());
+    print_details(history);
     print_deliveries(history);
     print_attempts(history);
     if !history.messages.is_empty() {
@@ -74,9 +74,14 @@ fn print_history(history: &EventHistory) {
     }
 }
 
-fn print_details(event: &EventRow, has_body: bool) {
+fn print_details(history: &EventHistory) {
+    let event = &history.event;
     let reason = event.reason.as_deref().and_then(Reason::from_code);
-    let gone = if has_body { "" } else { " (no longer stored)" };
+    let gone = match history.body {
+        Some(_) => "",
+        None if history.body_damaged => " (damaged)",
+        None => " (no longer stored)",
+    };
     output::line(&format!(
         "Event {} (#{}) of source {}",
         event.event_id, event.seq, event.source
