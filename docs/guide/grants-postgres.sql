@@ -61,7 +61,8 @@ grant select, insert on webhook_audit to sekali_receiver;
 grant select, insert, delete on webhook_handshakes, webhook_rejected_requests to sekali_receiver;
 -- Events: their state can change, but not their key, position or content.
 grant update (processing_status, status_reason, error_message, attempts, next_attempt_at, processed_at, lease_until,
-              lease_token, replay_key, bypass_equal, http_status, response, overtaken_at) on webhook_inbox to sekali_receiver;
+              lease_token, replay_key, bypass_equal, http_status, response, overtaken_at, status_detail, status_detail_at)
+    on webhook_inbox to sekali_receiver;
 grant update (seen, last_at, decision) on webhook_variants to sekali_receiver;
 grant update (version, occurred_at, type_rank, last_event_id, deleted, reset_at, state, origins, shared_at, updated_at)
     on webhook_entities to sekali_receiver;

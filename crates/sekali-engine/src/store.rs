@@ -12,6 +12,7 @@ pub mod chunks;
 mod claim;
 mod deliveries;
 mod destinations;
+pub mod details;
 pub mod entities;
 pub mod erasures;
 mod handshakes;

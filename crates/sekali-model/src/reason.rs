@@ -1,7 +1,8 @@
 //! Every code that explains a decision: one spelling in SQL, JSON, metrics, logs and answers.
 //!
-//! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`] explains either. A code
-//! never changes its meaning and is never reused. Its sentence is shown to users and may be improved at any time.
+//! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`] explains either.
+//! [`Detail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
+//! Its sentence is shown to users and may be improved at any time.
 
 /// Declares a closed set of codes, each with its spelling and its sentence.
 macro_rules! codes {
@@ -244,6 +245,17 @@ codes! {
         ErasedByOperator = "erased_by_operator", "An operator erased the content.";
         EntityReset = "entity_reset", "An operator cleared the entity's position.";
         VariantAccepted = "variant_accepted", "An operator accepted the conflicting content as a separate event.";
+    }
+}
+
+codes! {
+    /// Why an event or message has its status, if the [`Reason`] is too coarse. Later releases add codes.
+    #[non_exhaustive]
+    Detail {
+        WaitingForTable = "waiting_for_table", "An effect no longer fits its table; the event waits until it does.";
+        WaitTimedOut = "wait_timed_out", "The event waited for a row for longer than wait_for_row allows.";
+        NoHandler = "no_handler", "The application has no handler for the event.";
+        GrantMissing = "grant_missing", "An effect needs one of Sekali's tables that the database role may not use.";
     }
 }
 

@@ -148,6 +148,8 @@ pub enum WarningCode {
     UnfinishedUpgrade,
     /// A table on the search path has the name of one of Sekali's tables in `store.schema`.
     HiddenTable,
+    /// The role may not write a column that a later release than its grants added.
+    MissingColumnGrant,
 }
 
 impl WarningCode {
@@ -200,7 +202,7 @@ impl WarningCode {
             | Self::HandlersOnOldRevision
             | Self::PrivateInId
             | Self::UnfinishedUpgrade => edition >= Edition::Second,
-            Self::HiddenTable => false,
+            Self::HiddenTable | Self::MissingColumnGrant => false,
         }
     }
 }

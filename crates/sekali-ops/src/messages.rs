@@ -3,12 +3,13 @@
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
+use sekali_engine::store::details;
 use sekali_engine::store::markers::{IS_RETRY_NOTE, RETRY_NOTE_ATTEMPT};
 use sekali_engine::store::outbox::{message_id, wake};
 use sekali_engine::store::scan::ids::prefix_upper_bound;
 use sekali_model::error::storable;
 use sekali_model::limits::NEVER_MS;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::{Detail, Reason, Status};
 use serde::Serialize;
 
 /// A message that delivers an event to a destination.
@@ -33,6 +34,9 @@ pub struct MessageRow {
     pub status: String,
     /// The reason code for the status.
     pub reason: Option<String>,
+    /// A more precise code than the reason, if there is one. Later releases add codes.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub status_detail: Option<Detail>,
     /// The HTTP status of the destination's last answer.
     pub http_status: Option<i64>,
     /// The last error, or which of an application's handlers ran.
@@ -67,6 +71,7 @@ fn message_row(row: &NamedRow<'_>) -> Result<MessageRow, DbError> {
         topic: row.get("topic")?,
         status: row.get("processing_status")?,
         reason: row.get("status_reason")?,
+        status_detail: details::of_message(row)?,
         http_status: row.get("http_status")?,
         message: row.get("error_message")?,
         attempts: row.get("attempts")?,

@@ -6,8 +6,9 @@ pub mod traffic;
 mod variants;
 
 pub use history::{
-    EntityHistory, EntityPage, EventPage, EventRow, IdMatches, ListEvents, ReadEntityPage,
-    ReadEvents, SearchIds, ShowEntity, ShowEvent, StoredEvent, Story,
+    EntityHistory, EntityPage, EventPage, EventRow, IdMatches, ListEvents, ListMessages,
+    MessageRow, PageMessages, ReadEntityPage, ReadEvents, SearchIds, ShowEntity, ShowEvent,
+    StoredEvent, Story,
 };
 pub use recorded::Recorded;
 pub use sekali_engine::store::{
@@ -24,8 +25,7 @@ pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
 pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use sekali_ops::import::{ImportKeys, ImportedKey};
 pub use sekali_ops::messages::{
-    ChangeMessages, ListMessages, MessageAction as MessageAct, MessageRow, ReadMessageDestination,
-    RetryMessages, SendRow,
+    ChangeMessages, MessageAction as MessageAct, ReadMessageDestination, RetryMessages, SendRow,
 };
 pub use sekali_ops::pauses::{PauseDestination, ResumeDestination};
 pub use sekali_ops::prune::{Cursor, Prune, Pruned, Retention};
@@ -36,10 +36,10 @@ pub use sekali_ops::reports::{
     CountRetryable, CountStatuses, DatabaseWarning, DeliveryRow, Depth, DestinationAttempts,
     EntityRow, EntityTypes, FailedEvent, FailureGroup, FindEntity, FindRejected, GapRow,
     GroupFailures, HandshakeRow, Latest, ListEntities, ListGaps, ListGapsAfter, ListHandshakes,
-    ListRejected, ListVariants, NextRetryable, OpenVariant, PageMessages, QueueDepth,
-    ReadAlertConditions, ReadClock, ReadDatabaseWarnings, ReadDepth, ReadDestinationAttempts,
-    ReadLatency, ReadLatest, ReadReplayOutcome, RejectedRow, RetryBounds, RetryReceipt, Retryable,
-    StatusCounts, WaitingEntity, read_completeness,
+    ListRejected, ListVariants, NextRetryable, OpenVariant, QueueDepth, ReadAlertConditions,
+    ReadClock, ReadDatabaseWarnings, ReadDepth, ReadDestinationAttempts, ReadLatency, ReadLatest,
+    ReadReplayOutcome, RejectedRow, RetryBounds, RetryReceipt, Retryable, StatusCounts,
+    WaitingEntity, read_completeness,
 };
 pub use variants::AcceptVariant;
 

@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_engine::store::VariantRow;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::Status;
 use sekali_ops::display::body;
 use sekali_ops::display::format::{or_dash, signature};
 use sekali_ops::reports::EventHistory;
@@ -68,7 +68,7 @@ pub(super) async fn show(
         }
         let event = &history.event;
         let is_changing = is_pending(&event.status) || history.messages.iter().any(|message| is_pending(&message.status));
-        let explanation = event.reason.as_deref().and_then(Reason::from_code).map_or("", Reason::sentence);
+        let explanation = event.explanation().unwrap_or_default();
         let story = Story::read(&admin, &[event]).await?.remove(0);
         Ok(html! {
             // Each refresh of an open body would add to the audit log.
@@ -77,7 +77,7 @@ pub(super) async fn show(
                     h1 { "Event " (event.event_id) }
                     @if visitor.is_operator() { (retry_form(visitor, &history)) }
                 }
-                p { (status(story.code)) " " (explanation) }
+                p { (status(story.code)) " " (explanation) @if let Some(detail) = event.status_detail { " " code { (detail) } } }
                 @for text in story.text.iter().chain(event.error_message.iter().filter(|error| story.text.as_ref() != Some(error))) {
                     pre tabindex="0" { (text) }
                 }

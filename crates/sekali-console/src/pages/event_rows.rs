@@ -103,6 +103,8 @@ fn row(event: &EventRow, story: &Story<'_>) -> Vec<Markup> {
                     (text.chars().take(MAX_TEXT_CHARS).collect::<String>())
                     @if text.chars().count() > MAX_TEXT_CHARS { "…" }
                 }
+            } @else if let Some(detail) = event.status_detail {
+                " " span.about title=(detail.sentence()) { (detail.code().replace('_', " ")) }
             } @else if let Some(code) = other_reason { " " (reason(code)) }
         },
         html! { a.id href={ "/events/" (event.seq) } data-seq=(event.seq) { (event.event_id) } },

@@ -133,7 +133,11 @@ fn card(visitor: &Visitor, group: &FailureGroup, which: &FailuresQuery, now_ms: 
         .filter(|event| event.is_overtaken)
         .count();
     let unusable = group.events.len() - retryable.len() - overtaken;
-    let cause = Reason::from_code(&group.reason).map_or(&*group.reason, |reason| reason.sentence());
+    let cause = match (group.detail, Reason::from_code(&group.reason)) {
+        (Some(detail), _) => detail.sentence(),
+        (None, Some(reason)) => reason.sentence(),
+        (None, None) => &group.reason,
+    };
     html! {
         section.card {
             div.heading {

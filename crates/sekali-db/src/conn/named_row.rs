@@ -9,7 +9,7 @@
 use std::cell::Cell;
 
 use sekali_model::facts::{AllowedEffects, EventOrigin, KeyForm};
-use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sqlx::error::UnexpectedNullError;
 use sqlx::{Column as _, Row as _};
 
@@ -159,6 +159,7 @@ codes!(
     Outcome::from_code,
     Status::from_code,
     Reason::from_code,
+    Detail::from_code,
     EventOrigin::from_column,
     AllowedEffects::from_column,
     KeyForm::from_column

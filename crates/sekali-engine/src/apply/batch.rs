@@ -11,7 +11,7 @@ use sekali_model::order::{Standing, TieRule};
 use sekali_model::reason::{Reason, Status};
 
 use super::decide::{
-    Decision, attempt_rows, dead_letter, decide, encode_answers, settlement, waiting,
+    Decision, attempt_rows, dead_letter, decide, encode_answers, lacks_grant, settlement, waiting,
 };
 use super::gate::{Comparison, Gate, gate};
 use super::inherit::inherit;
@@ -318,12 +318,11 @@ impl<'e> Batch<'e> {
             }
         };
         let compared = Compared::if_for_app(prepared, entity, last_reset, comparison);
-        let refused = |not_ready| match not_ready {
-            NotReady::Refused(failure) => Ok(EventDecision {
+        let refused = |not_ready| {
+            Ok(EventDecision {
                 comparison: Some(comparison),
-                ..dead_letter(prepared, &failure).into()
-            }),
-            NotReady::Store(error) => Err(error),
+                ..give_up(prepared, not_ready)?.into()
+            })
         };
         let mut decisions = decide(prepared, &comparison);
         let mut order = EventOrder::begin(
@@ -539,5 +538,14 @@ fn is_same_content(one: &ClaimedEvent, other: &ClaimedEvent) -> bool {
     match (&one.content_hash, &other.content_hash) {
         (Some(one), Some(other)) => one == other,
         _ => one.fingerprint == other.fingerprint,
+    }
+}
+
+/// Makes a dead letter of an event that cannot be readied, unless the store is at fault.
+fn give_up(prepared: &Prepared, not_ready: NotReady) -> Result<Settlement> {
+    match not_ready {
+        NotReady::Refused(failure) => Ok(dead_letter(prepared, &failure)),
+        NotReady::LacksGrant(message) => Ok(lacks_grant(prepared, message)),
+        NotReady::Store(error) => Err(error),
     }
 }

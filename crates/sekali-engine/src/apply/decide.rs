@@ -7,7 +7,7 @@ use sekali_model::event::StoredAnswer;
 use sekali_model::order::row::{RowChange, WriteExtent};
 use sekali_model::order::shared::Origin;
 use sekali_model::order::{EffectOrder, Standing, TieRule};
-use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use serde::Serialize;
 
 use super::gate::Comparison;
@@ -241,9 +241,10 @@ pub(super) fn settlement(
     let excluded = prepared
         .excluded
         .map(|own| prepared.source.explain_exclusion(own));
-    let notes = prepared
-        .handlers_summary
-        .clone()
+    let handled = prepared.handled.as_ref();
+    let has_no_handler = handled.is_some_and(|answer| answer.reason == Some(Reason::NoEffect));
+    let notes = handled
+        .map(|answer| answer.summary.clone())
         .into_iter()
         .chain(excluded)
         .chain(notes);
@@ -251,6 +252,7 @@ pub(super) fn settlement(
     let settle = |status, reason| Settlement {
         status,
         reason,
+        detail: has_no_handler.then_some(Detail::NoHandler),
         message: message.as_deref().map(storable),
         ..processed(prepared)
     };
@@ -320,12 +322,25 @@ pub(super) fn dead_letter(prepared: &Prepared, failure: &Failure) -> Settlement 
     }
 }
 
+/// Makes a dead letter of an event whose effect needs a table that the role may not use.
+pub(super) fn lacks_grant(prepared: &Prepared, message: String) -> Settlement {
+    Settlement {
+        status: Status::DeadLetter,
+        reason: Some(Reason::EffectFailed),
+        detail: Some(Detail::GrantMissing),
+        message: Some(message),
+        ..processed(prepared)
+    }
+}
+
 fn processed(prepared: &Prepared) -> Settlement {
     Settlement {
         seq: prepared.event.seq,
         token: prepared.event.token.clone(),
         status: Status::Processed,
         reason: None,
+        detail: None,
+        was_tried: prepared.event.waited_for.is_some(),
         message: None,
         next_attempt_at: None,
         attempts: prepared.event.attempt,

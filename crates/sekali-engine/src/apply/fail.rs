@@ -7,7 +7,7 @@ use sekali_db::error::{Error, Result};
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::{Detail, Reason, Status};
 use sekali_model::retry::{Retry, pause_of_wait};
 
 use super::decide::delivery_answer;
@@ -29,6 +29,7 @@ const MAX_HOLD: Duration = Duration::from_secs(300);
 struct NextState {
     status: Status,
     reason: Reason,
+    detail: Option<Detail>,
     next_attempt_in: Option<Duration>,
     refunds_attempt: bool,
 }
@@ -102,6 +103,7 @@ impl Worker {
         let next = NextState {
             status: Status::Received,
             reason: Reason::EffectFailed,
+            detail: Some(Detail::WaitingForTable),
             next_attempt_in: Some(age(event, self.clock.now_ms()).clamp(MIN_HOLD, MAX_HOLD)),
             refunds_attempt: true,
         };
@@ -187,6 +189,7 @@ impl Worker {
         let NextState {
             status,
             reason,
+            detail,
             next_attempt_in,
             refunds_attempt,
         } = next_state;
@@ -201,6 +204,8 @@ impl Worker {
             token: event.token.clone(),
             status,
             reason,
+            detail,
+            was_tried: event.waited_for.is_some(),
             message: Some(message.clone()),
             next_attempt_at: None,
             attempts: event.attempt - i64::from(refunds_attempt),
@@ -236,6 +241,7 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
         NextState {
             status: Status::Received,
             reason: Reason::WaitingForRow,
+            detail: None,
             next_attempt_in: Some(pause),
             refunds_attempt: true,
         }
@@ -243,6 +249,7 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
         NextState {
             status: Status::DeadLetter,
             reason: Reason::Constraint,
+            detail: Some(Detail::WaitTimedOut),
             next_attempt_in: None,
             refunds_attempt: false,
         }
@@ -264,6 +271,7 @@ fn retry_or_give_up(
         return NextState {
             status: Status::Received,
             reason: failure.reason,
+            detail: None,
             next_attempt_in: Some(retry.delay(1, fastrand::f64())),
             refunds_attempt: true,
         };
@@ -283,6 +291,7 @@ fn retry_or_give_up(
     NextState {
         status,
         reason: failure.reason,
+        detail: None,
         next_attempt_in,
         refunds_attempt: false,
     }

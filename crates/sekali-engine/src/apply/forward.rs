@@ -15,14 +15,15 @@ use sekali_model::event::{ClaimedEvent, StoredAnswer};
 
 use super::prepare::Prepared;
 use super::worker::Worker;
+use crate::sources::app::AppAnswer;
 use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
 use crate::store::{Leases, StoreAnswers};
 
 mod handlers;
 mod order;
 
-/// The answer for the sender, and a summary of the handlers that ran.
-type Forwarded = (StoredAnswer, Option<String>);
+/// The answer for the sender, and which handlers ran.
+type Forwarded = (StoredAnswer, Option<AppAnswer>);
 
 /// The maximum number of concurrent forwards per claim.
 const MAX_CONCURRENT_FORWARDS: u32 = 8;
@@ -123,8 +124,9 @@ impl Worker {
             )),
         };
         match result {
-            Ok((answer, summary)) => {
-                (prepared.answer, prepared.handlers_summary) = (Some(answer), summary);
+            Ok((answer, handled)) => {
+                prepared.answer = Some(answer);
+                prepared.handled = handled;
                 prepared.took = began.elapsed();
                 Ok(prepared)
             }

@@ -17,6 +17,7 @@ use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_verify::{Environment, Revision};
 
+use crate::sources::app::AppAnswer;
 use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
 use crate::sources::source::{Entrance, Source, Sources};
@@ -54,7 +55,7 @@ pub(super) struct Prepared {
     /// The answer of the application or route.
     pub(super) answer: Option<StoredAnswer>,
     /// Says which of the application's handlers the forward ran.
-    pub(super) handlers_summary: Option<String>,
+    pub(super) handled: Option<AppAnswer>,
     /// How long the forward took.
     pub(super) took: Duration,
 }
@@ -190,7 +191,7 @@ fn prepare_for(
         .then(|| (headers, body.clone())),
         body,
         answer: None,
-        handlers_summary: None,
+        handled: None,
         took: Duration::ZERO,
         source: source.clone(),
         plans,

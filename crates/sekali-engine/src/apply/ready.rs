@@ -31,6 +31,8 @@ mod states;
 pub(super) enum NotReady {
     /// The event is at fault, and becomes a dead letter.
     Refused(Failure),
+    /// The role may not use a table that the effect needs. The event becomes a dead letter with this message.
+    LacksGrant(String),
     Store(Error),
 }
 

@@ -52,7 +52,7 @@ impl Transaction for Ping {
     }
 }
 
-/// What the role may do with tables that the grants of 0.1.1 lack. What worked with those grants works without these.
+/// What the role may do that the grants of earlier releases lack. What worked with those grants works without these.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Grants {
     /// Whether it may index the keys of rows.
@@ -61,6 +61,8 @@ pub struct Grants {
     pub erasures: bool,
     /// Whether it may report as a node, and record outages and the effects that fit.
     pub reports: bool,
+    /// Whether it may store detail codes.
+    pub details: bool,
 }
 
 /// Reads the role's grants.
@@ -73,6 +75,7 @@ impl Transaction for ReadGrants {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Grants> {
         Ok(Grants {
+            details: super::details::is_granted(conn).await?,
             row_keys: may_all(conn, "insert", &[super::row_keys::TABLE]).await?,
             erasures: may_all(conn, "select", &["webhook_erasure_key", "webhook_erasures"]).await?,
             reports: may_all(

@@ -11,12 +11,13 @@ use sekali_db::rows::{BulkWrite, Rows, Update};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::EntityKey;
 use sekali_model::limits::NEVER_MS;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::{Detail, Reason, Status};
 
 use super::answers::{self, DeliveryAnswer};
 use super::attempts::{self, Attempt};
 use super::chunks::{ChunkRemainder, EncodedChunk};
 use super::claim::WORKER_TIMEOUT;
+use super::details;
 use super::entities::{self, EntityState};
 use super::inbox::WorkerLease;
 use super::origins::{self, ChangedOrigins};
@@ -33,6 +34,9 @@ pub(crate) struct Settlement {
     pub(crate) token: Option<String>,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
+    pub(crate) detail: Option<Detail>,
+    /// Whether it was tried before, so that it may have a detail to clear.
+    pub(crate) was_tried: bool,
     pub(crate) message: Option<String>,
     /// When to try again, if the status is pending.
     pub(crate) next_attempt_at: Option<i64>,
@@ -136,8 +140,17 @@ pub(crate) async fn settle<'s>(
         Some(first) if settled.step("settle events")?[0] != settlements.len() as u64 => {
             Err(Error::LostLease { seq: first.seq })
         }
-        _ => Ok(()),
+        _ => save_details(conn, &settlements).await,
     }
+}
+
+async fn save_details(conn: &mut Conn<'_>, settlements: &[&Settlement]) -> Result<()> {
+    let changes: Vec<_> = settlements
+        .iter()
+        .filter(|settlement| settlement.detail.is_some() || settlement.was_tried)
+        .map(|settlement| (settlement.seq, settlement.detail))
+        .collect();
+    details::save(conn, &changes).await
 }
 
 /// Everything to write after an attempt to apply a batch of events.
@@ -166,7 +179,7 @@ pub(crate) struct AttemptResults<'e> {
 }
 
 impl AttemptResults<'_> {
-    /// Writes everything, and returns the id of each handed chunk. That takes one round trip, unless there are several of those.
+    /// Writes everything, and returns the id of each handed chunk. That usually takes one round trip.
     ///
     /// Fails if a lease was taken over, which rolls back the transaction.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<i64>> {
@@ -204,11 +217,12 @@ impl AttemptResults<'_> {
             (changed[1] + changed[2], self.left.len()),
         ];
         let is_lost = is_held.iter().any(|(found, held)| *found != *held as u64);
-        match self.attempts.first() {
-            Some(first) if is_lost => Err(Error::LostLease { seq: first.seq }),
-            _ if is_lost => Err(Error::LostLease { seq: 0 }),
-            _ => Ok(ids),
+        if is_lost {
+            let seq = self.attempts.first().map_or(0, |first| first.seq);
+            return Err(Error::LostLease { seq });
         }
+        save_details(conn, &self.settlements).await?;
+        Ok(ids)
     }
 }
 

@@ -2,9 +2,10 @@
 
 use sekali_db::NamedRow;
 use sekali_db::error::DbError;
-use sekali_engine::store::markers;
+use sekali_engine::store::{details, markers};
 use sekali_model::facts::EventOrigin;
 use sekali_model::limits::NEVER_MS;
+use sekali_model::reason::{Detail, Reason};
 use serde::Serialize;
 
 mod bodies;
@@ -77,6 +78,9 @@ pub struct EventRow {
     pub status: String,
     /// The reason code for the status.
     pub reason: Option<String>,
+    /// A more precise code than the reason, if there is one. Later releases add codes.
+    #[cfg_attr(feature = "schema", schemars(with = "Option<String>"))]
+    pub status_detail: Option<Detail>,
     /// The last error.
     pub error_message: Option<String>,
     /// How many attempts were made.
@@ -90,11 +94,30 @@ pub struct EventRow {
     pub occurred_at_ms: Option<i64>,
 }
 
+impl EventRow {
+    /// Returns the sentence of its detail, or else of its reason.
+    pub fn explanation(&self) -> Option<&'static str> {
+        let reason = self.reason.as_deref().and_then(Reason::from_code);
+        self.status_detail
+            .map(Detail::sentence)
+            .or(reason.map(Reason::sentence))
+    }
+
+    /// Returns its reason, followed by its detail: `constraint (wait_timed_out)`.
+    pub fn codes(&self) -> Option<String> {
+        match (&self.reason, self.status_detail) {
+            (Some(reason), Some(detail)) => Some(format!("{reason} ({detail})")),
+            (None, Some(detail)) => Some(format!("({detail})")),
+            (reason, None) => reason.clone(),
+        }
+    }
+}
+
 macro_rules! event_columns {
     () => {
         "seq, source, scope, event_id, event_type, entity_type, entity_id, source_version, occurred_at, source_url, \
          content_hash, producer, payload_hash, signature_valid, received_at, processed_at, processing_status, \
-         status_reason, error_message, attempts, next_attempt_at, origin"
+         status_reason, status_detail, status_detail_at, error_message, attempts, next_attempt_at, origin"
     };
 }
 use event_columns;
@@ -124,6 +147,7 @@ fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
         processed_at: row.get("processed_at")?,
         status: row.get("processing_status")?,
         reason: row.get("status_reason")?,
+        status_detail: details::of_event(row)?,
         error_message: row.get("error_message")?,
         attempts: row.get("attempts")?,
         next_attempt_at: row

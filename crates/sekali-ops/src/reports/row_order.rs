@@ -65,6 +65,11 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
             "webhook_row_keys, so a search does not find events by the keys of your rows",
         ),
     ];
+    let details = (!grants.details).then(|| {
+        let message = "this role may not update status_detail and status_detail_at of webhook_inbox, so events get no \
+            detail code; run the grant script of this version";
+        Warning::new(WarningCode::MissingColumnGrant, message)
+    });
     needs
         .into_iter()
         .filter(|(is_granted, _)| !is_granted)
@@ -74,6 +79,7 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
             );
             Warning::new(WarningCode::MissingGrant, message)
         })
+        .chain(details)
 }
 
 /// Says why a delete of the parent's row would leave the rows of a list behind.

@@ -276,7 +276,7 @@ pub(super) fn print_entity(entity: &EntityHistory) {
             event.event_id.clone(),
             event.event_type.clone(),
             event.status.clone() + output::origin_mark(event),
-            or_dash(event.reason.as_deref()),
+            or_dash(event.codes()),
             or_dash(event.occurred_at.map(time_ns)),
             time(event.received_at),
         ]

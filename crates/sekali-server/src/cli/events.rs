@@ -144,7 +144,7 @@ fn list_row(event: &EventRow) -> Vec<String> {
         event.entity_id.clone(),
         or_dash(event.source_version),
         event.status.clone() + output::origin_mark(event),
-        or_dash(event.reason.as_deref()),
+        or_dash(event.codes()),
         time(event.received_at),
     ]
 }

@@ -8,6 +8,7 @@ use crate::forwarded::APPLICATION_SECRET;
 use crate::released::released;
 use crate::support::{Application, CA, Start, TestStore, eventually, hook, on_each_store};
 
+mod details;
 mod migration;
 pub(crate) mod overtaken;
 

@@ -329,6 +329,28 @@ fn unusable_events_and_pruned_keys_work_with_the_grants_on_mariadb() {
     redrives_and_prunes_keys(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
+#[test]
+fn a_detail_names_a_missing_grant_and_is_left_out_without_its_own_on_postgres() {
+    let db = RoleDatabase::postgres();
+    let revoke = |what: &str| db.owned(&format!("revoke {what} from {}", db.receiver_name()));
+    let start = configured(&db.receiver, "");
+    let states = "states = { state = '/status', order = ['new', 'paid'] }";
+    let config = start
+        .read("sekali.toml")
+        .replacen("version_column = \"version\"", states, 1);
+    revoke("all on webhook_origins");
+    let server = start.file("sekali.toml", config).serve();
+    let apply = |id: &str| {
+        hook(id, order(id, 1, "paid")).send(&server);
+        db.wait_applied();
+        server.start.succeeds(&["events", "show", id])
+    };
+    assert_has(&apply("a"), "dead_letter effect_failed (grant_missing)");
+    revoke("update (status_detail) on webhook_inbox");
+    assert_has(&apply("b"), "dead_letter effect_failed\n");
+    assert_has(&server.start.succeeds(&["check"]), "[missing_column_grant]");
+}
+
 /// Revokes the grants that 0.1.1 lacks.
 fn orders_by_entity_without_the_grants_for_rows(db: &RoleDatabase) {
     let start = configured(&db.receiver, "");

@@ -1,18 +1,19 @@
-//! The released [`EventRow`], the results that contain it, and their queries. Programs build these with struct literals,
-//! so they never get another field. Each wraps the item of the same name in `sekali_ops`.
+//! The released [`EventRow`] and [`MessageRow`], the results that contain them, and their queries. Programs build these
+//! with struct literals, so they never get another field. Each wraps the item of the same name in `sekali_ops`.
 
 use std::collections::HashMap;
 
 use sekali_engine::store::markers;
 use serde::Serialize;
 
-use super::{AttemptRow, DeliveryRow, EventFilter, GapRow, MessageRow, SendRow, VariantRow};
-use crate::Result;
+use super::{AttemptRow, DeliveryRow, EventFilter, GapRow, SendRow, VariantRow};
 use crate::db::{Conn, Transaction};
 use crate::event::{EntityKey, EventOrigin};
+use crate::{Result, Status};
 
 /// The inner items, under their released names.
 mod reports {
+    pub(super) use sekali_ops::messages::{ListMessages, MessageRow};
     pub(super) use sekali_ops::reports::{EventHistory as Story, *};
 }
 
@@ -70,6 +71,25 @@ released! {
     }
 
     #[derive(Serialize)]
+    pub struct MessageRow {
+        seq: i64,
+        id: String,
+        destination: String,
+        event_seq: i64,
+        event_id: Option<String>,
+        effect: String,
+        topic: Option<String>,
+        status: String,
+        reason: Option<String>,
+        http_status: Option<i64>,
+        message: Option<String>,
+        attempts: i64,
+        created_at: i64,
+        processed_at: Option<i64>,
+        next_attempt_at: Option<i64>,
+    }
+
+    #[derive(Serialize)]
     pub struct Story {
         event: EventRow = EventRow::from,
         headers: Option<String>,
@@ -78,7 +98,7 @@ released! {
         deliveries: Vec<DeliveryRow>,
         variants: Vec<VariantRow>,
         attempts: Vec<AttemptRow>,
-        messages: Vec<MessageRow>,
+        messages: Vec<MessageRow> = all,
         sends: Vec<SendRow>,
         entity: Option<EntityHistory> = optional,
     }
@@ -122,7 +142,7 @@ released! {
     pub struct IdMatches {
         entities: Vec<EntityKey>,
         events: Vec<EventRow> = all,
-        messages: Vec<MessageRow>,
+        messages: Vec<MessageRow> = all,
         replays: Vec<String>,
         has_more: bool,
         skipped_tenants: bool,
@@ -155,7 +175,7 @@ impl Serialize for EventRow {
     }
 }
 
-/// Gives structs the schema of their namesakes, whose JSON they have.
+/// Gives structs the schema of their namesakes, whose JSON they have except for the optional `status_detail`.
 macro_rules! same_schema {
     ($($name:ident),+) => {$(
         #[cfg(feature = "schema")]
@@ -175,7 +195,7 @@ macro_rules! same_schema {
     )+};
 }
 
-same_schema!(EventRow, Story, EntityHistory);
+same_schema!(EventRow, MessageRow, Story, EntityHistory);
 
 /// Declares queries that run their namesakes, and pass the result through a function.
 macro_rules! queries {
@@ -203,6 +223,7 @@ queries! {
     pub struct ShowEntity { entity: EntityKey } -> EntityHistory = EntityHistory::from;
     pub struct ListEvents { filter: EventFilter, before_seq: Option<i64>, limit: i64 } -> EventPage = EventPage::from;
     pub struct ReadEvents { seqs: Vec<i64> } -> (Vec<StoredEvent>, usize) = |(events, used)| (all(events), used);
+    pub struct ListMessages { destination: String, dead: bool, after: i64, limit: i64 } -> Vec<MessageRow> = all;
 }
 
 /// See [`reports::SearchIds`].
@@ -245,5 +266,29 @@ impl Transaction for ReadEntityPage {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EntityPage> {
         self.0.run(conn).await.map(EntityPage::from)
+    }
+}
+
+/// See [`reports::PageMessages`].
+#[derive(Clone, Debug)]
+pub struct PageMessages(reports::PageMessages);
+
+impl PageMessages {
+    /// See [`reports::PageMessages::MIN_QUEUED`].
+    pub const MIN_QUEUED: i64 = reports::PageMessages::MIN_QUEUED;
+
+    /// See [`reports::PageMessages::new`].
+    pub fn new(destination: &str, status: Status, cursor: Option<i64>) -> Self {
+        Self(reports::PageMessages::new(destination, status, cursor))
+    }
+}
+
+impl Transaction for PageMessages {
+    type Output = (Vec<MessageRow>, Option<i64>);
+    const STEP: &'static str = reports::PageMessages::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let (messages, next) = self.0.run(conn).await?;
+        Ok((all(messages), next))
     }
 }

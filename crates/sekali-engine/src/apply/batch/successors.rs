@@ -117,7 +117,7 @@ impl Batch<'_> {
             .await
         {
             Ok(steps) => steps,
-            Err(NotReady::Refused(_)) => return Ok(false),
+            Err(NotReady::Refused(_) | NotReady::LacksGrant(_)) => return Ok(false),
             Err(NotReady::Store(error)) => return Err(error),
         };
         let has_rows = steps

@@ -29,7 +29,7 @@ impl Worker {
             raised,
             ..
         } = order.map_err(|error| forward_failed(chain(&error)))?;
-        let answer = self.call_once(&prepared, &own, app, forwarder).await?;
+        let mut answer = self.call_once(&prepared, &own, app, forwarder).await?;
         for Raised {
             prepared,
             placed,
@@ -59,8 +59,8 @@ impl Worker {
             )
         };
         Ok((
-            answer.response.map_or_else(usual, stored_part),
-            Some(answer.summary),
+            answer.response.take().map_or_else(usual, stored_part),
+            Some(answer),
         ))
     }
 

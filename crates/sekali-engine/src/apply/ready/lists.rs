@@ -45,11 +45,10 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             return Ok(());
         };
         if !self.ledger.is_stored(conn).await? {
-            return Err(refusal(
-                effect,
-                Reason::EffectFailed,
-                "each needs the grants on webhook_origins; run the grants script of this version",
-            ));
+            return Err(NotReady::LacksGrant(format!(
+                "{}: each needs the grants on webhook_origins; run the grants script of this version",
+                effect.name()
+            )));
         }
         let order = effect.order();
         let request = RowRequest {

@@ -49,11 +49,10 @@ impl<'e, 's: 'e> Readying<'e, '_, 's> {
             return Ok(Some(self.order.judge(conn, self.ledger, request).await?));
         };
         if !self.ledger.is_stored(conn).await? {
-            return Err(refused(
-                values,
-                Reason::EffectFailed,
-                "states needs the table webhook_origins; run this release's grants, then redrive",
-            ));
+            return Err(NotReady::LacksGrant(format!(
+                "{}: states needs the table webhook_origins; run this release's grants, then redrive",
+                values.effect.name()
+            )));
         }
         let mut row = self.order.row(conn, self.ledger, id).await?;
         let mut known: Vec<Arc<Origin>> = row

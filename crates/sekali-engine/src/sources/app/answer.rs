@@ -13,7 +13,7 @@ use crate::sources::forward::retry_after;
 const MAX_TYPOS: usize = 2;
 
 /// What the handlers did with an event that they have finished.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct AppAnswer {
     /// Set if no handler ran.
     pub(crate) reason: Option<Reason>,

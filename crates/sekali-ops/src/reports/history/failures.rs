@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::store::details;
 use sekali_engine::store::markers::IS_OVERTAKEN;
 use sekali_model::limits::NEVER_MS;
-use sekali_model::reason::Status;
+use sekali_model::reason::{Detail, Status};
 
 use super::cause::error_pattern;
 use super::retryable::CAN_RETRY;
@@ -35,6 +36,8 @@ pub struct FailureGroup {
     pub source: String,
     /// The reason code.
     pub reason: String,
+    /// The detail code.
+    pub detail: Option<Detail>,
     /// The sequence number of one of the events.
     pub sample_seq: i64,
     /// That event's error. It may quote the payload.
@@ -82,7 +85,8 @@ impl Transaction for GroupFailures {
              where a.inbox_seq = webhook_inbox.seq), received_at) as failed_at, \
              case when {CAN_RETRY} then 1 else 0 end as can_retry, \
              case when {IS_OVERTAKEN} then 1 else 0 end as is_overtaken, \
-             source, status_reason, error_message from webhook_inbox \
+             source, status_reason, processing_status, processed_at, next_attempt_at, status_detail, status_detail_at, \
+             error_message from webhook_inbox \
              where next_attempt_at {due} {NEVER_MS} and seq > 0 and processing_status = ?{of_source} \
              order by next_attempt_at desc, seq desc limit {}",
             Self::MAX_EVENTS + 1
@@ -102,6 +106,7 @@ impl Transaction for GroupFailures {
                     row.get::<String>("source")?,
                     row.get::<Option<String>>("status_reason")?
                         .unwrap_or_default(),
+                    details::of_event(row)?,
                     row.get::<Option<String>>("error_message")?,
                 ))
             })
@@ -109,16 +114,18 @@ impl Transaction for GroupFailures {
             .step(Self::STEP)?;
         let is_cut = rows.len() > Self::MAX_EVENTS;
         let mut groups = BTreeMap::new();
-        for (event, source, reason, sample) in rows.into_iter().take(Self::MAX_EVENTS) {
+        for (event, source, reason, detail, sample) in rows.into_iter().take(Self::MAX_EVENTS) {
             groups
                 .entry((
                     source.clone(),
                     reason.clone(),
+                    detail,
                     sample.as_deref().map(error_pattern),
                 ))
                 .or_insert_with(|| FailureGroup {
                     source,
                     reason,
+                    detail,
                     sample_seq: event.seq,
                     sample,
                     events: Vec::new(),

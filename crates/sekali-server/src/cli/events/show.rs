@@ -2,7 +2,6 @@
 
 use clap::Args;
 use sekali_engine::store::VariantRow;
-use sekali_model::reason::Reason;
 use sekali_ops::display::format::{columns_note, decision_text, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::EventHistory;
@@ -76,7 +75,6 @@ fn print_history(history: &EventHistory) {
 
 fn print_details(history: &EventHistory) {
     let event = &history.event;
-    let reason = event.reason.as_deref().and_then(Reason::from_code);
     let gone = match history.body {
         Some(_) => "",
         None if history.body_damaged => " (damaged)",
@@ -102,13 +100,12 @@ fn print_details(history: &EventHistory) {
         ("body", format!("sha256:{}{gone}", event.payload_hash)),
         (
             "status",
-            format!(
-                "{} {}",
-                event.status,
-                event.reason.as_deref().unwrap_or_default()
-            ),
+            format!("{} {}", event.status, event.codes().unwrap_or_default()),
         ),
-        ("because", reason.map_or("", Reason::sentence).to_owned()),
+        (
+            "because",
+            event.explanation().unwrap_or_default().to_owned(),
+        ),
         ("error", or_dash(event.error_message.as_deref())),
         ("next try", or_dash(event.next_attempt_at.map(time))),
     ];

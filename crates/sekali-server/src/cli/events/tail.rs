@@ -96,7 +96,7 @@ impl TailArgs {
                 event.event_id,
                 event.event_type,
                 or_dash(Some(&event.entity_id).filter(|id| !id.is_empty())),
-                event.reason.as_deref().unwrap_or_default()
+                event.codes().unwrap_or_default()
             );
             output::line(line.trim_end());
         }

@@ -80,3 +80,25 @@ fn a_forwarded_event_names_its_handlers() {
         assert_has(&console.page(path, &cookie).text(), "ran count, keep");
     }
 }
+
+#[test]
+fn an_event_without_a_handler_has_a_detail_code_on_both_routes() {
+    for (route, place) in [
+        (Route::Message, "/messages/0/status_detail"),
+        (Route::Forward, "/event/status_detail"),
+    ] {
+        let model = Model::start();
+        model.script("unwanted", "done", "");
+        let console = Console::start(&model.config(route, SOURCE));
+        post(&console.server, "shop", &event("unwanted", 1));
+        eventually(place, || {
+            let shown = console
+                .server
+                .run(&["events", "show", "unwanted", "--json"]);
+            let shown: serde_json::Value = serde_json::from_slice(&shown.stdout).unwrap();
+            shown
+                .pointer(place)
+                .is_some_and(|code| code == "no_handler")
+        });
+    }
+}

@@ -1,0 +1,73 @@
+//! Writes and reads an event's [`Detail`].
+//!
+//! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So `status_detail_at`
+//! repeats the time of the state that the code explains, and the code counts only while the two are equal.
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Rows, Update};
+use sekali_db::{Conn, Kind, NamedRow};
+use sekali_model::reason::{Detail, Reason, Status};
+
+static SAVE: Update = Update::new(
+    "webhook_inbox",
+    "status_detail = {1}, status_detail_at = coalesce(processed_at, next_attempt_at)",
+    "seq = {0} and (status_detail is not null or {1} is not null)",
+    &[Kind::Int, Kind::Key],
+);
+
+/// Returns whether the role may write details. The grants of 0.1.2 lack that right.
+pub(super) async fn is_granted(conn: &mut Conn<'_>) -> Result<bool> {
+    for column in ["status_detail", "status_detail_at"] {
+        let is_granted = conn.may_update("webhook_inbox", column).await;
+        if !is_granted.step("check the role's grants")? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Sets or clears the details of events, by `seq`, after this transaction has saved their states.
+///
+/// Details are rare, so they have a statement of their own, and other events pay nothing for them.
+pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)]) -> Result<()> {
+    if details.is_empty() || !is_granted(conn).await? {
+        return Ok(());
+    }
+    let mut rows = Rows::with_capacity(2, details.len());
+    for (seq, detail) in details {
+        rows.push([(*seq).into(), detail.map(Detail::code).into()]);
+    }
+    conn.change(BulkWrite::update(&SAVE, rows))
+        .await
+        .step("store detail codes")
+        .map(drop)
+}
+
+/// Reads the detail of a row of `webhook_inbox`, unless it explains an earlier state.
+pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
+    let state_at: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?) {
+        // Only a held event has this pair, so it also shows those that an old node holds.
+        (Some(Status::Received), Some(Reason::EffectFailed)) => {
+            return Ok(Some(Detail::WaitingForTable));
+        }
+        // These keep the time of the state before them.
+        (Some(Status::Discarded | Status::Erased) | None, _) => return Ok(None),
+        (Some(status), _) if status.is_pending() => row.get("next_attempt_at")?,
+        (Some(_), _) => row.get("processed_at")?,
+    };
+    if row.get::<Option<i64>>("status_detail_at")? == state_at {
+        row.get("status_detail")
+    } else {
+        Ok(None)
+    }
+}
+
+/// Reads the detail of a row of `webhook_outbox`. Each of these pairs has one meaning there, so no column is needed.
+pub fn of_message(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
+    let status = row.get("processing_status")?;
+    Ok(match (status, row.get("status_reason")?) {
+        (Some(Status::Processed), Some(Reason::NoEffect)) => Some(Detail::NoHandler),
+        (Some(Status::DeadLetter), Some(Reason::WaitingForRow)) => Some(Detail::WaitTimedOut),
+        _ => None,
+    })
+}
