@@ -61,7 +61,7 @@ use filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub(crate) use fit::Fits;
 pub(crate) use forward_groups::AllForwardGroups;
 pub(crate) use order::Owners;
-use prepare::{Prepared, source_of};
+use prepare::{Exclusion, Prepared, source_of};
 pub use synchronous::Applier;
 pub(crate) use synchronous::LeasedEvent;
 pub(crate) use watchdog::Watchdog;
@@ -209,8 +209,14 @@ impl Worker {
         }
         let mut usable = Vec::with_capacity(planned.usable.len());
         for prepared in planned.usable {
-            if let Some(own) = prepared.excluded {
-                prepared.source.log_exclusion(own);
+            match &prepared.excluded {
+                None => {}
+                Some(Exclusion::Environment(own)) => prepared.source.log_exclusion(*own),
+                Some(Exclusion::Contradiction(problem)) => {
+                    self.fail_contradicted(&prepared.event, leases, problem)
+                        .await;
+                    continue;
+                }
             }
             match self.fits.refusal(&prepared) {
                 Some(hold) => self.hold(&prepared, leases, hold, Duration::ZERO).await,

@@ -12,7 +12,7 @@ use crate::facts::{AllowedEffects, EventOrigin, KeyForm};
 use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
 use crate::private::Private;
-use crate::reason::{Outcome, Reason, Status};
+use crate::reason::{Detail, Outcome, Reason, Status};
 
 pub use crate::answers::{AnswerText, Answers, StoredAnswer};
 pub(crate) use crate::fingerprint::Fingerprinter;
@@ -149,6 +149,8 @@ pub struct NewEvent {
     pub initial_state: InitialState,
     /// Names the field that makes it a dead letter, if one does.
     pub problem: Option<String>,
+    /// The detail code of that problem, if it has one.
+    pub detail: Option<Detail>,
 }
 
 /// The settings of a source that the inbox needs.

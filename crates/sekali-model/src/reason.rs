@@ -256,6 +256,7 @@ codes! {
         WaitTimedOut = "wait_timed_out", "The event waited for a row for longer than wait_for_row allows.";
         NoHandler = "no_handler", "The application has no handler for the event.";
         GrantMissing = "grant_missing", "An effect needs one of Sekali's tables that the database role may not use.";
+        SignatureContradicted = "signature_contradicted", "An unsigned field contradicts a signed one, so the event may be forged and runs nothing.";
     }
 }
 

@@ -19,8 +19,8 @@ use crate::fields::ReadVanishedFields;
 use crate::nodes::{NodeReport, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
-    Completeness, Depth, FindAllExcluded, ReadAlertConditions, ReadDepth, ReadFailing,
-    read_completeness,
+    Completeness, Depth, FindAllExcluded, ReadAlertConditions, ReadContradicted, ReadDepth,
+    ReadFailing, read_completeness,
 };
 use crate::traffic::Traffic;
 
@@ -160,6 +160,16 @@ impl Health {
                 .problems
                 .extend(found.map(|found| sources::all_excluded(source, &found)));
         }
+        if health
+            .depth
+            .sources
+            .values()
+            .any(|queue| queue.dead_letters > 0)
+        {
+            for (id, events) in store.read(ReadContradicted).await? {
+                health.problems.push(sources::contradicted(&id, events));
+            }
+        }
         health.judge_receiver(store, settings, nodes).await;
         health.judge_queues(settings, &conditions, failing, is_alerted);
         health.judge_sources(
@@ -172,7 +182,7 @@ impl Health {
         Ok(health)
     }
 
-    /// Returns the problems, without backlogs that another problem explains.
+    /// Returns the problems, without backlogs and dead letters that another problem explains.
     pub fn verdict(&self) -> Verdict {
         let mut problems = self.problems.clone();
         problems.retain(|problem| match problem.kind {
@@ -184,6 +194,11 @@ impl Health {
                 !self.has(ProblemKind::Stalled, &problem.subject)
                     && !self.has(ProblemKind::EventFailing, &problem.subject)
             }
+            ProblemKind::EventDeadLetter => !self.problems.iter().any(|other| {
+                other.kind == ProblemKind::SignatureContradicted
+                    && other.subject == problem.subject
+                    && other.count == problem.count
+            }),
             _ => true,
         });
         problems.sort_by_key(|problem| problem.kind);

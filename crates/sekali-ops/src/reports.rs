@@ -19,6 +19,7 @@ mod rejected;
 mod replay_preview;
 mod row_order;
 
+pub(crate) use alert_conditions::ReadContradicted;
 pub use alert_conditions::{AlertCondition, AlertConditions, ReadAlertConditions};
 pub use changes::{ColumnChange, changes};
 pub use current::{CurrentEntity, CurrentRow, CurrentValue, RowLookup, current_entity};

@@ -118,7 +118,9 @@ pub(super) fn problem_page(problem: &HealthProblem) -> String {
         Kind::WrongSignatures | Kind::DeliveriesRejected | Kind::DeliveriesLost => {
             url("/refusals", [source])
         }
-        Kind::EventDeadLetter | Kind::EventFailing => url("/failures", [source]),
+        Kind::EventDeadLetter | Kind::EventFailing | Kind::SignatureContradicted => {
+            url("/failures", [source])
+        }
         Kind::EventBacklog | Kind::FieldMissing | Kind::WrongEnvironment => {
             url("/events", [source])
         }

@@ -16,7 +16,7 @@ use sekali_model::event::{
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::order::Position;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Detail, Reason, Status};
 use sekali_verify::{
     Element, EventIds, Json, JsonError, Opening, Repeats, Request, Revision, Stale, ValueSource,
     Verified, View, all_hold, elements,
@@ -287,7 +287,7 @@ fn map_event(
         rank: mapping.rank_of(&event_type),
         event_id: event_id.clone(),
     };
-    Ok(NewEvent {
+    let event = NewEvent {
         zstd_body: None,
         scope: found.scope.take().unwrap_or_default(),
         event_id,
@@ -312,7 +312,27 @@ fn map_event(
         traceparent: traceparent(arrival.headers),
         initial_state,
         problem: fault.map(|fault| mapping.explain(fault, &rules)),
+        detail: None,
+    };
+    Ok(match mapping.contradiction(&lookup) {
+        None => event,
+        Some(problem) => contradicted(event, problem),
     })
+}
+
+/// Makes a dead letter of an event that contradicts its signature.
+///
+/// It gives up its id and its replay key, because the genuine event may still come with them.
+fn contradicted(mut event: NewEvent, problem: String) -> NewEvent {
+    event.event_id = with_suffix(event.event_id, "contradicted");
+    event.position.event_id.clone_from(&event.event_id);
+    NewEvent {
+        replay_key: None,
+        initial_state: InitialState::Settled(Status::DeadLetter, Reason::FieldInvalid),
+        problem: Some(problem),
+        detail: Some(Detail::SignatureContradicted),
+        ..event
+    }
 }
 
 /// Finds an event's entity and position, and decides its initial state.

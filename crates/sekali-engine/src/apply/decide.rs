@@ -11,7 +11,7 @@ use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use serde::Serialize;
 
 use super::gate::Comparison;
-use super::prepare::Prepared;
+use super::prepare::{Exclusion, Prepared};
 use crate::sources::effect::Plan;
 use crate::sources::source::Source;
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, Settlement};
@@ -238,9 +238,10 @@ pub(super) fn settlement(
     let notes = decisions
         .iter()
         .filter_map(|decision| Some(format!("{}: {}", decision.effect, decision.note.as_ref()?)));
-    let excluded = prepared
-        .excluded
-        .map(|own| prepared.source.explain_exclusion(own));
+    let excluded = prepared.excluded.as_ref().map(|exclusion| match exclusion {
+        Exclusion::Environment(own) => prepared.source.explain_exclusion(*own),
+        Exclusion::Contradiction(problem) => problem.clone(),
+    });
     let handled = prepared.handled.as_ref();
     let has_no_handler = handled.is_some_and(|answer| answer.reason == Some(Reason::NoEffect));
     let notes = handled

@@ -114,6 +114,24 @@ impl Worker {
         hold.done();
     }
 
+    /// Makes a dead letter of an event that contradicts its signature.
+    pub(super) async fn fail_contradicted(
+        &self,
+        event: &ClaimedEvent,
+        leases: &Mutex<Leases>,
+        problem: &str,
+    ) {
+        let next = NextState {
+            status: Status::DeadLetter,
+            reason: Reason::FieldInvalid,
+            detail: Some(Detail::SignatureContradicted),
+            next_attempt_in: None,
+            refunds_attempt: false,
+        };
+        let record = self.failure_record(event, leases, problem, Duration::ZERO, next);
+        self.record(event, leases, record, Duration::ZERO).await;
+    }
+
     async fn record(
         &self,
         event: &ClaimedEvent,

@@ -33,6 +33,15 @@ type WantedEffects = fn(&Effect) -> bool;
 /// How often a filter may time out. A busy machine deserves a retry, but each one can take the full timeout.
 const FILTER_ATTEMPTS: i64 = 3;
 
+/// Why an event runs no effect, forward or handler.
+#[derive(Clone)]
+pub(super) enum Exclusion {
+    /// It is of this environment, and its source runs the other.
+    Environment(Environment),
+    /// It contradicts its signature, as this sentence explains.
+    Contradiction(String),
+}
+
 /// An event with its source and the plans of the effects that match it.
 #[derive(Clone)]
 pub(super) struct Prepared {
@@ -44,8 +53,8 @@ pub(super) struct Prepared {
     pub(super) plans: Plans,
     /// What the source's current mapping reads from it.
     pub(super) remapped: RemappedEvent,
-    /// Its environment, if that keeps it from running anything.
-    pub(super) excluded: Option<Environment>,
+    /// What keeps it from running anything.
+    pub(super) excluded: Option<Exclusion>,
     /// The headers and body, if a forward or a handler needs them.
     pub(super) payload: Option<(HeaderMap, Bytes)>,
     /// Its place in the sender's own sequence, if an application's handlers need that.
@@ -184,11 +193,11 @@ fn prepare_for(
         sequence: has_sequence
             .then(|| source.mapping.sequence_value(&headers, &body))
             .flatten(),
-        excluded,
         payload: (source.needs_raw_payload()
             && event.allowed_effects == AllowedEffects::All
             && excluded.is_none())
         .then(|| (headers, body.clone())),
+        excluded,
         body,
         answer: None,
         handled: None,
@@ -220,14 +229,14 @@ fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
     }
 }
 
-/// Plans the effects that match an event, and stops after the first temporary failure. An event of another environment gets no plans.
+/// Plans the effects that match an event, and stops after the first temporary failure. An excluded event gets no plans.
 pub(super) fn plans(
     source: &Source,
     event: &mut ClaimedEvent,
     headers: &HeaderMap,
     body: &Bytes,
     is_wanted: WantedEffects,
-) -> (Plans, RemappedEvent, Option<Environment>) {
+) -> (Plans, RemappedEvent, Option<Exclusion>) {
     source.mapping.look(headers, body, |lookup| {
         let mut remapped = source.mapping.read_stored(event, &lookup);
         remapped.is_untimed &= source.feeds_app()
@@ -239,7 +248,14 @@ pub(super) fn plans(
             event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
         }
         if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
-            return (Plans::new(), remapped, Some(own));
+            return (Plans::new(), remapped, Some(Exclusion::Environment(own)));
+        }
+        if let Some(problem) = source.mapping.contradiction(&lookup) {
+            return (
+                Plans::new(),
+                remapped,
+                Some(Exclusion::Contradiction(problem)),
+            );
         }
         let matching = source
             .effects

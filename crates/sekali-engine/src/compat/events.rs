@@ -139,6 +139,7 @@ impl From<NewEvent> for event::NewEvent {
             body: event.body,
             traceparent: event.traceparent,
             problem: None,
+            detail: None,
             initial_state: match event.entry {
                 Entry::Due => InitialState::Due,
                 Entry::HeldUntil(at) => InitialState::ScheduledAt(at),

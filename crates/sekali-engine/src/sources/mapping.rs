@@ -15,6 +15,7 @@ use sekali_verify::{
 };
 use serde_json::value::RawValue;
 
+mod claims;
 mod fields;
 mod rules;
 mod stored;

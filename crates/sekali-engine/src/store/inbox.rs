@@ -19,7 +19,7 @@ use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
-use super::{deliveries, markers, payloads, positions, queue};
+use super::{deliveries, details, markers, payloads, positions, queue};
 
 mod erased;
 mod exceptions;
@@ -125,14 +125,19 @@ impl Transaction for Admit {
 /// Stores what is wrong with each new dead letter. They are rare, so the insert has no column for it.
 async fn name_problems(conn: &mut Conn<'_>, all: &[Delivery], new: &[(i64, usize)]) -> Result<()> {
     const NAME: &str = "update webhook_inbox set error_message = ? where seq = ? and processing_status = 'dead_letter'";
+    let mut codes = Vec::new();
     for (seq, index) in new {
-        if let Some(problem) = &all[*index].event.problem {
+        let event = &all[*index].event;
+        if event.detail.is_some() {
+            codes.push((*seq, event.detail));
+        }
+        if let Some(problem) = &event.problem {
             conn.execute(NAME, &[Value::Text(problem), (*seq).into()])
                 .await
                 .step(Admit::STEP)?;
         }
     }
-    Ok(())
+    details::save(conn, &codes).await
 }
 
 /// Determines the outcome of each delivery. `new` holds the `seq` and delivery index of each inserted event.

@@ -19,6 +19,7 @@ pub enum ProblemKind {
     Stalled,
     SecretEnded,
     WrongSignatures,
+    SignatureContradicted,
     DeliveriesRejected,
     DeliveriesLost,
     WrongEnvironment,

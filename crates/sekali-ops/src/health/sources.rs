@@ -176,3 +176,16 @@ pub(super) fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProble
     )
     .with_detail(detail)
 }
+
+pub(super) fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {
+    let text = format!(
+        "source {id} has {} whose status contradicts the signature",
+        counted(events.count, "dead letter")
+    );
+    let detail = format!(
+        "such an event may be forged, and runs nothing; `sekali events list --source {id} --status dead_letter` lists them; \
+         ask the provider for the true state, then run `sekali events dismiss`"
+    );
+    let kind = ProblemKind::SignatureContradicted;
+    HealthProblem::new(kind, id, events.count, events.latest_at, text).with_detail(detail)
+}

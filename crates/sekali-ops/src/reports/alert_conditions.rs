@@ -56,6 +56,26 @@ impl Transaction for ReadAlertConditions {
     }
 }
 
+/// Counts the dead letters that contradict their signatures, by source.
+pub(crate) struct ReadContradicted;
+
+const CONTRADICTED: &str = "select source as subject, count(*) as total, max(processed_at) as latest_at from webhook_inbox \
+    where next_attempt_at = ? and seq > 0 and processing_status = 'dead_letter' \
+    and status_detail = 'signature_contradicted' and status_detail_at = processed_at group by source";
+
+impl Transaction for ReadContradicted {
+    type Output = BTreeMap<String, AlertCondition>;
+    const STEP: &'static str = ReadAlertConditions::STEP;
+
+    fn within(&self) -> Duration {
+        ReadAlertConditions.within()
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        counted(conn, CONTRADICTED, &[NEVER_MS.into()]).await
+    }
+}
+
 async fn counted(
     conn: &mut Conn<'_>,
     statement: &'static str,

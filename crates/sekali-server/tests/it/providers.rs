@@ -10,6 +10,7 @@ use crate::support::{Connection, Reply, Server, Start, now_ms};
 mod app_store;
 mod attacks;
 mod batches;
+mod claims;
 mod corrections;
 mod explain;
 mod fixture;

@@ -33,6 +33,9 @@ pub struct PresetRules {
     /// All rules that match an event apply. If two set the same key, the later one wins.
     #[serde(rename = "rule")]
     pub rules: Vec<MapRule>,
+    /// What unsigned fields may say only if signed ones agree. They hold in every revision.
+    #[serde(rename = "claim")]
+    pub claims: Vec<Claim>,
     /// The states that order events with equal times. It needs a `sequence` of previous values.
     pub progress: Option<Progress>,
     /// The API that lists what the provider sent, if it has one.
@@ -40,7 +43,7 @@ pub struct PresetRules {
 }
 
 impl PresetRules {
-    pub(super) const KEYS: [&str; 9] = [
+    pub(super) const KEYS: [&str; 10] = [
         "revision_3",
         "any_body",
         "environment_mark",
@@ -48,9 +51,36 @@ impl PresetRules {
         "types_have_actions",
         "revision_2",
         "rule",
+        "claim",
         "progress",
         "api",
     ];
+}
+
+/// Something that an unsigned field says and a signed field must confirm, such as that an order is paid.
+///
+/// Anyone who has seen one delivery can change its unsigned fields. An event whose claim is contradicted runs nothing.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Claim {
+    /// The values that make the claim, in lower case. An event's case and surrounding spaces are ignored.
+    pub when: FieldValues,
+    /// The values that withdraw it.
+    pub unless: Option<FieldValues>,
+    /// The values that the signed field must have, if it is present.
+    pub needs: FieldValues,
+}
+
+/// Some values of some fields.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct FieldValues {
+    /// The fields. Each of them is read.
+    pub at: ValueSources,
+    /// The values. `*` matches any text.
+    pub is: Vec<String>,
 }
 
 /// States that entities pass in one direction only, as an invoice is open before it is paid.

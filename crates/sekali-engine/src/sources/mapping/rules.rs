@@ -2,7 +2,9 @@
 
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::{Map, MapRule, Preset, Progress, Repeats, Revision, ValueSource, ValueSources};
+use sekali_verify::{
+    Claim, Map, MapRule, Preset, Progress, Repeats, Revision, ValueSource, ValueSources,
+};
 
 use super::Lookup;
 
@@ -12,6 +14,7 @@ pub struct Rules {
     pub revision: Revision,
     pub(crate) types_have_actions: bool,
     pub(crate) all: Vec<MapRule>,
+    pub(super) claims: Vec<Claim>,
     pub(crate) progress: Option<Progress>,
     /// The value sources of the event type that rules are matched against.
     pub(super) type_places: Vec<ValueSource>,
@@ -47,6 +50,7 @@ impl Rules {
             revision,
             types_have_actions: preset.rules().types_have_actions && own.event_type.is_none(),
             all,
+            claims: preset.rules().claims.clone(),
             progress: preset
                 .rules()
                 .progress

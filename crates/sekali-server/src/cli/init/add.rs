@@ -193,6 +193,7 @@ impl Draft {
             return format!("next:\n{app_steps}  sekali check --strict");
         };
         init.environment.unwrap_or_default().summary(self.added)
+            + &file::unsigned_fields(self.added)
             + &file::next_steps(
                 preset.name,
                 self.added,

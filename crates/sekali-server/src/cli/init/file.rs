@@ -98,7 +98,8 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             .as_ref()
             .map(|plan| plan.summary(sample.as_ref()))
             .unwrap_or(app_summary)
-            + &init.environment.unwrap_or_default().summary(preset),
+            + &init.environment.unwrap_or_default().summary(preset)
+            + &unsigned_fields(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
         handlers: init.app.map(|framework| framework.handlers(id)),
         plan,
@@ -157,6 +158,18 @@ pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
         text + "# The preset sets event_id = \"none\": every delivery is an event.\n"
     } else {
         text + &format!("# The preset sets event_id = {ids:?}\n")
+    }
+}
+
+/// Says what the provider's signature does not protect, if anything.
+pub(super) fn unsigned_fields(preset: Option<&Preset>) -> String {
+    match preset {
+        Some(preset) if !preset.uncovered.is_empty() => format!(
+            "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
+            preset.title,
+            preset.uncovered.join("; ")
+        ),
+        _ => String::new(),
     }
 }
 

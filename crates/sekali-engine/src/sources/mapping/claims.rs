@@ -1,0 +1,55 @@
+//! Finds events whose unsigned fields contradict their signed ones.
+//!
+//! Admission makes such an event a dead letter. Workers ask again, because an old node may have stored or redriven it.
+
+use sekali_model::pattern::matches_pattern;
+use sekali_verify::{Claim, FieldValues, ValueSource};
+
+use super::{Lookup, Mapping};
+
+impl Mapping {
+    /// Names the fields of an event that contradict each other, if any do. It quotes none of the event's values.
+    pub(crate) fn contradiction(&self, lookup: &Lookup<'_>) -> Option<String> {
+        let mut claims = self.rules.claims.iter();
+        claims.find_map(|claim| contradiction(claim, lookup))
+    }
+}
+
+/// A field that cannot be read, such as a repeated key, counts against the event. An application may read it differently.
+fn contradiction(claim: &Claim, lookup: &Lookup<'_>) -> Option<String> {
+    let makes_claim = |field: &&ValueSource| match lookup.scalar_at(field) {
+        Ok(Some(value)) => lists(&claim.when, &value.as_text().trim().to_lowercase()),
+        Ok(None) => false,
+        Err(_) => true,
+    };
+    let withdraws = |unless: &FieldValues| {
+        let mut values = unless
+            .at
+            .0
+            .iter()
+            .filter_map(|field| lookup.scalar_at(field).ok()?);
+        values.any(|value| lists(unless, value.as_text()))
+    };
+    let contradicts = |field: &&ValueSource| match lookup.scalar_at(field) {
+        Ok(Some(value)) => !lists(&claim.needs, value.as_text()),
+        Ok(None) => false,
+        Err(_) => true,
+    };
+    let unsigned = claim.when.at.0.iter().find(makes_claim)?;
+    if claim.unless.as_ref().is_some_and(withdraws) {
+        return None;
+    }
+    let signed = claim.needs.at.0.iter().find(contradicts)?;
+    Some(format!(
+        "the unsigned {unsigned} contradicts the signed {signed}, which would have to be {}; \
+         the event may be forged, so ask the provider for the true state",
+        claim.needs.is.join(" or ")
+    ))
+}
+
+fn lists(values: &FieldValues, text: &str) -> bool {
+    values
+        .is
+        .iter()
+        .any(|pattern| matches_pattern(pattern, text))
+}

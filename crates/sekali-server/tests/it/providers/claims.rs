@@ -1,0 +1,145 @@
+//! An event whose unsigned status contradicts its signed code is stored, and nothing makes it run.
+
+use std::time::Duration;
+
+use super::{preset, request, send, start};
+use crate::forwarded::APPLICATION_SECRET;
+use crate::support::{Application, Server, Start, assert_has, eventually};
+
+const UPSERT: &str = "
+[[source.effect]]
+kind = 'upsert'
+table = 'orders'
+key.entity_id = '/order_id'
+columns = { status = '/transaction_status', last_event_id = 'event:id' }
+";
+
+/// Sends a signed notification, and returns the status of the newest event.
+fn notify(server: &Server, id: &str, code: &str, fields: &str) -> String {
+    let body = format!(
+        r#"{{"order_id":"{id}","transaction_id":"{id}","status_code":"{code}","gross_amount":"5.00",
+            "transaction_time":"2026-01-01 10:01:00",{fields}}}"#
+    );
+    let reply = send(
+        server,
+        preset("midtrans"),
+        request(server, "midtrans", &body),
+    );
+    assert_eq!(reply.status, 200, "{body}");
+    server.wait_applied();
+    server
+        .column(
+            "select processing_status from webhook_inbox order by seq desc",
+            &[],
+        )
+        .remove(0)
+}
+
+fn status(status: &str, fraud: &str) -> String {
+    format!(r#""transaction_status":"{status}","fraud_status":"{fraud}""#)
+}
+
+#[test]
+fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
+    let server = start(&[preset("midtrans")], UPSERT).serve();
+    let cases = [
+        ("201", status("settlement", "accept"), true),
+        ("201", status("settlement", "challenge"), true),
+        ("201", status(" Settlement!", "accept"), true),
+        ("", status("settlement", "accept"), true),
+        ("202", status("refund", "accept"), true),
+        ("202", status("partial_refund", "accept"), true),
+        ("201", r#""transaction_status":"capture""#.to_owned(), true),
+        (
+            "201",
+            status("capture", "challenge") + r#","fraud_status":"accept""#,
+            true,
+        ),
+        ("201", r#""latestTransactionStatus":"00""#.to_owned(), true),
+        ("201", status("capture", "challenge"), false),
+        ("407", status("expire", "accept"), false),
+        ("200", status("settlement", "accept"), false),
+    ];
+    for (number, (code, fields, is_contradicted)) in cases.into_iter().enumerate() {
+        let id = format!("o-{number}");
+        let expected = if is_contradicted {
+            "dead_letter"
+        } else {
+            "processed"
+        };
+        assert_eq!(
+            notify(&server, &id, code, &fields),
+            expected,
+            "{code} {fields}"
+        );
+    }
+    assert_has(
+        &server.start.fails(&["status"]),
+        "9 dead letters whose status contradicts the signature",
+    );
+}
+
+#[test]
+fn the_genuine_event_keeps_its_id() {
+    let config = format!("revision = 3\nmap.event_id = '/transaction_id'{UPSERT}");
+    let server = start(&[preset("midtrans")], &config).serve();
+    let settlement = status("settlement", "accept");
+    assert_eq!(notify(&server, "o", "201", &settlement), "dead_letter");
+    assert_eq!(notify(&server, "o", "200", &settlement), "processed");
+    assert_eq!(server.writes("o"), 1);
+}
+
+#[test]
+fn no_redrive_replay_or_rebuild_runs_it() {
+    let application = Application::start(Duration::ZERO);
+    let forward = format!(
+        "forward = {{ url = 'http://127.0.0.1:{}/', secret = 'env:APP_SECRET' }}{UPSERT}",
+        application.port()
+    );
+    let server = start(&[preset("midtrans")], &forward)
+        .env("APP_SECRET", APPLICATION_SECRET)
+        .serve();
+    let commands = &server.start;
+    notify(&server, "o", "201", &status("pending", "accept"));
+    notify(&server, "o", "201", &status("settlement", "accept"));
+    assert_has(
+        &commands.fails(&["events", "redrive", "#2"]),
+        "contradicts the signed /status_code",
+    );
+
+    // An old node takes it for genuine.
+    server.edit("update webhook_inbox set processing_status = 'processed', status_reason = null, attempts = 1, next_attempt_at = null where seq = 2");
+    commands.succeeds(&["rebuild", "orders"]);
+    commands.succeeds(&[
+        "events",
+        "replay",
+        "--type",
+        "settlement",
+        "--force",
+        "--because",
+        "test",
+    ]);
+    eventually("a worker refuses it", || {
+        server.status("o:settlement:201@contradicted") == "dead_letter"
+    });
+    assert_eq!(server.column("select status from orders", &[]), ["pending"]);
+    assert_eq!(application.asked().len(), 1);
+
+    assert_has(
+        &commands.fails(&["status", "--json"]),
+        "signature_contradicted",
+    );
+    commands.succeeds(&["events", "dismiss", "#2", "--because", "forged"]);
+    assert_has(&commands.succeeds(&["status"]), "All is well");
+}
+
+#[test]
+fn init_names_what_is_not_signed() {
+    let init = |name: &str| Start::new("").succeeds(&["init", "--preset", name, "-"]);
+    assert_has(
+        &init("midtrans"),
+        "not signed by Midtrans: transaction_status",
+    );
+    assert_has(&init("duitku"), "not signed by Duitku: resultCode");
+    assert!(!init("stripe").contains("not signed"));
+}
