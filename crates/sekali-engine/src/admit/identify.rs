@@ -368,7 +368,7 @@ fn map_fields<'l>(
         return (found, Ok(verdict));
     }
     // If the source's revision cannot map an event, no user depends on its key. So a later revision may map it.
-    for revision in [Revision::Second, Revision::Third] {
+    for revision in [Revision::Second, Revision::Third, Revision::Fourth] {
         if revision > mapping.rules.revision {
             let rescued = MappedFields {
                 event_type: found.event_type.clone(),
@@ -414,12 +414,14 @@ fn event_id(
             return Err(Refusal::of(Reason::IdMismatch));
         }
     }
-    Ok(
-        match lookup.scalar(rules.places(|rule| &rule.event_id_suffix, &[])) {
-            Ok(Some(suffix)) => with_suffix(id, suffix.as_text()),
-            _ => id,
-        },
-    )
+    let suffixes = [
+        rules.places(|rule| &rule.event_id_suffix, &[]),
+        rules.places(|rule| &rule.delivery_id, &[]),
+    ];
+    Ok(suffixes
+        .into_iter()
+        .filter_map(|places| lookup.scalar(places).ok()?)
+        .fold(id, |id, suffix| with_suffix(id, suffix.as_text())))
 }
 
 fn json_reason(error: &JsonError) -> Reason {

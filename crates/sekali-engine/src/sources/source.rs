@@ -22,8 +22,8 @@ use sekali_model::reason::Outcome;
 use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{
-    Handshake, KeyDocuments, MapRule, Pointer, Preset, Rejection, Request, Scheme, Settings,
-    Verified, Verifier, Verify, Window, signs_places,
+    Handshake, KeyDocuments, MapRule, Pointer, Preset, Rejection, Request, Revision, Scheme,
+    Settings, Verified, Verifier, Verify, Window, signs_places,
 };
 
 use crate::sources::effect::{ContextPaths, Effect, OrderedTable};
@@ -335,7 +335,9 @@ impl Source {
             || self.effects.iter().any(Effect::is_for_app)
     }
 
-    /// Returns whether a later revision of its preset would give some events another entity.
+    /// Returns whether revision 2 or 3 of its preset would give some events another entity.
+    ///
+    /// Revision 4 is left out, because `check --strict` fails for this, and must still pass for edition 2.
     #[doc(hidden)]
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
@@ -343,6 +345,7 @@ impl Source {
         rules
             .all
             .iter()
+            .filter(|rule| rule.revision <= Revision::Third)
             .any(|rule| rule.revision > rules.revision && renames(rule))
     }
 

@@ -106,6 +106,7 @@ fn to_json(preset: &Preset) -> Value {
         "can_send": preset.can_sign(),
         "revision_2": preset.rules().revision_2,
         "revision_3": preset.rules().revision_3,
+        "revision_4": preset.rules().revision_4,
         "environment_mark": environment_mark(preset),
         "can_reconcile": preset.rules().api.is_some(),
         "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(|scenario| json!({ "name": scenario.name, "about": scenario.about }))),
@@ -270,7 +271,7 @@ fn verification(preset: &Preset) -> Vec<ProviderLine> {
     lines
 }
 
-fn mapping(preset: &Preset) -> [ProviderLine; 13] {
+fn mapping(preset: &Preset) -> [ProviderLine; 14] {
     let signed = if preset.id_signed {
         "signed"
     } else {
@@ -298,7 +299,8 @@ fn mapping(preset: &Preset) -> [ProviderLine; 13] {
                 .rules()
                 .rules
                 .iter()
-                .filter_map(|rule| Some(code(&list_of(&rule.event_id_suffix.as_ref()?.0))))
+                .flat_map(|rule| rule.event_id_suffix.iter().chain(&rule.delivery_id))
+                .map(|places| code(&list_of(&places.0)))
                 .collect::<Vec<_>>()
                 .join(", "),
         ),
@@ -309,6 +311,10 @@ fn mapping(preset: &Preset) -> [ProviderLine; 13] {
         (
             "with `revision = 3`".to_owned(),
             preset.rules().revision_3.clone().unwrap_or_default(),
+        ),
+        (
+            "with `revision = 4`".to_owned(),
+            preset.rules().revision_4.clone().unwrap_or_default(),
         ),
         (
             "test events are marked in".to_owned(),

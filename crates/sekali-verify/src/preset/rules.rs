@@ -12,6 +12,7 @@ use super::EnvironmentMark;
 use crate::api::Api;
 use crate::json::{Json, Pointer};
 use crate::place::ValueSources;
+use crate::view::View;
 
 /// A preset's additions to its map.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -24,6 +25,8 @@ pub struct PresetRules {
     pub revision_2: Option<String>,
     /// The same for revision 3.
     pub revision_3: Option<String>,
+    /// The same for revision 4.
+    pub revision_4: Option<String>,
     /// Whether a body that does not claim to be JSON may be of any media type.
     pub any_body: bool,
     /// The field that marks test events, if the provider has one.
@@ -43,8 +46,9 @@ pub struct PresetRules {
 }
 
 impl PresetRules {
-    pub(super) const KEYS: [&str; 10] = [
+    pub(super) const KEYS: [&str; 11] = [
         "revision_3",
+        "revision_4",
         "any_body",
         "environment_mark",
         "null_words",
@@ -119,11 +123,13 @@ pub enum Revision {
     Second,
     /// The default of edition 2. It corrects further entities and types.
     Third,
+    /// It corrects further entities. No edition implies it.
+    Fourth,
 }
 
 impl Revision {
     /// The revision that new sources should use.
-    pub const NEWEST: Self = Self::Third;
+    pub const NEWEST: Self = Self::Fourth;
 }
 
 impl TryFrom<i64> for Revision {
@@ -134,7 +140,8 @@ impl TryFrom<i64> for Revision {
             1 => Ok(Self::First),
             2 => Ok(Self::Second),
             3 => Ok(Self::Third),
-            _ => Err(format!("there is no revision {number}; write 1, 2 or 3")),
+            4 => Ok(Self::Fourth),
+            _ => Err(format!("there is no revision {number}; write 1, 2, 3 or 4")),
         }
     }
 }
@@ -173,8 +180,23 @@ pub struct MapRule {
     pub restores: bool,
     /// A value that is appended to the event id, after an `@`.
     pub event_id_suffix: Option<ValueSources>,
-    /// Why different events can have equal bodies.
+    /// The id of the delivery, which its retries repeat. It is appended after the suffix and another `@`.
+    pub delivery_id: Option<ValueSources>,
+    /// Why different events can have equal bodies. Without `types`, a body may repeat only under the same type, and `has`
+    /// must name a signed field.
     pub repeats: Option<Repeats>,
+}
+
+impl MapRule {
+    /// Returns whether an event has a value that `has` asks for.
+    #[doc(hidden)]
+    pub fn has_value_in(&self, view: &View<'_>) -> bool {
+        let Some(places) = &self.has else {
+            return true;
+        };
+        let mut values = places.0.iter().filter_map(|place| view.scalar(place).ok()?);
+        values.any(|value| !value.as_text().is_empty())
+    }
 }
 
 /// The ways in which distinct events can have equal bodies. Each one weakens the replay guard.
@@ -199,26 +221,22 @@ mod tests {
     fn no_rule_changes_what_is_released() {
         for preset in Preset::all() {
             let (name, all) = (preset.name, preset.rules());
-            assert_eq!(
-                all.revision_2.is_some(),
-                all.rules
-                    .iter()
-                    .any(|rule| rule.revision == Revision::Second),
-                "{name}"
-            );
-            assert_eq!(
-                all.revision_3.is_some(),
-                all.rules
-                    .iter()
-                    .any(|rule| rule.revision == Revision::Third),
-                "{name}"
-            );
+            for (revision, changes) in [
+                (Revision::Second, &all.revision_2),
+                (Revision::Third, &all.revision_3),
+                (Revision::Fourth, &all.revision_4),
+            ] {
+                let has_rules = all.rules.iter().any(|rule| rule.revision == revision);
+                assert_eq!(changes.is_some(), has_rules, "{name}: {revision:?}");
+            }
             for rule in &all.rules {
                 let changes_key = [&rule.event_type, &rule.entity_type, &rule.entity_id]
                     .iter()
                     .any(|places| places.is_some())
                     || rule.quoted_headers;
-                let changes_id = rule.event_id_suffix.is_some() || rule.repeats.is_some();
+                let changes_id = rule.event_id_suffix.is_some()
+                    || rule.delivery_id.is_some()
+                    || rule.repeats.is_some();
                 assert!(
                     !changes_key || rule.revision > Revision::First,
                     "{name}: {rule:?}"
@@ -228,7 +246,7 @@ mod tests {
                     "{name}: {rule:?}"
                 );
                 assert!(
-                    rule.repeats.is_none() || !rule.types.is_empty(),
+                    rule.repeats.is_none() || !rule.types.is_empty() || rule.has.is_some(),
                     "{name}: {rule:?}"
                 );
             }

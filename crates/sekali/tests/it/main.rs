@@ -36,6 +36,7 @@ mod rebuild;
 mod replays;
 mod request_logs;
 mod rows;
+mod shopify_events;
 mod table_names;
 
 mod effect_settings;

@@ -29,6 +29,7 @@ impl Rules {
         for rule in &mut all {
             if own.event_id.is_some() {
                 rule.event_id_suffix = None;
+                rule.delivery_id = None;
                 rule.repeats
                     .take_if(|repeats| *repeats == Repeats::WithoutId);
             }
@@ -74,9 +75,6 @@ impl Rules {
         lookup: &Lookup<'_>,
         revision: Revision,
     ) -> Matched<'_> {
-        let has_value = |places: &ValueSources| {
-            places.0.iter().any(|source| matches!(lookup.scalar_at(source), Ok(Some(value)) if !value.as_text().is_empty()))
-        };
         let is_match = |rule: &&MapRule| {
             rule.revision <= revision
                 && (rule.types.is_empty()
@@ -84,7 +82,7 @@ impl Rules {
                         .types
                         .iter()
                         .any(|pattern| matches_pattern(pattern, event_type)))
-                && rule.has.as_ref().is_none_or(has_value)
+                && rule.has_value_in(&lookup.view)
         };
         Matched(self.all.iter().filter(is_match).collect())
     }

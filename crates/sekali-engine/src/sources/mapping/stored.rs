@@ -9,6 +9,13 @@ use sekali_verify::{Piece, Revision, ValueSource};
 use super::rules::Matched;
 use super::{Lookup, MappedFields, MappedKey, Mapping};
 
+const NEWEST_FIRST: [Revision; 4] = [
+    Revision::Fourth,
+    Revision::Third,
+    Revision::Second,
+    Revision::First,
+];
+
 /// The result of applying the preset's rules to a stored event.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RemappedEvent {
@@ -34,7 +41,7 @@ impl Mapping {
         };
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
         let matched = |revision| self.rules.matched_as(&event_type, lookup, revision);
-        let all = [Revision::NEWEST, Revision::Second, Revision::First].map(matched);
+        let all = NEWEST_FIRST.map(matched);
         let own = matched(self.rules.revision);
         let entity = |rules: &Matched<'_>| EntityKey {
             entity_type: read_again(
@@ -53,7 +60,8 @@ impl Mapping {
         // The rules that gave the event its entity. Admission may have used a later revision than the source's.
         let stored_under = entities.iter().position(|entity| *entity == stored);
         let fitting = &all[stored_under.unwrap_or(all.len() - 1)];
-        let today = usize::from(self.rules.stored_revision() < Revision::NEWEST);
+        let today =
+            NEWEST_FIRST.partition_point(|revision| *revision > self.rules.stored_revision());
         let new_entity = stored_under
             .is_none_or(|index| index > today)
             .then(|| entities[today].clone());

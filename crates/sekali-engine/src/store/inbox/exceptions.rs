@@ -1,16 +1,18 @@
 //! The two exceptions that presets make to what counts as a new event: former ids, and bodies that repeat by design.
 
 use std::borrow::Cow;
+use std::iter::successors;
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::{Delivery, variant_id};
+use sekali_model::headers;
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::{MapRule, Repeats};
+use sekali_verify::{Decode, MapRule, Repeats, Request, View};
 use sha2::{Digest as _, Sha256};
 
 use super::EventKey;
-use super::known::{find_by_replay_key, find_known, is_same_content};
+use super::known::{ExistingEvent, find_by_replay_key, find_known, is_same_content};
 
 /// Restores a delivery's former id if an event with the same type and content is stored under it. The delivery then
 /// still counts as a duplicate.
@@ -21,7 +23,8 @@ pub(super) async fn restore_former_ids<'d>(
     let mut all = Cow::Borrowed(deliveries);
     let mut candidates = Vec::new();
     for (index, delivery) in deliveries.iter().enumerate() {
-        if let Some(id) = delivery.former_id() {
+        // An id with two suffixes got them in different releases.
+        for id in successors(delivery.former_id(), |id| Some(id.rsplit_once('@')?.0)).take(2) {
             // Under the shared id it may have been a variant, which an operator accepted.
             candidates.extend(
                 [id.to_owned(), variant_id(id, &delivery.event.payload_hash)].map(|id| (index, id)),
@@ -44,12 +47,33 @@ pub(super) async fn restore_former_ids<'d>(
         if let Some(known) = known.get(key)
             // The event may have been stored before a preset revision could determine its type.
             && [&delivery.event.event_type, "unknown"].contains(&&*known.event_type)
+            && !is_another_change(delivery, known)
             && is_same_content(conn, delivery, known).await?
         {
             all.to_mut()[*index].event.event_id.clone_from(id);
         }
     }
     Ok(all)
+}
+
+/// Returns whether a delivery only shares the body of an event that was stored without its delivery's id.
+///
+/// A price goes from 20 to 15 and back. The first and the third change have the same former id, but not the same time.
+fn is_another_change(delivery: &Delivery, known: &ExistingEvent) -> bool {
+    let times = known.occurred_at.zip(delivery.event.position.occurred_at);
+    let mut rules = delivery.source.id_rules.iter();
+    times.is_some_and(|(stored, own)| stored != own)
+        && rules.any(|rule| rule.delivery_id.is_some() && has_value(delivery, rule))
+}
+
+/// Returns whether a delivery has a value that the rule's `has` asks for.
+fn has_value(delivery: &Delivery, rule: &MapRule) -> bool {
+    let headers = headers::read(&delivery.event.headers);
+    let body = &delivery.event.body;
+    let opening = Decode::default().open(&Request::post(&headers, body));
+    let json = opening.json().ok();
+    let lineage = Vec::from_iter(&json);
+    rule.has_value_in(&View::whole(&headers, None, &opening, body).with_json(&lineage, None))
 }
 
 /// Returns a copy of the delivery that passes the replay guard, if a rule allows it to repeat a stored event's body.
@@ -62,17 +86,19 @@ pub(super) async fn exempt_from_replay_guard(
 ) -> Result<Option<Delivery>> {
     let own_type = &delivery.event.event_type;
     let covers = |rule: &MapRule, event_type: &str| {
-        rule.repeats.is_some()
-            && rule
-                .types
+        if rule.types.is_empty() {
+            event_type == own_type && has_value(delivery, rule)
+        } else {
+            rule.types
                 .iter()
                 .any(|pattern| matches_pattern(pattern, event_type))
+        }
     };
     let rule = delivery
         .source
         .id_rules
         .iter()
-        .rfind(|rule| covers(rule, own_type));
+        .rfind(|rule| rule.repeats.is_some() && covers(rule, own_type));
     let Some((rule, key)) = rule.zip(delivery.event.replay_key) else {
         return Ok(None);
     };

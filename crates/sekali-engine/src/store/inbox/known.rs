@@ -21,6 +21,7 @@ use crate::store::{markers, read_state};
 pub(super) struct ExistingEvent {
     pub(super) seq: i64,
     pub(super) event_type: String,
+    pub(super) occurred_at: Option<i64>,
     pub(super) origin: EventOrigin,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
@@ -43,6 +44,7 @@ impl ExistingEvent {
         Self {
             seq,
             event_type: event.event_type.clone(),
+            occurred_at: event.position.occurred_at,
             origin: event.origin,
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
@@ -260,7 +262,7 @@ pub(super) async fn is_same_content(
 }
 
 static BY_ID: Select = Select::new(
-    "payload_hash, signature_valid, seq, event_type, origin, fingerprint, processing_status, status_reason, next_attempt_at, response",
+    "payload_hash, signature_valid, seq, event_type, occurred_at, origin, fingerprint, processing_status, status_reason, next_attempt_at, response",
     "webhook_inbox",
     "source = {0} and scope = {1} and event_id = {2}",
     &[Kind::Key, Kind::Key, Kind::Key],
@@ -284,6 +286,7 @@ pub(super) async fn find_known<'d>(
             let known = ExistingEvent {
                 seq: row.get("seq")?,
                 event_type: row.get("event_type")?,
+                occurred_at: row.get("occurred_at")?,
                 origin: markers::origin(
                     row.get("origin")?,
                     signature_valid,

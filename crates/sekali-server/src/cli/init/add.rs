@@ -75,8 +75,8 @@ impl Draft {
             "{path} has a source {id} without this preset; add to it with --source {id}"
         );
         let mut source = file::source(init, preset, &file::secret_name(id));
-        if self.config.edition < Edition::Second {
-            source += &format!("revision = {}\n", Revision::NEWEST as u8);
+        if self.config.edition < Edition::Second && preset.rules().revision_4.is_none() {
+            source += &format!("revision = {}\n", Revision::Third as u8);
         }
         self.text = edit::append(&self.text, &source);
         self.added = Some(preset);

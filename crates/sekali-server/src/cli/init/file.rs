@@ -144,6 +144,9 @@ pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
+    if let Some(changes) = &preset.rules().revision_4 {
+        let _ = writeln!(text, "revision = 4     # {changes}");
+    }
     text += &init.environment.unwrap_or_default().key(preset);
     text += &personal_fields(preset);
     // Written as a comment, because an explicit setting would override later fixes to the preset.

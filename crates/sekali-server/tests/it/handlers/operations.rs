@@ -400,6 +400,17 @@ fn settings_that_handlers_cannot_honour_are_refused() {
 }
 
 #[test]
+fn the_fourth_revision_is_written_by_init_and_not_demanded_by_check() {
+    let shopify = "preset = 'shopify'\nsecrets = ['env:ORDERS_SECRET']";
+    let start = Start::new(&Model::start().config(Route::Message, shopify));
+    assert!(!start.succeeds(&["check"]).contains("old_revision"));
+    assert_has(
+        &start.succeeds(&["init", "--preset", "shopify", "-"]),
+        "\nrevision = 4",
+    );
+}
+
+#[test]
 fn an_old_revision_is_a_warning() {
     let config = Model::start().config(
         Route::Message,

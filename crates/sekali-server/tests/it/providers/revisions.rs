@@ -108,7 +108,7 @@ fn check_recommends_the_revision_and_says_what_changes() {
     );
     with(Some(1)).succeeds(&["check", "--strict"]);
     with(Some(2)).succeeds(&["check", "--strict"]);
-    assert_has(&with(Some(4)).fails(&["check"]), "there is no revision 4");
+    assert_has(&with(Some(5)).fails(&["check"]), "there is no revision 5");
 }
 
 #[test]

@@ -1,0 +1,99 @@
+//! Shopify's Events, whose deliveries differ only in their headers when a value returns.
+
+use sekali::Outcome::{self, Accepted, Duplicate, Replay};
+
+use crate::support::{Request, Rig, sources};
+
+const PRICE: &str = "select title from docs";
+
+fn shop(settings: &str) -> String {
+    format!(
+        "[[source]]\nid = 'shop'\npreset = 'shopify'\nsecrets = ['test']\n{settings}\n\
+         [[source.effect]]\nkind = 'upsert'\ntable = 'docs'\nkey.entity = '/data/id'\ncolumns.title = '/data/price'"
+    )
+}
+
+fn delivery(rig: &Rig, day: u8, body: String) -> Request {
+    rig.sign("shop", body)
+        .with("shopify-topic", "Product")
+        .with("shopify-webhook-id", &format!("delivery-{day}"))
+        .with("shopify-triggered-at", &format!("2026-10-0{day}T00:00:00Z"))
+}
+
+fn change(rig: &Rig, day: u8, price: u8) -> Request {
+    let body = format!(
+        r#"{{"topic":"Product","action":"update","data":{{"id":"v","price":"{price}"}},
+            "query_variables":{{"variantsId":"gid://shopify/ProductVariant/2","productId":"gid://shopify/Product/1"}}}}"#
+    );
+    delivery(rig, day, body)
+}
+
+async fn apply(rig: &Rig, request: Request) -> Outcome {
+    let receipt = rig.receive("shop", request).await.unwrap();
+    rig.drain().await;
+    receipt.outcome
+}
+
+#[tokio::test]
+async fn a_price_returns_in_every_revision_and_only_the_fourth_has_its_entity() {
+    for revision in 1..=4 {
+        let rig = Rig::start(&shop(&format!("revision = {revision}"))).await;
+        for (day, price, outcome) in [
+            (1, 20, Accepted),
+            (2, 15, Accepted),
+            (4, 20, Accepted),
+            (4, 20, Duplicate),
+            (3, 15, Accepted),
+        ] {
+            assert_eq!(
+                apply(&rig, change(&rig, day, price)).await,
+                outcome,
+                "day {day}"
+            );
+        }
+        assert_eq!(rig.column(PRICE).await, "20", "revision {revision}");
+        let entities = rig
+            .column("select distinct entity_id from webhook_inbox")
+            .await;
+        assert_eq!(entities == "gid://shopify/Product/1", revision == 4);
+    }
+}
+
+#[tokio::test]
+async fn a_former_id_makes_a_duplicate_of_a_retry_but_not_of_a_later_change() {
+    for former in ["hash:body", "{hash:body}@{header:shopify-topic}"] {
+        let rig = Rig::start(&shop(&format!("map.event_id = '{former}'"))).await;
+        apply(&rig, change(&rig, 1, 20)).await;
+        apply(&rig, change(&rig, 3, 15)).await;
+        let rig = rig
+            .restart(sources(&shop("revision = 4")), &[])
+            .await
+            .unwrap();
+        for (day, outcome, price) in [
+            (1, Duplicate, "15"),
+            (2, Accepted, "15"),
+            (4, Accepted, "20"),
+        ] {
+            assert_eq!(
+                apply(&rig, change(&rig, day, 20)).await,
+                outcome,
+                "{former}: day {day}"
+            );
+            assert_eq!(rig.column(PRICE).await, price, "{former}: day {day}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_replay_guard_still_refuses_another_topic_and_a_classic_body() {
+    let rig = Rig::start(&shop("")).await;
+    assert_eq!(apply(&rig, change(&rig, 1, 20)).await, Accepted);
+    let renamed = change(&rig, 2, 20).with("shopify-topic", "orders/paid");
+    assert_eq!(apply(&rig, renamed).await, Replay);
+    for (day, outcome) in [(3, Accepted), (4, Replay)] {
+        let classic = delivery(&rig, day, r#"{"id":7}"#.to_owned())
+            .with("x-shopify-topic", "refunds/create")
+            .with("x-shopify-event-id", &day.to_string());
+        assert_eq!(apply(&rig, classic).await, outcome);
+    }
+}
