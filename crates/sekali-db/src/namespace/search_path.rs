@@ -60,7 +60,7 @@ impl SearchPath {
     pub(crate) fn own_first_if_hidden(&self) -> String {
         let own = literal(&qualified(Some(&self.namespace), "webhook_schema"));
         format!(
-            "{} where to_regclass('webhook_schema') is distinct from to_regclass({own})",
+            "{} where to_regclass('webhook_schema') <> to_regclass({own})",
             self.own_first()
         )
     }

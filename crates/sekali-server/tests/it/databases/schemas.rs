@@ -81,7 +81,6 @@ pub(super) fn moves_there_and_back(store: &TestStore) {
     let server = node(store, OWN).serve();
     assert_eq!(send(&server, "first"), 200);
     assert_applies(store, &server, "second");
-    drop(server);
     let changed = postgres::try_query(&store.url, "update sekali.webhook_payloads set body = ''");
     assert_has(&changed.unwrap_err(), "append only");
 
@@ -89,9 +88,10 @@ pub(super) fn moves_there_and_back(store: &TestStore) {
     node(store, "").succeeds(&["migrate", "--move-from", "sekali"]);
     assert_eq!(objects(store, "public"), before);
     assert_eq!(objects(store, "sekali"), "");
+    assert_applies(store, &server, "third");
+    drop(server);
     let server = node(store, "").serve();
     assert_eq!(send(&server, "second"), 200);
-    assert_applies(store, &server, "third");
     assert_eq!(store.query("table runs"), "public\npublic\npublic");
 }
 
@@ -173,7 +173,7 @@ fn only_one_of_two_racing_keys_creates_tables_on_postgres() {
 fn sets_that_search_paths_keep_apart_need_no_flag_on_postgres() {
     let store = &TestStore::on(Kind::Postgres);
     store.run("create schema staging");
-    let url = format!("{}?options=-csearch_path%3Dstaging", store.url);
+    let url = format!("{}&options=-csearch_path%3Dstaging", store.url);
     node_at(store, &url, "").succeeds(&["migrate"]);
     node(store, "").succeeds(&["migrate"]);
     assert_eq!(objects(store, "staging"), objects(store, "public"));
