@@ -93,9 +93,9 @@ impl Survey {
         &self.role
     }
 
-    /// Returns whether any namespace has Sekali's tables.
-    pub fn has_tables(&self) -> bool {
-        self.sets().next().is_some()
+    /// Returns how many namespaces have Sekali's tables.
+    pub fn set_count(&self) -> usize {
+        self.sets().count()
     }
 
     /// Returns whether the role may create this namespace.

@@ -5,29 +5,36 @@ use sekali_db::{Database, DirectConnection, Survey};
 use crate::cli::output;
 use crate::config::Config;
 
-/// Returns the line for `[store]`, or nothing. The key is only written if it is known to work: the database was reached, has
-/// none of Sekali's tables, and lets the role create a schema.
+/// Returns the line for `[store]`, or nothing unless the database shows that the key will work.
 pub(super) async fn line(config: &Config) -> String {
-    let Some(survey) = survey(config).await else {
-        return String::new();
-    };
-    if let Some(schema) = survey.other_set(None) {
-        output::note(&format!(
-            "warning: this database has Sekali's tables in the schema {schema}; to use them, set store.schema to that name"
-        ));
+    match survey(config).await.as_ref().and_then(choose) {
+        Some(name) => format!(
+            "schema = {}     # keeps Sekali's tables apart from those that your migrations manage\n",
+            super::quoted(name)
+        ),
+        None => String::new(),
     }
+}
+
+/// Chooses a new schema only for a database that has none of Sekali's tables.
+fn choose(survey: &Survey) -> Option<&str> {
     // A schema with the name of a role is that role's default schema, also in the user's application.
-    let name = if survey.role() == "sekali" {
+    let new = if survey.role() == "sekali" {
         "sekali_store"
     } else {
         "sekali"
     };
-    if survey.has_tables() || !survey.may_create(name) {
-        return String::new();
+    match survey.set_count() {
+        0 => survey.may_create(new).then_some(new),
+        // If the key has placed the tables, a file without it would not start.
+        1 => survey.other_set(None),
+        _ => {
+            output::note(
+                "warning: several schemas of this database have Sekali's tables; choose one with store.schema",
+            );
+            None
+        }
     }
-    format!(
-        "schema = \"{name}\"     # keeps Sekali's tables apart from those that your migrations manage\n"
-    )
 }
 
 async fn survey(config: &Config) -> Option<Survey> {

@@ -285,8 +285,11 @@ fn init_writes_the_key_only_if_it_will_work_on_postgres() {
     assert!(!init(&store.url, &[]).contains("schema ="));
     node(store, OWN).succeeds(&["migrate", "--move-from", "public"]);
     let printed = init(&store.url, &["--table", "customers"]);
+    assert_has(&printed, "\nschema = \"sekali\"");
+    node(store, "schema = 'staging'").succeeds(&["migrate", "--second-set"]);
+    let printed = init(&store.url, &[]);
     assert!(!printed.contains("schema ="), "{printed}");
-    assert_has(&printed, "has Sekali's tables in the schema sekali");
+    assert_has(&printed, "choose one with store.schema");
 }
 
 #[test]
