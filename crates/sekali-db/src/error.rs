@@ -91,6 +91,22 @@ impl Error {
         matches!(self, Self::Store { source, .. } if source.kind() == DbErrorKind::Forbidden)
     }
 
+    /// Creates the error for a stored order that cannot be decoded.
+    #[doc(hidden)]
+    pub fn undecodable_order(problem: String) -> Self {
+        let cause = Box::new(database::UndecodableOrder(problem));
+        Self::Store {
+            step: "read the order of events",
+            source: DbError::Network(sqlx::Error::Decode(cause)),
+        }
+    }
+
+    /// Returns whether a stored order cannot be decoded.
+    #[doc(hidden)]
+    pub fn is_undecodable_order(&self) -> bool {
+        matches!(self, Self::Store { source, .. } if source.is_undecodable_order())
+    }
+
     /// Creates a configuration error.
     pub fn config(field: impl Into<String>, problem: impl Into<String>) -> Self {
         Self::Config {

@@ -39,6 +39,11 @@ pub enum DbError {
     Gone,
 }
 
+/// A stored order that cannot be decoded. [`DbError`] cannot get another variant, so it travels as a decoding error.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct UndecodableOrder(pub(super) String);
+
 /// The class of a database error, which determines whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DbErrorKind {
@@ -85,6 +90,7 @@ impl fmt::Display for DbError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Sqlite(error) => error.fmt(f),
+            Self::Network(sqlx::Error::Decode(cause)) if self.is_undecodable_order() => write!(f, "{cause}"),
             // The driver appends a line of PostgreSQL's own source code, which readers take for a line of their SQL.
             Self::Network(error) => match from_postgres(error) {
                 Some(error) => write!(f, "error returned from database: {}", error.message()),
@@ -109,6 +115,7 @@ impl std::error::Error for DbError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::Sqlite(error) => error.source(),
+            Self::Network(_) if self.is_undecodable_order() => None,
             // A server's own error would only repeat the message.
             Self::Network(error) if error.as_database_error().is_none() => error.source(),
             _ => None,
@@ -117,6 +124,10 @@ impl std::error::Error for DbError {
 }
 
 impl DbError {
+    pub(super) fn is_undecodable_order(&self) -> bool {
+        matches!(self, Self::Network(sqlx::Error::Decode(cause)) if cause.is::<UndecodableOrder>())
+    }
+
     /// Returns the line of `sql` that caused the error, if the database names a position. `sql` is the text that was run.
     pub fn line_in(&self, sql: &str) -> Option<usize> {
         let Self::Network(error) = self else {

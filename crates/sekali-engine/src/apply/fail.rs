@@ -121,10 +121,24 @@ impl Worker {
         leases: &Mutex<Leases>,
         problem: &str,
     ) {
+        let detail = Detail::SignatureContradicted;
+        self.give_up(event, leases, Reason::FieldInvalid, detail, problem)
+            .await;
+    }
+
+    /// Makes a dead letter of an event, however many attempts it has left.
+    pub(super) async fn give_up(
+        &self,
+        event: &ClaimedEvent,
+        leases: &Mutex<Leases>,
+        reason: Reason,
+        detail: Detail,
+        problem: &str,
+    ) {
         let next = NextState {
             status: Status::DeadLetter,
-            reason: Reason::FieldInvalid,
-            detail: Some(Detail::SignatureContradicted),
+            reason,
+            detail: Some(detail),
             next_attempt_in: None,
             refunds_attempt: false,
         };

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::HeaderMap;
 use sekali_db::Transaction as _;
-use sekali_db::error::Error;
-use sekali_model::error::Failure;
+use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 
 use super::prepare::Prepared;
@@ -154,8 +153,10 @@ impl Worker {
             && !event.entity_id.is_empty()
             && match self.order_forward(&prepared).await {
                 Ok(order) => order.is_late,
-                // Its order is undecodable, so it could not be committed after the call.
-                Err(Error::Conflict { problem }) => return Err(forward_failed(problem)),
+                // The event could not be committed after the call.
+                Err(error) if error.is_undecodable_order() => {
+                    return Err(forward_failed(chain(&error)));
+                }
                 // The mark is a hint, so a failed read does not hold up the event.
                 Err(_) => false,
             };

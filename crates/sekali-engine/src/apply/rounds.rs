@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use sekali_db::Transaction as _;
 use sekali_db::error::{DbErrorKind, Error};
-use sekali_model::error::Failure;
+use sekali_model::error::{Failure, chain};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Detail, Reason};
 
 use super::batch::BatchOptions;
 use super::fit::RefreshTables;
@@ -34,6 +34,8 @@ enum RoundOutcome {
     /// Several events were rolled back, and not all of them need be faulty.
     FailedTogether(Error),
     FailedAlone(Failure),
+    /// The one event needs a stored order that cannot be decoded.
+    OrderUndecodable(Error),
     LeaseLost,
     StoreDown(Error),
 }
@@ -53,6 +55,13 @@ impl RoundOutcome {
                 Self::FailedAlone(failure)
             }
             Err(Error::LostLease { .. }) => Self::LeaseLost,
+            Err(error) if error.is_undecodable_order() => {
+                if round.range.len() > 1 {
+                    Self::FailedTogether(error)
+                } else {
+                    Self::OrderUndecodable(error)
+                }
+            }
             Err(error) => Self::StoreDown(error),
         }
     }
@@ -88,6 +97,18 @@ impl Worker {
                     self.record_cost(batch, took);
                     self.effects_failed(events, round.range.start, leases, &failure, took)
                         .await;
+                    schedule.advance(1, took);
+                }
+                // A retry might run while an operator is halfway through the repair.
+                RoundOutcome::OrderUndecodable(error) => {
+                    self.give_up(
+                        &batch[0].event,
+                        leases,
+                        Reason::EffectFailed,
+                        Detail::OrderUndecodable,
+                        &chain(&error),
+                    )
+                    .await;
                     schedule.advance(1, took);
                 }
                 RoundOutcome::LeaseLost => {

@@ -118,12 +118,6 @@ impl Transaction for Apply {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Applied>> {
-        self.apply(conn).await.map_err(blame_undecodable_order)
-    }
-}
-
-impl Apply {
-    async fn apply(&self, conn: &mut Conn<'_>) -> Result<Option<Applied>> {
         let started = Instant::now();
         let now = conn.now_ms().await.step(Self::STEP)?;
         let events = &self.events[self.range.clone()];
@@ -161,7 +155,9 @@ impl Apply {
         watch.confirm(conn, &tables, begun).await.step(Self::STEP)?;
         self.record(conn, batch, now).await.map(Some)
     }
+}
 
+impl Apply {
     /// Writes the results of a batch whose effects have run.
     async fn record(&self, conn: &mut Conn<'_>, batch: Batch<'_>, now: i64) -> Result<Applied> {
         let events = &self.events[self.range.clone()];
@@ -231,23 +227,6 @@ impl Apply {
             rolled_back: batch.rolled_back,
             done: batch.done,
         })
-    }
-}
-
-/// Turns an [undecodable order](crate::store::undecodable), the only conflict within this transaction, into a failure of the batch.
-/// The events that need it become dead letters, so that none runs while an operator is halfway through the repair.
-fn blame_undecodable_order(error: Error) -> Error {
-    match error {
-        Error::Conflict { problem } => Error::Together {
-            places: Vec::new(),
-            failure: Failure {
-                reason: Reason::EffectFailed,
-                message: problem,
-                is_permanent: true,
-                retry_after: None,
-            },
-        },
-        other => other,
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
+use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::reason::{Reason, Status};
@@ -70,7 +71,7 @@ impl PastEvent {
         let mut damage = None;
         if let Some(key) = event.entity() {
             let state = read_entity(conn, &key).await?;
-            damage = state.origins(&key).err().map(|error| error.to_string());
+            damage = state.origins(&key).err().map(|error| chain(&error));
             is_superseded = state
                 .position
                 .is_some_and(|last| last.event_id != event.position.event_id);

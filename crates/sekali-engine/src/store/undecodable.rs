@@ -50,10 +50,8 @@ pub(super) fn entity(key: &EntityKey, cause: &Undecodable) -> Error {
 }
 
 fn error(subject: &str, cause: &Undecodable, clear: &str, table: &str) -> Error {
-    Error::Conflict {
-        problem: format!(
-            "the stored order of {subject} cannot be decoded: {cause}. If a later version wrote it, upgrade. \
+    Error::undecodable_order(format!(
+        "the stored order of {subject} cannot be decoded: {cause}. If a later version wrote it, upgrade. \
              If it is damaged, run `{clear}` and `sekali rebuild {table}`. Then retry what has failed"
-        ),
-    }
+    ))
 }

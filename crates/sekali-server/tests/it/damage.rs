@@ -40,6 +40,10 @@ fn a_late_event_fails_until_the_repair(store: &TestStore, damage: &str, table: &
         format!("processed\ndead_letter\n{other}"),
         "{damage}"
     );
+    assert_has(
+        &server.start.succeeds(&["events", "show", "#2"]),
+        "order_undecodable",
+    );
     let error = store.query("select error_message from webhook_inbox where seq = 2");
     assert_has(&server.start.fails(&["rebuild", table]), &error);
 
