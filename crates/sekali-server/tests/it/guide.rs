@@ -184,7 +184,6 @@ fn with_python(application: &'static str) -> Page {
         ("XDG_CACHE_HOME", page.folder.path().display().to_string()),
         ("PYTHONPATH", format!("{ROOT}/libraries/python")),
         ("PYTHONUNBUFFERED", "1".to_owned()),
-        ("PYTHONDONTWRITEBYTECODE", "1".to_owned()),
     ]);
     page
 }

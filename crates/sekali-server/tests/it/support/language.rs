@@ -36,7 +36,6 @@ impl Language {
         command
             .current_dir(folder)
             .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
-            .env("PYTHONDONTWRITEBYTECODE", "1")
             .env("DATABASE_URL", database_url)
             .env("DATABASE_DSN", pdo_dsn(database_url));
         command
