@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/install.sh
+source scripts/releases.sh
 
 # Files or folders that are linted and type-checked.
 typed=(bench/peers/{express-{orders,queue,handlers}.mjs,common.d.mts} examples/{switch,handlers} packaging scripts/record-release crates/sekali-console/src/pages/script.js)
@@ -51,6 +52,12 @@ install_mago() {
     CARGO_PROFILE_DEV_DEBUG=0 env -C / cargo install --quiet --debug --locked --root "$PWD/target/mago" mago@1.29.0
 }
 
+# Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
+php_has_changed() {
+    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} scripts/lint/mago.toml)
+    ! git diff --quiet "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
+}
+
 # check LANGUAGE PATHS COMMAND…: runs the command on the files of a language, found by extension or by their #! line.
 check() {
     local language=$1 paths=$2 file files=()
@@ -72,7 +79,7 @@ build_typescript
 need phpcs php-codesniffer
 need phpmd phpmd
 need_packages php-laravel-framework php-nyholm-psr7
-install_mago
+if php_has_changed; then install_mago; fi
 mago=$PWD/target/mago/bin/mago
 
 typed_files=$(list "${typed[@]}")
@@ -95,6 +102,8 @@ check python "$all_files" ruff check --quiet
 MYPYPATH=libraries/python check python "$typed_files" mypy --strict --scripts-are-modules --cache-dir "$tools/mypy"
 check php "$all_files" phpcs --standard=PSR12
 check php "$all_files" phpcs --standard=Generic --sniffs=Generic.PHP.Syntax,Generic.PHP.RequireStrictTypes
-MAGO_LOG=warn check php "$typed_files" "$mago" analyze --minimum-fail-level warning --reporting-format emacs
+if [ -x "$mago" ]; then
+    MAGO_LOG=warn check php "$typed_files" "$mago" analyze --minimum-fail-level warning --reporting-format emacs
+fi
 phpmd . text phpmd.xml || status=1
 exit "$status"
