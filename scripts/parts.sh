@@ -1,9 +1,9 @@
 # shellcheck shell=bash disable=SC2034 # ./test reads the variables
 # The parts of ./test: which tests belong to each, and what each installs.
 
-quick=(lints sqlite)
+quick=(sqlite)
 usual=("${quick[@]}" postgres guides)
-all=("${usual[@]}" mariadb mysql libraries poolers brokers browser packages docs scripts)
+all=("${usual[@]}" mariadb mysql libraries poolers brokers browser packages lints docs scripts released)
 
 # part_of TARGET::NAME: sets `part`. TARGET is `unit`, or the name of the file or folder in a crate's tests/.
 #

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # Each part of scripts/parts.sh once, and `released` of .ci/run.
+        # Each part of scripts/parts.sh once.
         parts:
           - lints sqlite
           - postgres guides
