@@ -10,6 +10,7 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use sekali_testkit::nats::Nats;
+use sekali_testkit::postgres::Postgres;
 use sekali_testkit::rabbitmq::RabbitMq;
 use sekali_testkit::redis::Redis;
 use sekali_testkit::{free_port, python};
@@ -17,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::docs::{manual, read, section};
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
-use crate::support::{CA, Group, Kind, PATIENCE, ROOT, Start, TestStore, installed};
+use crate::support::{CA, Group, PATIENCE, ROOT, Start, installed};
 
 /// The addresses that the guide uses.
 const RECEIVER: &str = "127.0.0.1:8686";
@@ -165,10 +166,11 @@ fn blocks(page: &str) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
+/// Plays a page on a new server. The shared one has `fsync` off, which the files of the guides do not allow.
 fn play_on_postgres(text: &str) {
-    let database = TestStore::on(Kind::Postgres);
+    let server = Postgres::start(&[]);
     let mut page = Page::new(APPLICATION, free_port());
-    page.env.push(("DATABASE_URL", database.url.clone()));
+    page.env.push(("DATABASE_URL", server.database()));
     page.play(text);
 }
 
@@ -219,9 +221,9 @@ fn repairing_emptied_rows() {
 
 #[test]
 fn billing_with_django() {
-    let database = TestStore::on(Kind::Postgres);
+    let server = Postgres::start(&[]);
     let mut page = with_python(APPLICATION);
-    page.env.push(("DATABASE_URL", database.url.clone()));
+    page.env.push(("DATABASE_URL", server.database()));
     page.play(&read("examples/django-billing/README.md"));
 }
 
@@ -243,12 +245,12 @@ fn answering_the_sender() {
 
 #[test]
 fn the_file_for_platforms_has_no_warning() {
-    let database = TestStore::on(Kind::Postgres);
+    let server = Postgres::start(&[]);
     let (_, config) = blocks(&manual("run/platforms")).next().unwrap();
     let printed = Start::new("")
         .file("sekali.toml", config)
         .env("PORT", "8080")
-        .env("DATABASE_URL", &database.url)
+        .env("DATABASE_URL", &server.database())
         .env("STRIPE_MODE", "live")
         .env("STRIPE_WEBHOOK_SECRET", SECRET)
         .env("APP_URL", "http://127.0.0.1:8000/sekali")
