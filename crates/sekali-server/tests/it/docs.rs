@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 
-use sekali_model::reason::Reason;
+use sekali_model::reason::{Detail, Reason};
 
 use crate::forwarded::APPLICATION_SECRET;
 use crate::released::receiver_with_a_history;
@@ -58,6 +58,18 @@ fn every_reason_is_listed_with_its_sentence() {
     let real = Reason::ALL
         .iter()
         .map(|reason| format!("`{reason}` | {}", reason.sentence()))
+        .collect();
+    assert_listed("codes.md", &listed, &real);
+}
+
+#[test]
+fn every_detail_is_listed_with_its_sentence() {
+    let listed = rows(section(&manual("reference/codes"), "Details"))
+        .map(|row| row[..2].join(" | "))
+        .collect();
+    let real = Detail::ALL
+        .iter()
+        .map(|detail| format!("`{detail}` | {}", detail.sentence()))
         .collect();
     assert_listed("codes.md", &listed, &real);
 }
