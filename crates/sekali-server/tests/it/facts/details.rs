@@ -61,11 +61,13 @@ fn a_wait_that_ran_out_differs_from_a_refused_row(store: &TestStore) {
     // An old node ends another attempt with the same reason, and leaves the detail.
     store.run("update webhook_inbox set processed_at = processed_at + 1 where event_id = 'old'");
     assert_eq!(codes(&server, "old"), json!(["constraint", null]));
+    // Erasing hides the event's id.
+    let seq = store.query("select seq from webhook_inbox where event_id = 'erased'");
     server
         .start
         .succeeds(&["events", "erase", "erased", "--yes"]);
     assert_eq!(
-        codes(&server, "erased"),
+        codes(&server, &format!("#{seq}")),
         json!(["erased_by_operator", null])
     );
 }

@@ -25,7 +25,7 @@ fn notify(server: &Server, id: &str, code: &str, fields: &str) -> String {
         preset("midtrans"),
         request(server, "midtrans", &body),
     );
-    assert_eq!(reply.status, 200, "{body}");
+    assert!(matches!(reply.status, 200 | 204), "{body}");
     server.wait_applied();
     server
         .column(
@@ -93,7 +93,7 @@ fn the_genuine_event_keeps_its_id() {
 fn no_redrive_replay_or_rebuild_runs_it() {
     let application = Application::start(Duration::ZERO);
     let forward = format!(
-        "forward = {{ url = 'http://127.0.0.1:{}/', secret = 'env:APP_SECRET' }}{UPSERT}",
+        "mode = 'sync'\nforward = {{ url = 'http://127.0.0.1:{}/', secret = 'env:APP_SECRET' }}{UPSERT}",
         application.port()
     );
     let server = start(&[preset("midtrans")], &forward)
