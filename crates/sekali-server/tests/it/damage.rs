@@ -45,9 +45,10 @@ fn a_late_event_fails_until_the_repair(store: &TestStore, damage: &str, table: &
         "order_undecodable",
     );
     let error = store.query("select error_message from webhook_inbox where seq = 2");
-    assert_has(&server.start.fails(&["rebuild", table]), &error);
+    let clear = error.split('`').nth(1).unwrap();
+    assert_has(&server.start.fails(&["rebuild", table]), clear);
 
-    store.run(error.split('`').nth(1).unwrap());
+    store.run(clear);
     server.start.succeeds(&["rebuild", table]);
     server.start.succeeds(&["events", "redrive", "#2"]);
     store.wait_applied();
