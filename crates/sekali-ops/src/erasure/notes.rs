@@ -83,7 +83,12 @@ pub(super) async fn scrub_notes(
         .chain(words.iter().map(String::as_str))
         .chain(event_ids.iter().copied());
     scrub(store, &OF_OPERATORS, all.collect()).await?;
-    scrub(store, &OF_EVENTS, event_ids).await
+    // Any other text might also be a word of the JSON in `decisions`.
+    let addresses = words
+        .iter()
+        .map(String::as_str)
+        .filter(|word| word.contains('@'));
+    scrub(store, &OF_EVENTS, addresses.chain(event_ids).collect()).await
 }
 
 async fn scrub(store: &Store, places: &'static [Notes], mut ids: Vec<&str>) -> Result<()> {

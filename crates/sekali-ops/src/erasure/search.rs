@@ -33,6 +33,7 @@ struct Place {
 
 const NO_BODY: &str = "null as body";
 
+/// The note on an applied or late event is left out. It names the newer event, which may be another person's.
 static PLACES: [Place; 6] = [
     Place {
         from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
@@ -42,7 +43,8 @@ static PLACES: [Place; 6] = [
         body: "t.body, t.encoding, t.raw_bytes, i.payload_hash",
     },
     Place {
-        from: "webhook_inbox t",
+        from: "(select seq, event_id, entity_id, source_url, producer, response, case when processing_status \
+            not in ('processed', 'ignored_out_of_order') then error_message end as error_message from webhook_inbox) t",
         id: "seq",
         seq: "t.seq",
         texts: &[
@@ -62,7 +64,8 @@ static PLACES: [Place; 6] = [
         body: "t.body, null as encoding, t.payload_hash",
     },
     Place {
-        from: "webhook_attempts t",
+        from: "(select id, inbox_seq, case when attempt = 0 or status not in ('processed', 'ignored_out_of_order') \
+            then message end as message from webhook_attempts) t",
         id: "id",
         seq: "t.inbox_seq",
         texts: &["message"],
