@@ -50,8 +50,27 @@ pub async fn find_entity(
 }
 
 /// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
+///
+/// A damaged body is logged and left out, so that it decides nothing about another event.
 pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
-    Ok(event(conn, seq).await?.map(|(_, event)| event))
+    let Some((_, mut event)) = event(conn, seq).await? else {
+        return Ok(None);
+    };
+    if is_damaged(&event) {
+        tracing::error!(
+            target: "sekali::store",
+            event = "event.body_damaged",
+            seq,
+            "a stored body is damaged, so events of the same time may be applied in the wrong order; restore it from a backup"
+        );
+        event.body = None;
+    }
+    Ok(Some(event))
+}
+
+fn is_damaged(event: &ClaimedEvent) -> bool {
+    let body = event.body.as_deref();
+    body.is_some_and(|body| event.payload_hash != payload_hash(body))
 }
 
 /// A stored event, read without a lease.
@@ -76,9 +95,7 @@ impl PastEvent {
                 .position
                 .is_some_and(|last| last.event_id != event.position.event_id);
         }
-        if let Some(body) = &event.body
-            && event.payload_hash != payload_hash(body)
-        {
+        if is_damaged(&event) {
             event.body = None;
             damage = Some(Reason::PayloadDamaged.sentence().to_owned());
         }

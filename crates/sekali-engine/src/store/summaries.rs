@@ -7,7 +7,7 @@ use sekali_model::order::Position;
 use sekali_model::reason::Status;
 
 use super::entities::columns;
-use super::past::find_event;
+use super::leases;
 
 /// An event's metadata, without its body.
 #[derive(Clone)]
@@ -95,8 +95,11 @@ async fn select(
 
 /// Reads an event that [`history`] listed. Fails if it no longer exists.
 pub async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
-    find_event(conn, seq).await?.ok_or_else(|| Error::NotFound {
-        what: "event",
-        name: format!("number {seq}"),
-    })
+    let found = leases::event(conn, seq).await?;
+    found
+        .map(|(_, event)| event)
+        .ok_or_else(|| Error::NotFound {
+            what: "event",
+            name: format!("number {seq}"),
+        })
 }

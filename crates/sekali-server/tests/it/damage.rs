@@ -179,3 +179,38 @@ fn every_reader_names_a_body_that_is_valid_but_altered() {
     sekali.succeeds(&erase(JANE));
     assert_eq!(store.query("select count(*) from webhook_payloads"), "0");
 }
+
+#[test]
+fn a_tie_with_a_damaged_body_is_logged() {
+    let server = Server::start(
+        "edition = 2\n[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
+         [[source.effect]]\nkind = 'upsert'\ntable = 'orders'\nkey.entity_id = '/data/object/id'\n\
+         columns = { status = '/data/object/status', last_event_id = 'event:id', version = '/created' }",
+    );
+    let change = |from: &str, to: &str| {
+        let object = json!({ "id": "sub_1", "object": "subscription", "status": to });
+        let data = json!({ "object": object, "previous_attributes": { "status": from } });
+        let event = json!({ "id": to, "type": "customer.subscription.updated", "created": 1_767_225_600, "data": data });
+        std::fs::write(server.folder().join("event.json"), event.to_string()).unwrap();
+        let url = server.url("/hooks/stripe");
+        let send =
+            format!("send --preset stripe --secret env:ORDERS_SECRET --url {url} event.json");
+        server.start.succeeds(&Vec::from_iter(send.split(' ')));
+        server.wait_applied();
+    };
+    change("trialing", "active");
+    // Read as it is, the first change would follow the second.
+    server.edit(
+        "drop trigger webhook_payloads_append_only;
+         update webhook_payloads set body =
+             cast(replace(replace(cast(body as text), 'trialing', 'past_due'), 'active', 'paused') as blob)",
+    );
+    change("active", "past_due");
+    assert_eq!(
+        server.column("select status from orders", &[]),
+        ["past_due"]
+    );
+    eventually("it is logged", || {
+        server.log().contains("a stored body is damaged")
+    });
+}
