@@ -9,7 +9,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, if_granted};
 use sekali_engine::admit::readmit::Readmitted;
 use sekali_engine::store::{EventFilter, Redrive};
-use sekali_model::reason::Status;
+use sekali_model::reason::{Detail, Status};
 use sekali_ops::actions;
 use sekali_ops::bulk::{self, BulkResult, Selection, expect_unfinished};
 use sekali_ops::corrections::Erase;
@@ -235,10 +235,11 @@ impl Dismiss {
         let (store, history) = self.one.find().await?;
         let actor = audit::actor().with_reason(Some(self.because));
         actions::dismiss_event(&store, &actor, history.event.seq).await?;
-        output::line(&format!(
-            "dismissed {}; `sekali events replay --force` can still apply it",
-            history.event.event_id
-        ));
+        let way_back = match history.event.status_detail {
+            Some(Detail::SignatureContradicted) => "",
+            _ => "; `sekali events replay --force` can still apply it",
+        };
+        output::line(&format!("dismissed {}{way_back}", history.event.event_id));
         Ok(DONE)
     }
 }
