@@ -3,7 +3,7 @@
 use anyhow::{bail, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
-use sekali_db::{ReadTable, Store};
+use sekali_db::{Database, ReadTable, Store};
 use sekali_engine::sources::source::Sources;
 use sekali_ops::display::format::parse_time;
 use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, SwapTables};
@@ -73,7 +73,12 @@ impl RebuildArgs {
             rebuild = rebuild.until(until);
         }
         if self.swap {
-            self.check_swap(&store, into).await?;
+            let left = self.check_swap(&store, into).await?;
+            if left.is_empty() && matches!(store.database(), Database::MySql(_)) {
+                output::note(
+                    "note: found no trigger that would stay with the old table, but a role sees triggers only with the TRIGGER privilege",
+                );
+            }
         }
         let rebuilt = self.fill(&store, &rebuild, into).await?;
         output::line(&format!(
