@@ -246,3 +246,31 @@ fn a_detail_code_ends_when_an_old_node_applies_the_event() {
         assert_eq!(event["status_detail"], Value::Null);
     }
 }
+
+#[test]
+#[ignore = "./soak released runs it"]
+fn an_old_node_knows_the_events_of_tables_that_were_moved_back() {
+    let store = TestStore::on(Kind::Postgres);
+    drop(old_node(&store, CONFIG));
+    let version = store.query("select max(version) from webhook_schema");
+    let with_key = Start::new(CONFIG)
+        .store(&format!("{}\nschema = 'sekali'", store.settings))
+        .file("schema.sql", TABLE);
+    with_key.succeeds(&["migrate", "--move-from", "public"]);
+    let event = hook(
+        "e",
+        json!({ "id": "e", "type": "customer", "entity": "a", "at": 1_790_000_000 }).to_string(),
+    );
+    assert_eq!(event.send(&with_key.serve()).says(), "202 accepted");
+
+    store
+        .receiver(CONFIG, TABLE)
+        .succeeds(&["migrate", "--move-from", "sekali"]);
+    store.run(&format!(
+        "delete from webhook_schema where version > {version}"
+    ));
+    assert_eq!(
+        event.send(&old_node(&store, CONFIG)).says(),
+        "200 duplicate"
+    );
+}
