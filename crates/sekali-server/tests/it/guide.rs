@@ -234,8 +234,18 @@ fn changing_tables_while_events_arrive() {
 
 #[test]
 fn handlers_in_django() {
-    let text = manual("use/handler") + section(&manual("reference/handlers"), "Test a handler");
+    with_python("127.0.0.1:8000").play(&handlers_walkthrough());
+}
+
+#[test]
+#[ignore = "./soak storms runs it"]
+fn handlers_in_django_pass_a_whole_storm() {
+    let text = handlers_walkthrough().replace(" --only duplicates", "");
     with_python("127.0.0.1:8000").play(&text);
+}
+
+fn handlers_walkthrough() -> String {
+    manual("use/handler") + section(&manual("reference/handlers"), "Test a handler")
 }
 
 #[test]
