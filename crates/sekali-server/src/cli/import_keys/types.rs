@@ -4,7 +4,7 @@
 //! spelling would then make every retry a new event.
 
 use sekali_engine::sources::source::SourceDefinition;
-use sekali_verify::Preset;
+use sekali_verify::{Preset, Revision};
 
 /// The types that are known for one source.
 pub(super) struct KnownTypes {
@@ -38,6 +38,8 @@ impl KnownTypes {
             known.extend(
                 rules
                     .iter()
+                    // Shopify's Events has types such as `Product`, beside which a misspelled `Paid` would look right.
+                    .filter(|rule| rule.revision < Revision::Fourth)
                     .flat_map(|rule| &rule.types)
                     .chain(&preset.rank)
                     .cloned(),
