@@ -225,8 +225,8 @@ fn no_table_holds_an_erased_person_and_old_events_stay_out(store: &TestStore) {
     assert_eq!(store.query("select name from people"), "Bob");
     assert_eq!(
         store.query("select last_name from shops"),
-        "Jane Doe",
-        "her event is still the newest of the shared row"
+        "Bob",
+        "her reset has freed the shared row for his replay"
     );
     assert_eq!(server.run(&["events", "show", &own]).status.code(), Some(3));
     assert_has(&server.start.succeeds(&["status"]), "All is well");
@@ -463,4 +463,20 @@ fn a_longer_address_is_named_and_erased_only_with_partial() {
     assert_eq!(traces(), [Vec::new(), before[1].clone()]);
     server.start.succeeds(&erase(&[JANE, "--partial", "--yes"]));
     assert_eq!(tables_with(&store, "jane@"), [""; 0]);
+}
+
+#[test]
+fn an_erased_event_stays_the_newest_of_a_shared_row() {
+    let store = TestStore::sqlite();
+    let server = store.receiver(PEOPLE, TABLES).serve();
+    apply(&server, &store, &event(JANE, 100, "Jane Doe"));
+    apply(&server, &store, &event("bob@example.test", 200, "Bob"));
+    server
+        .start
+        .succeeds(&["entities", "erase", "--matching", JANE, "--yes"]);
+    assert_eq!(store.query("select count(*) from webhook_payloads"), "1");
+    let replay = "events replay --source people --force --because test --wait";
+    server.start.succeeds(&Vec::from_iter(replay.split(' ')));
+    settle(&store);
+    assert_eq!(store.query("select last_name from shops"), "Jane Doe");
 }

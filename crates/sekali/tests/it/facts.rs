@@ -116,6 +116,8 @@ async fn the_released_story_has_the_json_of_the_api() {
         .store()
         .read(sekali_ops::reports::ShowEvent { id, source });
     let json = serde_json::to_string(&inner.await.unwrap()).unwrap();
+    // The released struct cannot get this field.
+    let json = json.replace(r#""status_detail":null,"#, "");
     assert_eq!(serde_json::to_string(&rig.story("e").await).unwrap(), json);
     assert!(
         json.contains(r#""origin":"reconciled","occurred_at_ms":1767323045000}"#),
