@@ -3,7 +3,7 @@
 
 quick=(sqlite)
 usual=("${quick[@]}" postgres guides)
-all=("${usual[@]}" mariadb mysql libraries poolers brokers browser packages lints docs scripts released)
+all=("${usual[@]}" presets faults mariadb mysql libraries poolers brokers browser packages lints docs scripts released)
 
 # part_of TARGET::NAME: sets `part`. TARGET is `unit`, or the name of the file or folder in a crate's tests/.
 #
@@ -23,7 +23,17 @@ part_of() {
     it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::* | it::handlers::released::*) part=libraries ;;
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;
-    it::nodes::on_postgres::*) part=postgres ;;
+
+    # These repeat one check for every preset.
+    it::providers::corrections::* | it::providers::objects::* | it::providers::pairs::*) part=presets ;;
+    it::providers::round_trip::* | it::providers::tables::* | it::vectors::bits::*) part=presets ;;
+    *_for_every_preset | *_for_every_provider | *::each_preset_* | *_passes_every_scenario) part=presets ;;
+
+    # These load or break a PostgreSQL server, and mostly wait for leases and timeouts.
+    it::nodes::*on_postgres* | it::outages::*on_postgres* | it::incidents::*on_postgres*) part=faults ;;
+    it::queue::*on_postgres* | it::load::*on_postgres* | it::plans::*on_postgres*) part=faults ;;
+    it::reconcile::balance::* | it::deploys::on_postgres::reload_names_*) part=faults ;;
+
     it::own_store::lock::* | *redis* | *nats* | *rabbitmq* | *sqs*) part=brokers ;;
     *in_php* | *in_python* | *in_node* | *the_guide*) part=guides ;;
     it::guide::* | it::examples::* | it::released::*example* | it::switch::handlers::*) part=guides ;;
@@ -70,6 +80,7 @@ php_frameworks="php-laravel-framework php-nyholm-psr7 composer php-zip curl open
 # Debian's packages, and three that scripts/install.sh installs below target/. The tests of a part may use no others.
 declare -A packages_of=(
     [postgres]="postgresql $scenarios"
+    [faults]="postgresql $scenarios"
     [guides]="postgresql util-linux $examples php-sqlite3 php-pgsql nginx curl jq openssl"
     [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx"
     # MariaDB's client also talks to MySQL.

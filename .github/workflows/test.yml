@@ -18,6 +18,7 @@ jobs:
         parts:
           - lints sqlite
           - postgres guides
+          - presets faults
           - mariadb
           - mysql
           - libraries
