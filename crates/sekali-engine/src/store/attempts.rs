@@ -5,6 +5,7 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::reason::{Reason, Status};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 /// One try at applying an event.
 #[derive(Clone, Debug)]
@@ -99,6 +100,19 @@ impl PastAttempt {
     }
 }
 
+/// Decodes what an attempt did. A damaged record is logged and counts as empty, because no command can restore it.
+pub(super) fn decode_decisions<T: DeserializeOwned>(seq: i64, json: &str) -> Vec<T> {
+    serde_json::from_str(json).unwrap_or_else(|_| {
+        tracing::error!(
+            target: "sekali::store",
+            event = "event.attempt_damaged",
+            seq,
+            "the record of an attempt is damaged, so a replay or rebuild may misjudge this event; check its rows"
+        );
+        Vec::new()
+    })
+}
+
 /// Reads an event's attempts and replays, oldest first.
 pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAttempt>> {
     const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
@@ -110,8 +124,7 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
     }
     let values = [seq.into()];
     let attempts = conn.query(ALL, &values, |row| {
-        let decisions: Vec<Decision> =
-            serde_json::from_str(&row.get::<String>("decisions")?).unwrap_or_default();
+        let decisions: Vec<Decision> = decode_decisions(seq, &row.get::<String>("decisions")?);
         let is_replay = row.get::<i64>("attempt")? == 0;
         let status = row.get("status")?;
         let has_run = !is_replay && status == Some(Status::Processed);

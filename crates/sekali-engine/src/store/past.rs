@@ -10,6 +10,7 @@ use sekali_model::fingerprint::payload_hash;
 use sekali_model::reason::{Reason, Status};
 use serde::Deserialize;
 
+use super::attempts::decode_decisions;
 use super::entities::read_entity;
 use super::leases::event;
 
@@ -168,7 +169,7 @@ impl Transaction for ReadAppliedEffects {
                 .await
                 .step(Self::STEP)?
                 .into_iter()
-                .flat_map(|text| serde_json::from_str::<Vec<StoredDecision>>(&text));
+                .map(|text| decode_decisions::<StoredDecision>(*seq, &text));
             let applied = attempts
                 .flatten()
                 .filter(|stored| stored.decision == "applied");

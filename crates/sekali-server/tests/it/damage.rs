@@ -214,3 +214,18 @@ fn a_tie_with_a_damaged_body_is_logged() {
         server.log().contains("a stored body is damaged")
     });
 }
+
+#[test]
+fn a_replay_logs_a_damaged_attempt() {
+    let store = TestStore::sqlite();
+    let server = with_jane(&store, "");
+    store.run(
+        "drop trigger if exists webhook_attempts_append_only;
+         update webhook_attempts set decisions = substr(decisions, 2)",
+    );
+    let replay = "events replay --source people --force --because test --wait";
+    server.start.succeeds(&Vec::from_iter(replay.split(' ')));
+    eventually("it is logged", || {
+        server.log().contains("event.attempt_damaged")
+    });
+}
