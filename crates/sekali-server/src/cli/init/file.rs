@@ -172,6 +172,19 @@ pub(super) fn unsigned_fields(preset: Option<&Preset>) -> String {
             preset.title,
             preset.uncovered.join("; ")
         ),
+        Some(preset)
+            if preset
+                .rules()
+                .rules
+                .iter()
+                .any(|rule| rule.delivery_id.is_some()) =>
+        {
+            format!(
+                "not signed by {}: the id and time of a delivery\n\
+             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
+                preset.title, preset.name
+            )
+        }
         _ => String::new(),
     }
 }
