@@ -47,6 +47,9 @@ fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
         ("201", status("settlement", "challenge"), true),
         ("201", status(" Settlement!", "accept"), true),
         ("", status("settlement", "accept"), true),
+        ("201", status("chargeback", "accept"), true),
+        ("201", status("partial_chargeback", "accept"), true),
+        ("200", status("chargeback", "accept"), false),
         ("202", status("refund", "accept"), true),
         ("202", status("partial_refund", "accept"), true),
         ("201", r#""transaction_status":"capture""#.to_owned(), true),
@@ -75,7 +78,7 @@ fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
     }
     assert_has(
         &server.start.fails(&["status"]),
-        "9 dead letters whose status contradicts the signature",
+        "11 dead letters whose status contradicts the signature",
     );
 }
 
@@ -141,5 +144,6 @@ fn init_names_what_is_not_signed() {
         "not signed by Midtrans: transaction_status",
     );
     assert_has(&init("duitku"), "not signed by Duitku: resultCode");
+    assert_has(&init("shopify"), "not signed by Shopify: the id");
     assert!(!init("stripe").contains("not signed"));
 }
