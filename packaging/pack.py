@@ -202,7 +202,6 @@ def pack_wheel(job: Job) -> list[Path]:
         ("Version", version),
         ("Summary", SUMMARY),
         ("Keywords", ",".join(KEYWORDS)),
-        ("Project-URL", f"Repository, {CARGO['repository']}"),
         ("License-Expression", CARGO["license"]),
         *(("License-File", file.name) for file in LICENSES),
         ("Description-Content-Type", "text/markdown"),
@@ -235,9 +234,12 @@ def pack_npm(job: Job) -> list[Path]:
             "version": VERSION,
             "description": SUMMARY,
             "license": CARGO["license"],
-            "repository": {"type": "git", "url": f"git+{CARGO['repository']}.git"},
             **fields,
         }
+        # A trusted publisher may only publish a package that names its repository.
+        if repository := os.environ.get("GITHUB_REPOSITORY"):
+            address = f"{os.environ['GITHUB_SERVER_URL']}/{repository}"
+            manifest["repository"] = {"type": "git", "url": f"git+{address}.git"}
         write(tree / "package.json", json.dumps(manifest, indent=2) + "\n")
         return write_tar(tree, job.out / f"{name}-{VERSION}.tgz", job.gzip_level)
 
@@ -306,7 +308,6 @@ def pack_deb(job: Job) -> list[Path]:
         ("Recommends", "ca-certificates, procps"),
         ("Section", "net"),
         ("Priority", "optional"),
-        ("Homepage", CARGO["repository"]),
         ("Description", SUMMARY),
     ]
     write(tree / "DEBIAN/control", header_lines(control))
