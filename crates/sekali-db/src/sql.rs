@@ -17,6 +17,7 @@ mod changes;
 mod comparison;
 mod losses;
 mod reading;
+mod walk;
 
 pub use changes::{ChangeKind, TableChange};
 use comparison::Comparison;

@@ -37,7 +37,13 @@ impl OpenApi {
     ) {
         let is_change = *method == Method::POST;
         let example = examples::operation(id);
-        let mut operation = request::<Q>(path, is_change, A::IS_LIST, &example["input"]);
+        let mut operation = request(
+            &inlined_schema::<Q>(),
+            path,
+            is_change,
+            A::IS_LIST,
+            &example["input"],
+        );
         operation["operationId"] = id.into();
         operation["summary"] = summary.into();
         operation["responses"] = json!({
@@ -86,13 +92,16 @@ impl OpenApi {
     }
 }
 
-/// Describes an operation's parameters and request body.
-fn request<Q: JsonSchema>(path: &str, is_change: bool, is_list: bool, example: &Value) -> Value {
+fn inlined_schema<Q: JsonSchema>() -> Value {
     let inlined = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
-    let input = inlined
+    inlined
         .into_generator()
         .into_root_schema_for::<Q>()
-        .to_value();
+        .to_value()
+}
+
+/// Describes an operation's parameters and request body.
+fn request(input: &Value, path: &str, is_change: bool, is_list: bool, example: &Value) -> Value {
     let in_path = |name: &str| path.contains(&format!("{{{name}}}"));
     let is_required = |name: &str| {
         let required = input["required"].as_array();

@@ -2,15 +2,14 @@
 //!
 //! Triggers and functions are not followed, so a `select` counts as writing nothing.
 
-use std::ops::ControlFlow;
-
 use sqlparser::ast::{
     Assignment, AssignmentTarget, BinaryOperator, Delete, Expr, FromTable, Ident, Insert,
     ObjectName, OnConflictAction, OnInsert, SetExpr, Statement, TableFactor, TableObject,
-    TableWithJoins, Update, Value, visit_expressions, visit_statements,
+    TableWithJoins, Update, Value,
 };
 
 use super::reading::Reading;
+use super::walk::{Node, count, walk};
 
 /// What a statement does to one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,8 +82,12 @@ impl TableChange {
 /// Lists the changes of a statement and of its `with` clause. Returns `None` if they cannot be known,
 /// as for a `call`.
 pub(super) fn changes(reading: &Reading) -> Option<Vec<TableChange>> {
-    let (tree, mut all) = (reading.tree.as_ref()?, Vec::new());
-    let walk = visit_statements(tree, |statement| {
+    let mut all = Vec::new();
+    let mut is_known = true;
+    walk(reading.tree.as_ref()?, |node| {
+        let Node::Statement(statement) = node else {
+            return;
+        };
         match statement {
             Statement::Query(_) => {}
             Statement::Insert(insert) => all.extend(of_insert(insert)),
@@ -93,14 +96,13 @@ pub(super) fn changes(reading: &Reading) -> Option<Vec<TableChange>> {
             Statement::Merge(merge) => all.extend(
                 named(&merge.table).map(|(table, _)| TableChange::new(table, ChangeKind::Insert)),
             ),
-            _ => return ControlFlow::Break(()),
+            _ => is_known = false,
         }
-        ControlFlow::Continue(())
     });
     for (_, parameter) in all.iter_mut().flat_map(|change| &mut change.pinned) {
         *parameter = reading.uses.get(*parameter)?.1;
     }
-    walk.is_continue().then_some(all)
+    is_known.then_some(all)
 }
 
 fn of_insert(insert: &Insert) -> Option<TableChange> {
@@ -250,14 +252,10 @@ fn reads(expression: &Expr, column: &str) -> bool {
 }
 
 fn any_part(expression: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
-    let visit = |part: &Expr| {
-        if test(part) {
-            ControlFlow::Break(())
-        } else {
-            ControlFlow::Continue(())
-        }
-    };
-    visit_expressions(expression, visit).is_break()
+    count(
+        expression,
+        |node| matches!(node, Node::Expression(part) if test(part)),
+    ) > 0
 }
 
 /// Returns the parts of a column's name, if the expression is a plain column.

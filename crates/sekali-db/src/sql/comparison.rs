@@ -6,16 +6,14 @@
 //!
 //! Only a plain column is recognised. In `where trim(id) = :order`, the types are the user's choice.
 
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 use sekali_model::warning::{Warning, WarningCode};
 
-use sqlparser::ast::{
-    BinaryOperator, Expr, Ident, InTarget, ObjectName, Statement, TableFactor, Value, Visit as _,
-    Visitor,
-};
+use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, ObjectName, Statement, Value};
 
 use super::changes::{column_name, is_called, named, parts};
+use super::walk::{Node, walk};
 use crate::error::DbError;
 use crate::exact::is_rounded;
 use crate::tables::read_columns;
@@ -49,7 +47,7 @@ impl Comparison {
             tables: Vec::new(),
             found: Vec::new(),
         };
-        let _ = tree.visit(&mut search);
+        walk(tree, |node| search.visit(node));
         search.found.sort_by_key(|found| found.placeholder);
         search.found
     }
@@ -104,40 +102,32 @@ struct Search<'s> {
     found: Vec<Comparison>,
 }
 
-impl Visitor for Search<'_> {
-    type Break = ();
-
-    fn pre_visit_table_factor(&mut self, factor: &TableFactor) -> ControlFlow<()> {
-        self.tables
-            .extend(named(factor).map(|(name, alias)| (name.clone(), alias.cloned())));
-        ControlFlow::Continue(())
-    }
-
-    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
+impl Search<'_> {
+    fn visit(&mut self, node: Node<'_>) {
         use BinaryOperator::{Eq, NotEq, Spaceship};
-        match expression {
-            Expr::BinaryOp {
+        match node {
+            Node::Table(table) => self
+                .tables
+                .extend(named(table).map(|(name, alias)| (name.clone(), alias.cloned()))),
+            Node::Expression(Expr::BinaryOp {
                 left,
                 op: Eq | NotEq | Spaceship,
                 right,
-            } => {
+            }) => {
                 self.compare(left, right, false);
                 self.compare(right, left, false);
             }
-            Expr::In {
+            Node::Expression(Expr::In {
                 expr,
                 target: InTarget::List(list),
                 ..
-            } => {
+            }) => {
                 list.iter().for_each(|item| self.compare(expr, item, true));
             }
             _ => {}
         }
-        ControlFlow::Continue(())
     }
-}
 
-impl Search<'_> {
     fn compare(&mut self, column: &Expr, value: &Expr, is_in_list: bool) {
         match (column, value) {
             (Expr::Nested(column), value) => self.compare(column, value, is_in_list),

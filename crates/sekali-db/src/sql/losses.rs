@@ -3,17 +3,15 @@
 //! Each statement is turned into a query for the rows that it would touch. A statement that is not understood counts as a loss, and so
 //! does one that may run other code: a function, a trigger, or a conflict clause in a table's definition.
 
-use std::ops::ControlFlow;
-
 use sqlparser::ast::{
     AssignmentTarget, Delete, Expr, FromTable, Insert, ObjectName, ObjectType, OnConflictAction,
-    OnInsert, SqliteOnConflict, Statement, TableFactor, TableObject, Update, Visit as _, Visitor,
-    visit_relations, visit_statements,
+    OnInsert, SqliteOnConflict, Statement, TableFactor, TableObject, Update,
 };
 use sqlparser::dialect::{Dialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect};
 use sqlparser::parser::Parser;
 
 use super::changes::{named, parts};
+use super::walk::{Node, count};
 use crate::error::DbError;
 use crate::{Conn, DirectConnection, read_referrers};
 
@@ -84,21 +82,14 @@ impl DirectConnection {
 
 /// With `has_added`, earlier statements add rows, so a subquery will find more than it does now.
 fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
-    let (mut statements, mut tables) = (0, 0);
-    let _ = visit_statements(statement, |_| {
-        statements += 1;
-        ControlFlow::<()>::Continue(())
-    });
-    let _ = visit_relations(statement, |_| {
-        tables += 1;
-        ControlFlow::<()>::Continue(())
-    });
+    let statements = count(statement, |node| matches!(node, Node::Statement(_)));
+    let tables = count(statement, |node| matches!(node, Node::Relation));
     match statement {
         _ if statements > 1 => Touched::Unknown,
         Statement::CreateTable(table) if !table.or_replace && table.query.is_none() => {
             Touched::Nothing
         }
-        _ if statement.visit(&mut Calls).is_break() => Touched::Unknown,
+        _ if count(statement, is_unknown_call) > 0 => Touched::Unknown,
         Statement::Delete(_) | Statement::Update(_) if has_added && tables > 1 => Touched::Unknown,
         Statement::Delete(delete) => of_delete(delete),
         Statement::Update(update) => of_update(update),
@@ -128,31 +119,20 @@ fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
     }
 }
 
-/// Stops at a call of a function that may be the user's own.
-struct Calls;
-
-impl Visitor for Calls {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<()> {
-        let is_harmless = |name: &ObjectName| {
-            HARMLESS
+/// Returns whether a node calls a function that may be the user's own.
+fn is_unknown_call(node: Node<'_>) -> bool {
+    match node {
+        Node::Expression(Expr::Function(function)) => {
+            let name = function.name.to_string();
+            !HARMLESS
                 .split(' ')
-                .any(|known| name.to_string().eq_ignore_ascii_case(known))
-        };
-        match expression {
-            Expr::Function(function) if !is_harmless(&function.name) => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
+                .any(|known| name.eq_ignore_ascii_case(known))
         }
-    }
-
-    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<()> {
-        match table {
-            TableFactor::Table { args: None, .. } | TableFactor::Derived { .. } => {
-                ControlFlow::Continue(())
-            }
-            _ => ControlFlow::Break(()),
-        }
+        Node::Table(table) => !matches!(
+            table,
+            TableFactor::Table { args: None, .. } | TableFactor::Derived { .. }
+        ),
+        _ => false,
     }
 }
 
