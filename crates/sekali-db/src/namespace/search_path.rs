@@ -1,8 +1,11 @@
 //! The search path with which a session finds Sekali's tables and the user's.
 
+use std::sync::LazyLock;
+
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::{identifier, literal, qualified};
+use super::{identifier, literal};
+use crate::migrations;
 
 /// The role's own search path, extended by Sekali's namespace. The methods return the statements that set it.
 ///
@@ -56,12 +59,16 @@ impl SearchPath {
         self.set(&[&identifier(&self.namespace), &self.users])
     }
 
-    /// Keeps a running node on its tables if a second set appears before them. An older release creates one unasked.
+    /// Keeps a running node on its tables if a namesake appears before them. An older release creates a second set unasked,
+    /// and an application may get a `webhook_deliveries` of its own.
     pub(crate) fn own_first_if_hidden(&self) -> String {
-        let own = literal(&qualified(Some(&self.namespace), "webhook_schema"));
+        static NAMES: LazyLock<String> =
+            LazyLock::new(|| Vec::from_iter(migrations::relations()).join(","));
         format!(
-            "{} where to_regclass('webhook_schema') <> to_regclass({own})",
-            self.own_first()
+            "{} from unnest('{{{}}}'::text[]) name where not pg_table_is_visible(to_regclass({} || '.' || name)) limit 1",
+            self.own_first(),
+            *NAMES,
+            literal(&identifier(&self.namespace))
         )
     }
 

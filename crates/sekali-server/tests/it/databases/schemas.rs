@@ -316,3 +316,16 @@ fn unusable_settings_are_refused_before_connecting() {
         "--move-from: schemas are only supported",
     );
 }
+
+#[test]
+fn a_namesake_that_appears_later_gets_none_of_its_statements_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let server = node(&store, OWN).serve();
+    assert_applies(&store, &server, "first");
+    store.run("create table public.webhook_attempts (url text)");
+    assert_applies(&store, &server, "second");
+    assert_eq!(
+        store.query("select count(*) from sekali.webhook_attempts"),
+        "2"
+    );
+}
