@@ -90,6 +90,12 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
         return format!("{location}: {problem}");
     }
     let message = error.message();
+    // The parser would quote the value, which may be a whole header with its token.
+    if line.contains("headers") && message.ends_with("expected a map") {
+        return format!(
+            "{location}: expected a table, as in headers = {{ Authorization = \"env:NAME\" }}"
+        );
+    }
     let words: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     match words.split_first() {
         Some((&"env_file", _)) if message.starts_with("unknown field") => {

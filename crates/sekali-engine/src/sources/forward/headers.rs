@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::event::StoredAnswer;
+use sekali_model::headers::is_credential;
 
 use super::{Call, Calling, Forwarder};
 
@@ -31,6 +33,11 @@ const RESERVED: &[&str] = &[
 ];
 /// A shorter value, such as `true`, occurs in answers by chance, and hiding it would garble them.
 const MIN_HIDDEN_BYTES: usize = 8;
+const ESCAPED_IN_URLS: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// Headers that every request to one application gets. `Debug` shows only their names.
 #[derive(Clone, Debug, Default)]
@@ -73,15 +80,25 @@ impl FixedHeaders {
     }
 
     /// Hides the values in an answer. Error pages quote them, and answers are logged, stored and passed to the sender.
+    ///
+    /// A success is the application's data, which may well contain the value of `X-Account-Id`. It loses only credentials.
     fn hide_in(&self, mut answer: StoredAnswer) -> StoredAnswer {
-        let secrets = self.quotable();
+        let mut secrets: Vec<String> = self
+            .0
+            .iter()
+            .filter(|(name, _)| !answer.is_success() || passes_a_login(name.as_str()))
+            .flat_map(|(_, value)| quotable(value.to_str().unwrap_or_default()))
+            .collect();
+        secrets.sort_by_key(|form| Reverse(form.len()));
         let hide = |text: &str| {
             secrets
                 .iter()
                 .fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
         };
-        for (_, value) in &mut answer.headers {
-            *value = hide(value);
+        for (name, value) in &mut answer.headers {
+            if !name.eq_ignore_ascii_case("content-type") {
+                *value = hide(value);
+            }
         }
         for chunk in std::mem::take(&mut answer.body).utf8_chunks() {
             answer.body.extend(hide(chunk.valid()).bytes());
@@ -89,19 +106,26 @@ impl FixedHeaders {
         }
         answer
     }
+}
 
-    /// Lists the forms in which an answer may quote a value, longest first: whole, or only the token of `Bearer TOKEN` or
-    /// `cookie=TOKEN`, and with the slashes that PHP escapes in JSON.
-    fn quotable(&self) -> Vec<String> {
-        let values = self.0.values().filter_map(|value| value.to_str().ok());
-        let mut forms: Vec<String> = values
-            .flat_map(|value| value.split([' ', '=', ';']).skip(1).chain([value]))
-            .filter(|form| form.len() >= MIN_HIDDEN_BYTES)
-            .flat_map(|form| [form.to_owned(), form.replace('/', "\\/")])
-            .collect();
-        forms.sort_by_key(|form| Reverse(form.len()));
-        forms
-    }
+fn passes_a_login(name: &str) -> bool {
+    is_credential(name)
+        || ["auth", "bypass", "key"]
+            .iter()
+            .any(|mark| name.contains(mark))
+}
+
+/// Lists the forms in which an answer may quote a value: whole, or only the token of `Bearer TOKEN` or `cookie=TOKEN`, and
+/// as PHP's JSON or a URL escapes it.
+fn quotable(value: &str) -> impl Iterator<Item = String> {
+    let tokens = value.split([' ', '=', ';']).skip(1);
+    tokens
+        .chain([value])
+        .filter(|form| form.len() >= MIN_HIDDEN_BYTES)
+        .flat_map(|form| {
+            let in_url = utf8_percent_encode(form, ESCAPED_IN_URLS).to_string();
+            [form.to_owned(), form.replace('/', "\\/"), in_url]
+        })
 }
 
 fn secret_value(bytes: &[u8]) -> Result<HeaderValue, String> {

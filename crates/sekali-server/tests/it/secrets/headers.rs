@@ -89,6 +89,23 @@ fn forwards_have_them_and_a_sender_can_neither_replace_nor_read_them() {
 }
 
 #[test]
+fn a_success_loses_only_credentials() {
+    let application =
+        Application::with_bodies(0, |_| (200, format!("12345678 {TOKEN} fake%2Bkey%3D")));
+    let headers = "Authorization = 'env:LOGIN', ApiKey = 'env:API', X-Account-Id = 'env:ACCOUNT'";
+    let forward = format!(
+        "mode = 'sync'\nforward = {{ {} }}",
+        target(&application, headers)
+    );
+    let server = start(&orders_with(&forward))
+        .env("ACCOUNT", "12345678")
+        .env("API", "fake+key=")
+        .serve();
+    let reply = hook("e-1", order("o-1", 1, "paid")).send(&server);
+    assert_eq!(reply.text(), "12345678 *** ***");
+}
+
+#[test]
 fn a_mistake_is_named_without_the_value() {
     let application = quoting_login();
     for (headers, problem) in [
@@ -112,4 +129,13 @@ fn a_mistake_is_named_without_the_value() {
             assert!(!printed.contains(TOKEN), "{printed}");
         }
     }
+}
+
+#[test]
+fn a_header_that_is_written_as_text_is_not_quoted() {
+    let config =
+        format!("[[destination]]\nid = 'shop'\nkind = 'app'\nheaders = 'Authorization: {TOKEN}'");
+    let printed = start(&config).fails(&["check"]);
+    assert_has(&printed, "expected a table");
+    assert!(!printed.contains(TOKEN), "{printed}");
 }
