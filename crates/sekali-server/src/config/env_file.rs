@@ -61,12 +61,21 @@ fn value(text: &str) -> Result<(String, &str), &'static str> {
     if value.contains(char::REPLACEMENT_CHARACTER) {
         return Err("is not UTF-8; save the file as UTF-8, not as ANSI");
     }
-    if !start.starts_with('\'') && (value.contains("${") || value.contains("$(")) {
+    if !start.starts_with('\'') && needs_expansion(&value) {
         return Err(
-            "has ${…} or $(…), which Sekali does not expand; write the value itself, in single quotes",
+            "has $NAME, ${…} or $(…), which Sekali does not expand; write the value itself, in single quotes",
         );
     }
     Ok((value, next))
+}
+
+/// A `$` within a password is meant as it is. `$OTHER` alone is not, and would be a secret that anyone can guess.
+fn needs_expansion(value: &str) -> bool {
+    let is_name = |name: &str| {
+        name.bytes()
+            .all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'_'))
+    };
+    value.contains("${") || value.contains("$(") || value.strip_prefix('$').is_some_and(is_name)
 }
 
 /// Reads up to the closing quote, which may be on a later line. Only double quotes have escapes.
@@ -135,6 +144,7 @@ mod tests {
             ("A=“one”", "typographic"),
             ("A=caf\u{fffd}", "UTF-8"),
             ("A=\"postgres://${HOST}/app\"", "expand"),
+            ("A=$OTHER_SECRET", "expand"),
         ] {
             assert!(
                 parse(text)["A"].as_ref().unwrap_err().contains(problem),
