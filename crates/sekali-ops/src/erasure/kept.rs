@@ -32,7 +32,8 @@ pub(super) async fn find_kept(
     let words = Words::new(ids.iter().flat_map(|(_, id)| parts(id)))?;
     let mut kept = store.read(ReadKept).await?;
     kept.retain(|request| {
-        let content = readings(&request.content).join("\n").to_ascii_lowercase();
+        let whole = [request.head.as_bytes(), &request.body].concat();
+        let content = readings(&whole).join("\n").to_ascii_lowercase();
         let found: HashSet<&str> = words
             .find(&content)
             .filter(|found| is_whole(&content, found))
@@ -43,7 +44,7 @@ pub(super) async fn find_kept(
         }) || selection
             .search
             .as_ref()
-            .is_some_and(|(text, matching)| matching.takes(&Hits::find(&request.content, text)))
+            .is_some_and(|(text, matching)| matching.takes(&Hits::find(&whole, text)))
     });
     Ok(kept.into_iter().map(|request| request.id).collect())
 }
@@ -51,8 +52,9 @@ pub(super) async fn find_kept(
 pub(super) struct KeptRequest {
     pub(super) id: i64,
     pub(super) source: String,
-    /// Its URL, headers and body.
-    pub(super) content: Vec<u8>,
+    /// Its URL and headers.
+    pub(super) head: String,
+    pub(super) body: Vec<u8>,
 }
 
 /// Reads all kept requests. Each source has only a few.
@@ -74,7 +76,8 @@ impl Transaction for ReadKept {
             Ok(KeptRequest {
                 id: row.get("id")?,
                 source: row.get("source")?,
-                content: [head.into_bytes(), row.get("body")?].concat(),
+                head,
+                body: row.get("body")?,
             })
         })
         .await

@@ -52,6 +52,19 @@ impl Hits {
         hits
     }
 
+    /// Replaces the words that are not in `shown`, the hits in the same content without its secrets.
+    pub(super) fn mask_all_but(&mut self, shown: &Self) {
+        for (words, shown) in [
+            (&mut self.whole, &shown.whole),
+            (&mut self.partial, &shown.partial),
+        ] {
+            if !words.is_subset(shown) {
+                words.retain(|word| shown.contains(word));
+                words.insert("***".to_owned());
+            }
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.whole.is_empty() && self.partial.is_empty()
     }
@@ -113,9 +126,12 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
     let mut word = hit.clone();
     if text.starts_with(is_inner) {
         // An apostrophe joins `o'neil`, but `neil's` is still about Neil.
-        let before = content[..hit.start].chars().rev();
-        word.start -=
-            reach(before.take_while(|character| is_inner(*character) || *character == '\''));
+        let joins = |character: &char| match character {
+            '\'' | '’' => true,
+            '&' => text.contains('@') && !text.contains('='),
+            other => is_inner(*other),
+        };
+        word.start -= reach(content[..hit.start].chars().rev().take_while(joins));
     }
     if text.ends_with(is_inner) {
         let after = content[hit.end..].chars();
@@ -282,6 +298,8 @@ mod tests {
             ("ann@a.test", "jo-ann@a.test"),
             ("ann@a.test", "_ann@a.test"),
             ("ann@a.test", "o'ann@a.test"),
+            ("ann@a.test", "o’ann@a.test"),
+            ("ann@a.test", "jo&ann@a.test"),
             ("ann@a.test", "zoëann@a.test"),
             ("ann@a.test", "ann@a.test.au"),
             ("@a.test", "ann@a.testing"),

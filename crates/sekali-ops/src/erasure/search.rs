@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::sources::source::hide_body_secret;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
 
@@ -111,9 +112,40 @@ pub struct FoundEntity {
     pub hits: Hits,
 }
 
+struct Query {
+    text: String,
+    secret_fields: Vec<String>,
+}
+
+impl Query {
+    /// Searches a body and the texts beside it. A hit is widened to its word, so `token=f` would spell out a secret.
+    fn find(&self, body: &[u8], beside: &str) -> Hits {
+        let find = |body: &[u8]| Hits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
+        let mut hits = find(body);
+        if !hits.is_empty() {
+            hits.mask_all_but(&find(&hide_body_secret(
+                body,
+                None,
+                self.secret_fields.iter(),
+            )));
+        }
+        hits
+    }
+}
+
 /// Reads all stored content, and finds what holds `text`. `progress` gets the number of rows so far.
-pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Result<Found> {
-    let text: Arc<str> = text.into();
+///
+/// No hit shows the value of one of the `secret_fields`, or of a preset's.
+pub async fn search(
+    store: &Store,
+    text: &str,
+    secret_fields: Vec<String>,
+    progress: impl Fn(usize),
+) -> Result<Found> {
+    let query = Arc::new(Query {
+        text: text.to_owned(),
+        secret_fields,
+    });
     let mut events = BTreeMap::<i64, Hits>::new();
     let mut damaged = BTreeSet::new();
     let mut rows = 0;
@@ -124,7 +156,7 @@ pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Resu
                 .read(SearchPage {
                     place,
                     after: from,
-                    text: text.clone(),
+                    query: query.clone(),
                 })
                 .await?;
             after = page.last().map(|row| row.id);
@@ -139,14 +171,14 @@ pub async fn search(store: &Store, text: &str, progress: impl Fn(usize)) -> Resu
     let mut found = store
         .read(Resolve {
             events,
-            text: text.clone(),
+            query: query.clone(),
         })
         .await?;
     found.damaged = damaged;
     let kept = store.read(ReadKept).await?;
     found.kept_requests = kept
         .iter()
-        .map(|request| (request.id, Hits::find(&request.content, &text)))
+        .map(|request| (request.id, query.find(&request.body, &request.head)))
         .filter(|(_, hits)| !hits.is_empty())
         .collect();
     Ok(found)
@@ -163,7 +195,7 @@ struct SearchedRow {
 struct SearchPage {
     place: &'static Place,
     after: i64,
-    text: Arc<str>,
+    query: Arc<Query>,
 }
 
 impl Transaction for SearchPage {
@@ -190,16 +222,16 @@ impl Transaction for SearchPage {
             };
             let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
             // The damage may have turned another person's address into this one.
-            let mut content = stored.and_then(StoredBody::intact).unwrap_or_default();
+            let body = stored.and_then(StoredBody::intact).unwrap_or_default();
+            let mut beside = Vec::new();
             for name in *texts {
-                content.push(b'\n');
-                content.extend(row.get::<Option<String>>(name)?.unwrap_or_default().bytes());
+                beside.extend(row.get::<Option<String>>(name)?);
             }
             Ok(SearchedRow {
                 id: row.get("row_id")?,
                 seq: row.get("event_seq")?,
                 is_damaged,
-                hits: Hits::find(&content, &self.text),
+                hits: self.query.find(&body, &beside.join("\n")),
             })
         })
         .await
@@ -210,7 +242,7 @@ impl Transaction for SearchPage {
 /// Finds the entities of events, and those whose id holds the text. An entity outlives its events.
 struct Resolve {
     events: BTreeMap<i64, Hits>,
-    text: Arc<str>,
+    query: Arc<Query>,
 }
 
 impl Transaction for Resolve {
@@ -226,7 +258,7 @@ impl Transaction for Resolve {
         let mut found = Found::default();
         conn.query(ENTITIES, &[], |row| {
             let id: String = row.get("entity_id")?;
-            let hits = Hits::find(id.as_bytes(), &self.text);
+            let hits = Hits::find(id.as_bytes(), &self.query.text);
             if !is_absent_or_masked(&id) && !hits.is_empty() {
                 found
                     .entities
@@ -248,5 +280,25 @@ impl Transaction for Resolve {
             }
         }
         Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hit_does_not_spell_out_a_secret() {
+        let query = Query {
+            text: "fak".to_owned(),
+            secret_fields: vec!["own".to_owned()],
+        };
+        for body in [
+            "name=fakhri&token=fake-secret",
+            r#"{"name": "fakhri", "own": "fake-secret"}"#,
+        ] {
+            let hits = query.find(body.as_bytes(), "");
+            assert_eq!(Vec::from_iter(hits.words()), ["***", "fakhri"]);
+        }
     }
 }

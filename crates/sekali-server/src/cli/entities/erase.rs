@@ -59,9 +59,10 @@ pub(crate) struct EraseArgs {
 impl EraseArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         // A source that is no longer configured can still hold a person's events.
-        let store = run::open_store(&self.config.load_for_source(None)?).await?;
+        let config = self.config.load_for_source(None)?;
+        let store = run::open_store(&config).await?;
         let found = match &self.matching {
-            Some(text) => search(&store, text).await?,
+            Some(text) => search(&config, &store, text).await?,
             None => Found::default(),
         };
         let selection = self.select(&store, &found).await?;

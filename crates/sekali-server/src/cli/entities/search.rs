@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::shell_quote;
 use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::config::Config;
 use crate::run;
 
 /// The most entities or events that a summary names.
@@ -39,8 +40,9 @@ pub(super) fn parse_text(text: &str) -> Result<String, &'static str> {
 
 impl Search {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let store = run::open_store(&self.config.load_for_source(None)?).await?;
-        let found = search(&store, &self.text).await?;
+        let config = self.config.load_for_source(None)?;
+        let store = run::open_store(&config).await?;
+        let found = search(&config, &store, &self.text).await?;
         if self.json {
             output::json(&found_json(&found))?;
         } else {
@@ -202,12 +204,16 @@ fn found_json(found: &Found) -> Value {
     })
 }
 
-pub(super) async fn search(store: &Store, text: &str) -> anyhow::Result<Found> {
+pub(super) async fn search(config: &Config, store: &Store, text: &str) -> anyhow::Result<Found> {
     // The text is what must not be stored.
     audit::actor()
         .record(store, "entities.search", "all sources")
         .await?;
-    let found = erasure::search(store, text, |rows| {
+    let secret_fields = config
+        .source
+        .iter()
+        .flat_map(|source| source.body_secrets());
+    let found = erasure::search(store, text, secret_fields.collect(), |rows| {
         output::progress(&format!("searched {rows} rows"))
     })
     .await;
