@@ -1,6 +1,7 @@
 //! Shopify's Events, whose deliveries differ only in their headers when a value returns.
 
 use sekali::Outcome::{self, Accepted, Duplicate, Replay};
+use sekali::store::{ImportKeys, ImportedKey};
 
 use crate::support::{Request, Rig, sources};
 
@@ -85,11 +86,24 @@ async fn a_former_id_makes_a_duplicate_of_a_retry_but_not_of_a_later_change() {
 }
 
 #[tokio::test]
-async fn the_replay_guard_still_refuses_another_topic_and_a_classic_body() {
+async fn an_imported_delivery_id_makes_a_duplicate() {
+    let rig = Rig::start(&shop("")).await;
+    let mut key = ImportedKey::default();
+    key.event_id = "delivery-1".to_owned();
+    let import = ImportKeys::new("shop", vec![key]);
+    rig.engine.store().write(import).await.unwrap();
+    assert_eq!(apply(&rig, change(&rig, 1, 20)).await, Duplicate);
+    assert_eq!(apply(&rig, change(&rig, 2, 20)).await, Accepted);
+}
+
+#[tokio::test]
+async fn the_replay_guard_still_refuses_another_topic_or_shop_and_a_classic_body() {
     let rig = Rig::start(&shop("")).await;
     assert_eq!(apply(&rig, change(&rig, 1, 20)).await, Accepted);
     let renamed = change(&rig, 2, 20).with("shopify-topic", "orders/paid");
     assert_eq!(apply(&rig, renamed).await, Replay);
+    let moved = change(&rig, 5, 20).with("shopify-shop-domain", "other.example.test");
+    assert_eq!(apply(&rig, moved).await, Replay);
     for (day, outcome) in [(3, Accepted), (4, Replay)] {
         let classic = delivery(&rig, day, r#"{"id":7}"#.to_owned())
             .with("x-shopify-topic", "refunds/create")

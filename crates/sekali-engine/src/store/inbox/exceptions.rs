@@ -30,6 +30,8 @@ pub(super) async fn restore_former_ids<'d>(
                 [id.to_owned(), variant_id(id, &delivery.event.payload_hash)].map(|id| (index, id)),
             );
         }
+        // An earlier handler knew it by this id, which `import-keys` has copied.
+        candidates.extend(delivery_id(delivery).map(|id| (index, id.to_owned())));
     }
     let keys: Vec<EventKey<'_>> = candidates
         .iter()
@@ -47,13 +49,23 @@ pub(super) async fn restore_former_ids<'d>(
         if let Some(known) = known.get(key)
             // The event may have been stored before a preset revision could determine its type.
             && [&delivery.event.event_type, "unknown"].contains(&&*known.event_type)
-            && !is_another_change(delivery, known)
+            && (delivery_id(delivery) == Some(id) || !is_another_change(delivery, known))
             && is_same_content(conn, delivery, known).await?
         {
             all.to_mut()[*index].event.event_id.clone_from(id);
         }
     }
     Ok(all)
+}
+
+/// Returns the second suffix of an id such as `HASH@Product@DELIVERY`.
+fn delivery_id(delivery: &Delivery) -> Option<&str> {
+    let mut rules = delivery.source.id_rules.iter();
+    if rules.any(|rule| rule.delivery_id.is_some()) {
+        delivery.event.event_id.splitn(3, '@').nth(2)
+    } else {
+        None
+    }
 }
 
 /// Returns whether a delivery only shares the body of an event that was stored without its delivery's id.
@@ -87,7 +99,8 @@ pub(super) async fn exempt_from_replay_guard(
     let own_type = &delivery.event.event_type;
     let covers = |rule: &MapRule, event_type: &str| {
         if rule.types.is_empty() {
-            event_type == own_type && has_value(delivery, rule)
+            // An imported key may have no type.
+            [own_type, "unknown"].contains(&event_type) && has_value(delivery, rule)
         } else {
             rule.types
                 .iter()
@@ -104,10 +117,12 @@ pub(super) async fn exempt_from_replay_guard(
     };
     let first = find_by_replay_key(conn, delivery)
         .await?
-        .filter(|(_, first_type)| covers(rule, first_type));
+        .filter(|first| covers(rule, &first.event_type))
+        // The tenant is not signed either. Such a body has ids that only one tenant can have.
+        .filter(|first| rule.delivery_id.is_none() || first.scope == delivery.event.scope);
     let replay_key = match (first, rule.repeats) {
         (None, _) => return Ok(None),
-        (Some((_, first_type)), Some(Repeats::AcrossTypes)) if first_type == *own_type => {
+        (Some(first), Some(Repeats::AcrossTypes)) if first.event_type == *own_type => {
             return Ok(None);
         }
         (_, Some(Repeats::AcrossTypes)) => Some(

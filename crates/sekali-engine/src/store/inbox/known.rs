@@ -192,7 +192,7 @@ async fn lease_for_retry(
 
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
     // If the conflicting event is gone, it was just pruned. The sender's retry will be accepted.
-    let (seq, _) = find_by_replay_key(conn, delivery)
+    let Original { seq, .. } = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
     // A replay has the body of its event.
@@ -312,17 +312,27 @@ pub(super) async fn find_known<'d>(
 }
 
 const FIND_BY_REPLAY_KEY: &str =
-    "select seq, event_type from webhook_inbox where source = ? and replay_key = ?";
+    "select seq, scope, event_type from webhook_inbox where source = ? and replay_key = ?";
 
-/// Returns the `seq` and type of the first event with these signed bytes.
+/// The first event with some signed bytes.
+pub(super) struct Original {
+    seq: i64,
+    pub(super) scope: String,
+    pub(super) event_type: String,
+}
+
 pub(super) async fn find_by_replay_key(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-) -> Result<Option<(i64, String)>> {
+) -> Result<Option<Original>> {
     let key = delivery.event.replay_key.as_ref().map(|key| &key[..]);
     let values = [Value::Text(&delivery.source.id), key.into()];
     conn.query_one(FIND_BY_REPLAY_KEY, &values, |row| {
-        Ok((row.get("seq")?, row.get("event_type")?))
+        Ok(Original {
+            seq: row.get("seq")?,
+            scope: row.get("scope")?,
+            event_type: row.get("event_type")?,
+        })
     })
     .await
     .step("find an event by its signed bytes")
