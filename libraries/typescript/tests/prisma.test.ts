@@ -55,6 +55,14 @@ const WAYS: Record<string, (tx: Extended, outer: PrismaClient) => unknown> = {
   "a list that is not awaited": (tx) => void addTwo(tx),
   "a list in a client's extension": (tx) => tx.addTwo(),
   "a list in a model's extension": (tx) => tx.entry.addTwo(),
+  "queries beside a list that fails": (tx) => {
+    const failing = tx.$transaction([add(tx), add(tx), add(tx), tx.entry.create({ data: { id: 1 } })]);
+    return Promise.allSettled([failing, add(tx).then(() => add(tx))]);
+  },
+  "a query in a hook of a list's query": (tx, outer) => {
+    const audited = outer.$extends({ query: { entry: { create: ({ args, query }) => add(tx).then(() => query(args)) } } });
+    return tx.$transaction([audited.entry.create({ data: {} })]);
+  },
   "a list after failed ones": async (tx) => {
     await expect(tx.$transaction([add(tx), tx.entry.create({ data: { id: 1 } })])).rejects.toMatchObject({ code: "P2002" });
     await expect(tx.$transaction([add(tx), Promise.resolve() as never])).rejects.toThrow("a list of Prisma's queries");
