@@ -58,16 +58,21 @@ impl KeptHeaders {
     }
 }
 
-/// Decodes stored headers.
+/// Decodes stored headers. Damaged ones count as none, so code that acts on an event calls [`decode`] first.
 pub fn read(text: &str) -> HeaderMap {
+    decode(text).unwrap_or_default()
+}
+
+/// Decodes stored headers. Returns `None` if they are damaged.
+pub fn decode(text: &str) -> Option<HeaderMap> {
     let Ok(serde_json::Value::Object(kept)) = serde_json::from_str(text) else {
-        return HeaderMap::new();
+        return text.is_empty().then(HeaderMap::new);
     };
     let pair = |(name, value): (&String, &serde_json::Value)| {
         let value = HeaderValue::from_str(value.as_str()?).ok()?;
         Some((name.parse::<HeaderName>().ok()?, value))
     };
-    kept.iter().filter_map(pair).collect()
+    Some(kept.iter().filter_map(pair).collect())
 }
 
 /// Returns whether a header or parameter with this name may carry a credential.

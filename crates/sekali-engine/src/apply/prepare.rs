@@ -175,10 +175,13 @@ fn prepare_for(
     if payload_hash(&body)[..] != event.payload_hash[..] {
         return fail(event, Reason::PayloadDamaged);
     }
+    let Some(headers) = headers::decode(&event.headers) else {
+        return fail(event, Reason::PayloadDamaged);
+    };
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
         return fail(event, Reason::AttemptsExhausted);
     }
-    let (headers, body) = (headers::read(&event.headers), Bytes::from(body));
+    let body = Bytes::from(body);
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {

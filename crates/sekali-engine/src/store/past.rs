@@ -7,6 +7,7 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::fingerprint::payload_hash;
+use sekali_model::headers;
 use sekali_model::reason::{Reason, Status};
 use serde::Deserialize;
 
@@ -72,6 +73,7 @@ pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedE
 fn is_damaged(event: &ClaimedEvent) -> bool {
     let body = event.body.as_deref();
     body.is_some_and(|body| event.payload_hash != payload_hash(body))
+        || headers::decode(&event.headers).is_none()
 }
 
 /// A stored event, read without a lease.

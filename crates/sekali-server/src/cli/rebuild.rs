@@ -9,7 +9,9 @@ use sekali_ops::display::format::parse_time;
 use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, SwapTables};
 
 use super::{ConfigArgs, DONE, audit, output};
+use crate::config::LogConfig;
 use crate::run;
+use crate::telemetry::start_logs;
 
 /// The maximum number of passes before the swap. One more pass after the swap picks up the remaining changes.
 const MAX_PASSES: usize = 5;
@@ -56,6 +58,11 @@ pub(crate) struct RebuildArgs {
 impl RebuildArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
+        // The workers' code sorts the events, and logs damaged records that it had to do without.
+        let _log = start_logs(&LogConfig {
+            level: Some("error".to_owned()),
+            ..LogConfig::default()
+        })?;
         let until = self.until;
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
         if self.dry_run || self.max_changes.is_some() {

@@ -1,9 +1,14 @@
 //! Stored data that is damaged is an error for whatever needs it, and stops nothing else.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use crate::erase::{PEOPLE, TABLES, event, send};
-use crate::support::{Connection, Kind, Server, TestStore, assert_has, eventually};
+use crate::forwarded::APPLICATION_SECRET;
+use crate::support::{
+    Application, Connection, Kind, Server, TestStore, assert_has, eventually, hook,
+};
 
 const JANE: &str = "jane@example.test";
 
@@ -104,6 +109,51 @@ fn an_undecodable_owner_fails_the_events_of_its_table() {
 }
 
 #[test]
+fn an_undecodable_order_stops_a_forward_before_the_call() {
+    let application = Application::start(Duration::ZERO);
+    let forward = format!(
+        "mode = 'sync'\nforward = {{ url = 'http://127.0.0.1:{}/', secret = 'env:APP_SECRET' }}",
+        application.port()
+    );
+    let store = TestStore::sqlite();
+    let server = store
+        .receiver(&PEOPLE.replace("keep_rejected = 5", &forward), TABLES)
+        .env("APP_SECRET", APPLICATION_SECRET)
+        .serve();
+    let first = hook("unused", event(JANE, 100, "New").to_string());
+    assert_eq!(first.to("people").send(&server).status, 204);
+    store.run("update webhook_entities set origins = '{'");
+    send(&server, &event(JANE, 200, "Old"));
+    store.wait_applied();
+    assert_eq!(application.asked().len(), 1);
+    assert_has(
+        &store.query("select error_message from webhook_inbox where seq = 2"),
+        "update webhook_entities",
+    );
+}
+
+#[test]
+fn no_replay_runs_an_event_whose_order_is_undecodable() {
+    let store = TestStore::sqlite();
+    let server = with_jane(&store, "");
+    store.run("update webhook_entities set origins = '{'; update people set name = 'Edited'");
+    let replay = |how: &str| {
+        let command = format!("events replay --source people --because test {how}");
+        server.start.succeeds(&Vec::from_iter(command.split(' ')));
+    };
+    replay("--to out");
+    eventually("it is skipped", || {
+        server.log().contains("replay.event_skipped")
+    });
+    replay("--force");
+    eventually("it is a dead letter", || {
+        store.query("select status_detail from webhook_inbox") == "order_undecodable"
+    });
+    assert_eq!(store.query("select count(*) from webhook_outbox"), "1");
+    assert_eq!(store.query("select name from people"), "Edited");
+}
+
+#[test]
 fn an_erasure_does_not_begin_with_origins_that_it_cannot_mask() {
     let store = TestStore::sqlite();
     let server = with_jane(&store, "");
@@ -181,6 +231,22 @@ fn every_reader_names_a_body_that_is_valid_but_altered() {
 }
 
 #[test]
+fn undecodable_headers_do_not_count_as_none() {
+    let store = TestStore::sqlite();
+    let server = with_jane(&store, "");
+    store.run(
+        "drop trigger webhook_payloads_append_only; update webhook_payloads set headers = '{'",
+    );
+    let sekali = &server.start;
+    assert_has(&sekali.fails(&["events", "export"]), "damaged");
+    assert_has(&sekali.succeeds(&["rebuild", "people"]), "keep old values");
+    sekali.succeeds(&["events", "replay", "#1", "--force"]);
+    eventually("a worker refuses it", || {
+        store.query("select status_reason from webhook_inbox") == "payload_damaged"
+    });
+}
+
+#[test]
 fn a_tie_with_a_damaged_body_is_logged() {
     let server = Server::start(
         "edition = 2\n[[source]]\nid = 'stripe'\npreset = 'stripe'\nsecrets = ['env:ORDERS_SECRET']\n\
@@ -216,7 +282,7 @@ fn a_tie_with_a_damaged_body_is_logged() {
 }
 
 #[test]
-fn a_replay_logs_a_damaged_attempt() {
+fn a_replay_and_a_rebuild_log_a_damaged_attempt() {
     let store = TestStore::sqlite();
     let server = with_jane(&store, "");
     store.run(
@@ -228,4 +294,11 @@ fn a_replay_logs_a_damaged_attempt() {
     eventually("it is logged", || {
         server.log().contains("event.attempt_damaged")
     });
+
+    let reset = format!("entities reset people {JANE} --scope a --yes");
+    server.start.succeeds(&Vec::from_iter(reset.split(' ')));
+    assert_has(
+        &server.start.succeeds(&["rebuild", "people"]),
+        "event.attempt_damaged",
+    );
 }

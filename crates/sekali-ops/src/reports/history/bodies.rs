@@ -79,9 +79,11 @@ impl Transaction for ReadEvents {
             .collect();
         let event = |(index, row)| {
             let (headers, body) = payloads.remove(&index).unwrap_or_default();
+            let headers = headers.unwrap_or_default();
             StoredEvent {
-                headers: headers.unwrap_or_default(),
-                body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged),
+                body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged)
+                    || sekali_model::headers::decode(&headers).is_none(),
+                headers,
                 body: body.and_then(StoredBody::intact),
                 row,
             }

@@ -113,7 +113,7 @@ impl EventScan<'_> {
                     if event.body_damaged {
                         damaged += 1;
                         output::note(&format!(
-                            "skipped {} (#{}): its stored body is damaged",
+                            "skipped {} (#{}): its stored body or its headers are damaged",
                             event.row.event_id, event.row.seq
                         ));
                     } else if matches_where(
