@@ -108,9 +108,14 @@ pub(super) fn outgoing(
             message.event_id, to.id
         )));
     }
-    let mut headers = headers::read(&message.headers);
+    let mut headers =
+        headers::decode(&message.headers).ok_or_else(|| permanent(Reason::PayloadDamaged))?;
     if message.is_transformed {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    } else if let Some(source) = sources.get(&message.source)
+        && let Some(problem) = source.mapping.stored_contradiction(&headers, &body)
+    {
+        return Err(Answer::refused(problem));
     }
     Ok(Message {
         id: message.id.clone(),

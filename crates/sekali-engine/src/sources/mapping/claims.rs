@@ -1,7 +1,10 @@
 //! Finds events whose unsigned fields contradict their signed ones.
 //!
-//! Admission makes such an event a dead letter. Workers ask again, because an old node may have stored or redriven it.
+//! Admission makes such an event a dead letter. Workers and the relay ask again, because an old node may have stored,
+//! redriven or applied it.
 
+use bytes::Bytes;
+use http::HeaderMap;
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::{Claim, FieldValues, ValueSource};
 
@@ -12,6 +15,14 @@ impl Mapping {
     pub(crate) fn contradiction(&self, lookup: &Lookup<'_>) -> Option<String> {
         let mut claims = self.rules.claims.iter();
         claims.find_map(|claim| contradiction(claim, lookup))
+    }
+
+    /// Does the same for a stored event. It parses the body only if the source has claims.
+    pub(crate) fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
+        if self.rules.claims.is_empty() {
+            return None;
+        }
+        self.look(headers, body, |lookup| self.contradiction(&lookup))
     }
 }
 

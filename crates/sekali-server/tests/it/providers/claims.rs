@@ -137,6 +137,25 @@ fn no_redrive_replay_or_rebuild_runs_it() {
 }
 
 #[test]
+fn a_message_that_an_old_node_queued_for_it_is_not_sent() {
+    let config = "effect = [{ kind = 'message', to = 'out' }]\n\
+        [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'";
+    let server = start(&[preset("midtrans")], config).serve();
+    let message = || server.column("select processing_status from webhook_outbox", &[]);
+    notify(&server, "o", "201", &status("pending", "accept"));
+    notify(&server, "o", "201", &status("settlement", "accept"));
+    eventually("the genuine one is sent", || message() == ["processed"]);
+
+    server.edit("update webhook_outbox set inbox_seq = 2, processing_status = 'failed', next_attempt_at = 1");
+    eventually("it is refused", || message() == ["dead_letter"]);
+    assert_has(
+        &server.column("select error_message from webhook_outbox", &[])[0],
+        "contradicts the signed /status_code",
+    );
+    assert!(!server.start.read("out.jsonl").contains("settlement"));
+}
+
+#[test]
 fn init_names_what_is_not_signed() {
     let init = |name: &str| Start::new("").succeeds(&["init", "--preset", name, "-"]);
     assert_has(
