@@ -36,6 +36,12 @@ const ON_POSTGRES: &str = "with t as (select * from pg_class where oid = to_regc
         from (select null::name as attname, coalesce(relacl, acldefault('r', relowner)) as acl from t
             union all select attname, attacl from t join pg_attribute on attrelid = t.oid where not attisdropped) acls,
             aclexplode(acls.acl) a
+    union all select 'withheld default privileges of ' || case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
+            concat_ws(' ', 'withheld', a.grantee, a.privilege_type)
+        from t join pg_default_acl d on d.defaclobjtype = 'r' and d.defaclnamespace in (0, t.relnamespace), aclexplode(d.defaclacl) a
+        where (a.grantee, a.privilege_type) not in
+            (select grantee, privilege_type from aclexplode(coalesce(t.relacl, acldefault('r', t.relowner))))
+    union all select 'replica identity', 'replica identity ' || relreplident::text from t where relreplident <> 'd'
     union all select 'row-level security', 'security' from t where relrowsecurity
     union all select 'forced row-level security', 'forced security' from t where relforcerowsecurity
     union all select 'policy ' || p.polname,

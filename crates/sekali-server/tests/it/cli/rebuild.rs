@@ -77,6 +77,25 @@ fn a_swap_waits_for_grants_and_row_level_security_on_postgres() {
 }
 
 #[test]
+fn a_swap_does_not_open_a_table_to_default_privileges_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    store.run("alter default privileges in schema public grant all on tables to pg_monitor");
+    let server = with_two_tables(&store);
+    let prepare = |table: &str| {
+        store.run(&format!(
+            "revoke all on {table} from pg_monitor; alter table {table} replica identity full"
+        ));
+    };
+    prepare("orders");
+    assert_has(
+        &server.start.fails(&SWAP),
+        ": replica identity, withheld default privileges of pg_monitor. ",
+    );
+    prepare("orders_new");
+    assert_has(&server.start.succeeds(&SWAP), "orders is the new table");
+}
+
+#[test]
 fn a_new_column_is_filled_from_old_events() {
     let mut server = Server::start(ORDERS);
     let send = |server: &Server, id: &str, version, status| {
