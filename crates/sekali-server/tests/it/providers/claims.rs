@@ -60,6 +60,10 @@ fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
         ),
         ("201", r#""latestTransactionStatus":"00""#.to_owned(), true),
         ("201", status("capture", "challenge"), false),
+        ("201", status("cancel", "accept"), true),
+        ("201", status("expire", "accept"), true),
+        ("200", status("cancel", "accept"), false),
+        ("202", status("deny", "accept"), false),
         ("407", status("expire", "accept"), false),
         ("200", status("settlement", "accept"), false),
     ];
@@ -78,7 +82,7 @@ fn only_a_status_that_the_signed_code_contradicts_is_a_dead_letter() {
     }
     assert_has(
         &server.start.fails(&["status"]),
-        "11 dead letters whose status contradicts the signature",
+        "13 dead letters whose status contradicts the signature",
     );
 }
 
