@@ -15,6 +15,8 @@ use percent_encoding::percent_decode_str;
 
 /// How far a hit is followed in each direction, in characters. The part of an address before its `@` is no longer.
 const MAX_REACH: usize = 64;
+/// How HTML writes the apostrophe of `o'neil@example.com`.
+const HTML_APOSTROPHES: [&str; 4] = ["&#39;", "&#039;", "&#x27;", "&apos;"];
 
 /// The addresses, ids and words in which a text was found, in lower case.
 #[derive(Clone, Debug, Default)]
@@ -52,7 +54,7 @@ impl Hits {
         hits
     }
 
-    /// Replaces the words that are not in `shown`, the hits in the same content without its secrets.
+    /// Replaces each word that `shown` lacks with `***`.
     pub(super) fn mask_all_but(&mut self, shown: &Self) {
         for (words, shown) in [
             (&mut self.whole, &shown.whole),
@@ -128,10 +130,19 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
         // An apostrophe joins `o'neil`, but `neil's` is still about Neil.
         let joins = |character: &char| match character {
             '\'' | '’' => true,
+            // It joins `jo&ann@a.test`, but separates the fields of `id=1&to=ann@a.test`.
             '&' => text.contains('@') && !text.contains('='),
             other => is_inner(*other),
         };
         word.start -= reach(content[..hit.start].chars().rev().take_while(joins));
+        let before_entity = HTML_APOSTROPHES
+            .iter()
+            .find_map(|entity| content[..word.start].strip_suffix(entity));
+        if let Some(before) = before_entity
+            && before.ends_with(is_letter)
+        {
+            word.start = before.len() - reach(before.chars().rev().take_while(joins));
+        }
     }
     if text.ends_with(is_inner) {
         let after = content[hit.end..].chars();
@@ -271,6 +282,7 @@ mod tests {
         for (text, content) in [
             ("ann@a.test", "Write to ann@a.test."),
             ("ann@a.test", "'ann@a.test's'"),
+            ("ann@a.test", "to &#39;ann@a.test&#39;"),
             ("ann@a.test", "joann@a.test,ann@a.test"),
             ("ann@a.test", r"Hello\nann@a.test\n"),
             ("ann@a.test", r"Hello\\nann@a.test"),
@@ -299,6 +311,7 @@ mod tests {
             ("ann@a.test", "_ann@a.test"),
             ("ann@a.test", "o'ann@a.test"),
             ("ann@a.test", "o’ann@a.test"),
+            ("ann@a.test", "o&#39;ann@a.test"),
             ("ann@a.test", "jo&ann@a.test"),
             ("ann@a.test", "zoëann@a.test"),
             ("ann@a.test", "ann@a.test.au"),
