@@ -36,7 +36,7 @@ const ON_POSTGRES: &str = "with t as (select * from pg_class where oid = to_regc
         from (select null::name as attname, coalesce(relacl, acldefault('r', relowner)) as acl from t
             union all select attname, attacl from t join pg_attribute on attrelid = t.oid where not attisdropped) acls,
             aclexplode(acls.acl) a
-    union all select 'withheld default privileges of ' || case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
+    union all select 'the revoke of default privileges from ' || case a.grantee when 0 then 'public' else a.grantee::regrole::text end,
             concat_ws(' ', 'withheld', a.grantee, a.privilege_type)
         from t join pg_default_acl d on d.defaclobjtype = 'r' and d.defaclnamespace in (0, t.relnamespace), aclexplode(d.defaclacl) a
         where (a.grantee, a.privilege_type) not in

@@ -58,7 +58,7 @@ pub(crate) struct RebuildArgs {
 impl RebuildArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        // The workers' code sorts the events, and logs damaged records that it had to do without.
+        // The engine reports a damaged record only in the log.
         let _log = start_logs(&LogConfig {
             level: Some("error".to_owned()),
             ..LogConfig::default()

@@ -81,7 +81,7 @@ impl FixedHeaders {
 
     /// Hides the values in an answer. Error pages quote them, and answers are logged, stored and passed to the sender.
     ///
-    /// A success is the application's data, which may well contain the value of `X-Account-Id`. It loses only credentials.
+    /// In a 2xx answer only credentials are hidden, because its data may rightly contain the value of `X-Account-Id`.
     fn hide_in(&self, mut answer: StoredAnswer) -> StoredAnswer {
         let mut secrets: Vec<String> = self
             .0

@@ -30,7 +30,7 @@ pub(super) async fn restore_former_ids<'d>(
                 [id.to_owned(), variant_id(id, &delivery.event.payload_hash)].map(|id| (index, id)),
             );
         }
-        // An earlier handler knew it by this id, which `import-keys` has copied.
+        // `import-keys` stores a delivery under the provider's own id.
         candidates.extend(delivery_id(delivery).map(|id| (index, id.to_owned())));
     }
     let keys: Vec<EventKey<'_>> = candidates
@@ -118,7 +118,7 @@ pub(super) async fn exempt_from_replay_guard(
     let first = find_by_replay_key(conn, delivery)
         .await?
         .filter(|first| covers(rule, &first.event_type))
-        // The tenant is not signed either. Such a body has ids that only one tenant can have.
+        // The tenant is not signed either. A body of Shopify's Events names one shop's resources, so no other shop repeats it.
         .filter(|first| rule.delivery_id.is_none() || first.scope == delivery.event.scope);
     let replay_key = match (first, rule.repeats) {
         (None, _) => return Ok(None),

@@ -89,7 +89,7 @@ fn a_swap_does_not_open_a_table_to_default_privileges_on_postgres() {
     prepare("orders");
     assert_has(
         &server.start.fails(&SWAP),
-        ": replica identity, withheld default privileges of pg_monitor. ",
+        ": replica identity, the revoke of default privileges from pg_monitor. ",
     );
     prepare("orders_new");
     assert_has(&server.start.succeeds(&SWAP), "orders is the new table");
