@@ -33,7 +33,7 @@ mod state;
 mod targets;
 mod watch;
 
-pub use attached::read_left_behind;
+pub use attached::{hand_over_sequences, read_left_behind};
 pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};

@@ -2,8 +2,8 @@
 
 use super::describe::query_catalogue;
 use super::quoted;
-use crate::Conn;
 use crate::error::DbError;
+use crate::{Conn, Value};
 
 /// A view, trigger, grant or the like.
 struct Attached {
@@ -57,6 +57,36 @@ const ON_MYSQL: &str = "select concat('trigger ', trigger_name) as label,
         concat_ws(' ', action_timing, event_manipulation, action_statement) as definition
     from information_schema.triggers
     where event_object_schema = coalesce(nullif(?, ''), database()) and event_object_table = ?";
+
+/// Builds a statement for each sequence that the first table owns and the second uses, where PostgreSQL allows the change.
+const SHARED_SEQUENCES: &str = "select format('alter sequence %s owned by %s.%I', s.oid::regclass, t.oid::regclass, a.attname) as sql
+    from pg_depend owned join pg_class s on owned.classid = 'pg_class'::regclass and s.oid = owned.objid and s.relkind = 'S'
+    join pg_depend used on used.classid = 'pg_attrdef'::regclass and used.refobjid = s.oid
+    join pg_attrdef d on d.oid = used.objid join pg_attribute a on (a.attrelid, a.attnum) = (d.adrelid, d.adnum)
+    join pg_class t on (t.oid, t.relowner, t.relnamespace) = (d.adrelid, s.relowner, s.relnamespace)
+    where owned.deptype = 'a' and owned.refobjid = to_regclass(?) and t.oid = to_regclass(?)";
+
+/// Gives `replacement` the sequences of `table` that it uses too, so that `table` can be dropped.
+///
+/// On PostgreSQL, `create table b (like a including all)` shares the sequence of a `serial` column.
+pub async fn hand_over_sequences(
+    conn: &mut Conn<'_>,
+    table: &str,
+    replacement: &str,
+) -> Result<(), DbError> {
+    if !matches!(conn, Conn::Postgres { .. }) {
+        return Ok(());
+    }
+    let names = [table, replacement].map(|name| quoted(name, '"'));
+    let names = names.each_ref().map(|name| Value::Text(name));
+    let statements: Vec<String> = conn
+        .query(SHARED_SEQUENCES, &names, |row| row.get("sql"))
+        .await?;
+    for statement in statements {
+        conn.change_tables(&statement).await?;
+    }
+    Ok(())
+}
 
 /// Names what is attached to `table`, unless `replacement` has an equivalent. It changes nothing, but needs a transaction that may write.
 pub async fn read_left_behind(

@@ -2,7 +2,8 @@
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
-    Conn, Transaction, Value, is_same_table, quoted, read_left_behind, read_referrers,
+    Conn, Transaction, Value, hand_over_sequences, is_same_table, quoted, read_left_behind,
+    read_referrers,
 };
 use sekali_model::event::EntityKey;
 
@@ -120,6 +121,9 @@ impl Transaction for SwapTables {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
         refuse_referrers(conn, table).await?;
+        hand_over_sequences(conn, table, fresh)
+            .await
+            .step(Self::STEP)?;
         let sql = match conn {
             // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {

@@ -96,6 +96,21 @@ fn a_swap_does_not_open_a_table_to_default_privileges_on_postgres() {
 }
 
 #[test]
+fn the_old_table_can_be_dropped_although_it_had_the_sequence_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let server = with_two_tables(&store);
+    store.run(
+        "alter table orders add number serial; drop table orders_new; create table orders_new (like orders including all)",
+    );
+    server.start.succeeds(&SWAP);
+    store.run("drop table orders_old; insert into orders (entity_id) values ('b')");
+    assert_eq!(
+        store.query("select count(distinct number) from orders"),
+        "2"
+    );
+}
+
+#[test]
 fn a_new_column_is_filled_from_old_events() {
     let mut server = Server::start(ORDERS);
     let send = |server: &Server, id: &str, version, status| {
