@@ -8,6 +8,8 @@
 //! A new set knows no event, so it would apply every retry again. It is refused if the key is set and there is any other set,
 //! or if another set was placed by the key. Installations that only differ in their own search paths are left alone.
 
+use sekali_model::warning::Warning;
+
 use crate::direct::DriverConnection;
 use crate::error::{Error, Result};
 use crate::{Database, DirectConnection, OtherTables, StoreSettings};
@@ -27,6 +29,15 @@ const MAX_NAME_LEN: usize = 63;
 /// The constraint on `webhook_schema` that marks a set as placed by the key. Every role can see it, and every dump keeps it.
 /// `grants-postgres.sql` looks for it too.
 const PLACED: &str = "placed_by_store_schema";
+
+/// Where a configuration finds Sekali's tables.
+#[derive(Default)]
+pub(crate) struct Location {
+    /// `None` if the role's own search path leads to them.
+    pub(crate) search_path: Option<SearchPath>,
+    /// Names other tables that could be taken for them.
+    pub(crate) warning: Option<Warning>,
+}
 
 impl DirectConnection {
     /// Finds Sekali's tables in all schemas. Returns `None` if the database is not PostgreSQL.

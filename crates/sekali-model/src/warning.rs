@@ -150,6 +150,8 @@ pub enum WarningCode {
     HiddenTable,
     /// The role may not write a column that a later release than its grants added.
     MissingColumnGrant,
+    /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has placed another.
+    SecondSet,
 }
 
 impl WarningCode {
@@ -202,7 +204,7 @@ impl WarningCode {
             | Self::HandlersOnOldRevision
             | Self::PrivateInId
             | Self::UnfinishedUpgrade => edition >= Edition::Second,
-            Self::HiddenTable | Self::MissingColumnGrant => false,
+            Self::HiddenTable | Self::MissingColumnGrant | Self::SecondSet => false,
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The search path with which a session finds Sekali's tables and the user's.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, Once};
 
 use sekali_model::warning::{Warning, WarningCode};
+use sqlx::Row as _;
+use sqlx::postgres::PgRow;
 
 use super::{identifier, literal};
 use crate::migrations;
@@ -20,6 +22,8 @@ pub(crate) struct SearchPath {
     pub(super) namesakes: Vec<String>,
     /// Whether a setting ends with the transaction, as it must behind a transaction pooler.
     pub(super) is_local: bool,
+    /// Logs the first namesake that appears after the survey.
+    pub(super) late_warning: Arc<Once>,
 }
 
 impl SearchPath {
@@ -28,18 +32,35 @@ impl SearchPath {
     }
 
     /// Warns if a name in the user's statements means another table than it does in the user's application.
-    pub(crate) fn warning(&self) -> Option<Warning> {
+    pub(super) fn warning(&self) -> Option<Warning> {
         let tables = match &self.namesakes[..] {
             [] => return None,
             [table] => table.clone(),
             [table, others @ ..] => format!("{table} and {} more", others.len()),
         };
+        Some(self.hiding(&tables))
+    }
+
+    /// Logs a warning if [`Self::own_first_if_hidden`] has returned one of these rows.
+    pub(crate) fn warn_if_hidden(&self, rows: &[PgRow]) {
+        if let Some(table) = rows
+            .iter()
+            .find_map(|row| row.try_get::<&str, _>("namesake").ok())
+        {
+            self.late_warning.call_once(|| {
+                let warning = self.hiding(&format!("a new table {table}"));
+                tracing::warn!(target: "sekali::db", event = "store.warning", "{warning}");
+            });
+        }
+    }
+
+    fn hiding(&self, tables: &str) -> Warning {
         let message = format!(
             "Sekali's tables in the schema {} hide {tables}; if your effects or their triggers use a hidden table or create a \
              table, name its schema there",
             self.namespace
         );
-        Some(Warning::new(WarningCode::HiddenTable, message))
+        Warning::new(WarningCode::HiddenTable, message)
     }
 
     /// Sets the path for a session that runs both Sekali's statements and the user's.
@@ -65,7 +86,8 @@ impl SearchPath {
         static NAMES: LazyLock<String> =
             LazyLock::new(|| Vec::from_iter(migrations::relations()).join(","));
         format!(
-            "{} from unnest('{{{}}}'::text[]) name where not pg_table_is_visible(to_regclass({} || '.' || name)) limit 1",
+            "{}, namesake from unnest('{{{}}}'::text[]) namesake \
+             where not pg_table_is_visible(to_regclass({} || '.' || namesake)) limit 1",
             self.own_first(),
             *NAMES,
             literal(&identifier(&self.namespace))

@@ -1,9 +1,12 @@
 //! Finds the sets of Sekali's tables in a database, and decides which one a configuration may use. It changes nothing.
 
+use std::sync::{Arc, Once};
+
+use sekali_model::warning::{Warning, WarningCode};
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
-use super::{KEY, PLACED, SearchPath, identifier};
+use super::{KEY, Location, PLACED, SearchPath, identifier};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{OtherTables, StoreSettings, migrations};
 
@@ -148,6 +151,30 @@ impl Survey {
         }
     }
 
+    /// Returns where a configuration with this key finds its set.
+    pub(crate) fn locate(&self, key: Option<&str>, is_pooled: bool) -> Location {
+        let search_path = key.map(|key| self.search_path(key, is_pooled));
+        let warning = match &search_path {
+            Some(path) => path.warning(),
+            None => self.stray_set_warning(),
+        };
+        Location {
+            search_path,
+            warning,
+        }
+    }
+
+    /// Warns a configuration without the key if its set stands beside a placed one. An older release creates such a set unasked.
+    fn stray_set_warning(&self) -> Option<Warning> {
+        let own = &self.set_for(None).filter(|set| !set.is_placed)?.name;
+        let placed = &self.sets().find(|set| set.is_placed)?.name;
+        let message = format!(
+            "this configuration uses Sekali's tables in the schema {own}, and would apply the events of those in {placed} again; \
+             set {KEY} to the schema that you mean"
+        );
+        Some(Warning::new(WarningCode::SecondSet, message))
+    }
+
     /// Returns the search path for a set in this namespace.
     pub(crate) fn search_path(&self, namespace: &str, is_local: bool) -> SearchPath {
         let mut users = Vec::from_iter(self.search_path.split(','));
@@ -168,6 +195,7 @@ impl Survey {
             users: users.join(",").trim().to_owned(),
             namesakes: namesakes.collect(),
             is_local,
+            late_warning: Arc::new(Once::new()),
         }
     }
 

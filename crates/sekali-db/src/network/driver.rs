@@ -9,7 +9,7 @@ use super::CommitMode;
 use super::durability::{Durability, ServerSettings};
 use crate::conn::{Conn, ConnectionState};
 use crate::error::{DbError, Result};
-use crate::namespace::SearchPath;
+use crate::namespace::{Location, SearchPath};
 use crate::statement_batch::SessionFunctions;
 use crate::{StatementBatch, StoreSettings};
 
@@ -119,13 +119,13 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         shared: &'c Self::Shared,
     ) -> Conn<'c>;
 
-    /// Returns the search path that the settings need, or fails if they miss Sekali's tables. Leaves nothing in the session.
+    /// Finds Sekali's tables, or fails if the settings miss them. Leaves nothing in the session.
     fn locate_tables(
         _db: &mut Self::Connection,
         _session: &Session,
         _settings: &StoreSettings,
-    ) -> impl Future<Output = Result<Option<SearchPath>>> + Send {
-        std::future::ready(Ok(None))
+    ) -> impl Future<Output = Result<Location>> + Send {
+        std::future::ready(Ok(Location::default()))
     }
 
     /// Reads the version of the schema, if there is one. Leaves nothing in the session.

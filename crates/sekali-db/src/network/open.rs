@@ -78,15 +78,15 @@ impl<DB: Driver> NetworkStore<DB> {
             .check(&server)
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
         warnings.extend(normal.durability.warnings(&server));
-        let mut search_path = DB::locate_tables(&mut db, &normal, settings).await?;
+        let mut location = DB::locate_tables(&mut db, &normal, settings).await?;
         let namespace = settings.postgres_schema.as_deref();
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
         if migrate::is_needed::<DB>(&mut db, namespace, settings.schema).await? || is_move {
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
-            search_path = DB::locate_tables(&mut db, &normal, settings).await?;
+            location = DB::locate_tables(&mut db, &normal, settings).await?;
         }
-        if let Some(path) = search_path.map(Arc::new) {
-            warnings.extend(path.warning());
+        warnings.extend(location.warning);
+        if let Some(path) = location.search_path.map(Arc::new) {
             admission.search_path = Some(path.clone());
             normal.search_path = Some(path);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sqlx::postgres::{PgConnectOptions, PgSslMode};
+use sqlx::postgres::{PgConnectOptions, PgRow, PgSslMode};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
 
 use super::driver::{Driver, Session};
@@ -10,7 +10,7 @@ use super::durability::{self, ServerSettings};
 use super::{CommitMode, migrate, pooler, tls};
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
-use crate::namespace::{SearchPath, Survey};
+use crate::namespace::{Location, Survey};
 use crate::statement_batch::SessionFunctions;
 use crate::{StatementBatch, StoreSettings};
 
@@ -70,7 +70,7 @@ impl Driver for Postgres {
                 "set default_transaction_isolation = 'read committed'; {}",
                 settings(session)
             );
-            db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+            set_up(db, session, sql).await?;
         }
         let rows = db.fetch_all(durability::POSTGRES).await?;
         rows.iter()
@@ -113,20 +113,14 @@ impl Driver for Postgres {
         };
         match mode {
             CommitMode::Atomic | CommitMode::Plain => {
-                let begun = db
-                    .fetch_all(sqlx::raw_sql(AssertSqlSafe(format!(
-                        "{begin}; {TRANSACTION_ID_AND_TIME}"
-                    ))))
-                    .await?;
+                let begun =
+                    set_up(db, session, format!("{begin}; {TRANSACTION_ID_AND_TIME}")).await?;
                 begun
                     .last()
                     .ok_or(sqlx::Error::RowNotFound)?
                     .try_get("now_ms")
             }
-            CommitMode::Autocommit => db
-                .execute(sqlx::raw_sql(AssertSqlSafe(begin)))
-                .await
-                .map(|_| None),
+            CommitMode::Autocommit => set_up(db, session, begin).await.map(|_| None),
         }
     }
 
@@ -163,11 +157,11 @@ impl Driver for Postgres {
         db: &mut PgConnection,
         session: &Session,
         settings: &StoreSettings,
-    ) -> Result<Option<SearchPath>> {
+    ) -> Result<Location> {
         let survey = Survey::read(db).await?;
         survey.check(settings)?;
         let key = settings.postgres_schema.as_deref();
-        Ok(key.map(|key| survey.search_path(key, session.is_pooled)))
+        Ok(survey.locate(key, session.is_pooled))
     }
 
     async fn schema_version(
@@ -190,6 +184,15 @@ impl Driver for Postgres {
         // Starting up, shutting down, or too many connections.
         matches!(code, "57P03" | "57P01" | "57P02" | "53300")
     }
+}
+
+/// Runs the statements that begin a session or a transaction, which also look for namesakes of Sekali's tables.
+async fn set_up(db: &mut PgConnection, session: &Session, sql: String) -> sqlx::Result<Vec<PgRow>> {
+    let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+    if let Some(path) = &session.search_path {
+        path.warn_if_hidden(&rows);
+    }
+    Ok(rows)
 }
 
 /// Returns the statements that apply Sekali's settings. Behind a transaction pooler they only last for the transaction.

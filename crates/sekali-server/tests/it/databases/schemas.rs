@@ -144,6 +144,12 @@ fn a_second_set_does_not_take_over_a_node_on_postgres() {
     let running = node(store, OWN).serve();
     assert_applies(store, &running, "first");
     node(store, "").succeeds(&["migrate", "--second-set"]);
+    assert_has(
+        &node(store, "").fails(&["check", "--strict=all"]),
+        "second_set",
+    );
+    let explicit = node(store, "schema = 'public'").succeeds(&["check"]);
+    assert!(!explicit.contains("second_set"), "{explicit}");
     assert_eq!(send(&running, "first"), 200);
     assert_applies(store, &running, "second");
     drop(running);
@@ -328,4 +334,7 @@ fn a_namesake_that_appears_later_gets_none_of_its_statements_on_postgres() {
         store.query("select count(*) from sekali.webhook_attempts"),
         "2"
     );
+    eventually("it is logged", || {
+        server.log().contains("hide a new table webhook_attempts")
+    });
 }
