@@ -54,6 +54,8 @@ pub(crate) struct Relay {
     destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
     /// The destinations at which a dead letter blocks its entity's later messages.
     blocking: Arc<HashSet<Arc<str>>>,
+    /// The sources whose events can contradict their signatures.
+    with_claims: Arc<HashSet<Arc<str>>>,
 }
 
 /// A destination with its limits and health.
@@ -107,6 +109,11 @@ impl Relay {
         sources: Sources,
         destinations: Vec<Destination>,
     ) -> Self {
+        let with_claims = sources
+            .iter()
+            .filter(|source| source.mapping.has_claims())
+            .map(|source| source.id.clone())
+            .collect();
         let blocking = destinations
             .iter()
             .filter(|destination| destination.blocks_on_dead)
@@ -129,6 +136,7 @@ impl Relay {
             sources: Arc::new(sources),
             destinations: Arc::new(destinations.into_iter().map(state).collect()),
             blocking: Arc::new(blocking),
+            with_claims: Arc::new(with_claims),
         }
     }
 
@@ -199,13 +207,18 @@ impl Relay {
         while tasks.join_next().await.is_some() {}
     }
 
+    fn read_messages(&self, taken: Leases) -> ReadMessages {
+        ReadMessages {
+            taken,
+            blocking: self.blocking.clone(),
+            with_claims: self.with_claims.clone(),
+        }
+    }
+
     /// Reads a job's messages, and starts a task for each destination.
     async fn read_and_start(&self, job: Job, tasks: &mut JoinSet<()>) {
         let (taken, mut holding) = (Mutex::new(job.taken), job.holding);
-        let read = |taken| ReadMessages {
-            taken,
-            blocking: self.blocking.clone(),
-        };
+        let read = |taken| self.read_messages(taken);
         let (messages, is_whole) = match self.claims.read(&taken, read).await {
             Ok(seen) => (by_destination(seen.held), seen.unseen.is_empty()),
             Err(error) => {

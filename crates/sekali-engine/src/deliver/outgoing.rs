@@ -110,12 +110,19 @@ pub(super) fn outgoing(
     }
     let mut headers =
         headers::decode(&message.headers).ok_or_else(|| permanent(Reason::PayloadDamaged))?;
-    if message.is_transformed {
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    } else if let Some(source) = sources.get(&message.source)
-        && let Some(problem) = source.mapping.stored_contradiction(&headers, &body)
+    let signed = if message.is_transformed {
+        &message.original
+    } else {
+        &message.body
+    };
+    if let Some(signed) = signed
+        && let Some(source) = sources.get(&message.source)
+        && let Some(problem) = source.mapping.stored_contradiction(&headers, signed)
     {
         return Err(Answer::refused(problem));
+    }
+    if message.is_transformed {
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
     Ok(Message {
         id: message.id.clone(),

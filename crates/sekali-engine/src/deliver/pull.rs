@@ -23,7 +23,7 @@ use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Message};
 use crate::store::{
     ExtendLease, LeaseToPuller, LeasedMessage, Leases, MessageToLease, PausedDestinations,
-    ReadAttemptStatus, ReadMessages, SettleMessages, SettledMessage,
+    ReadAttemptStatus, SettleMessages, SettledMessage,
 };
 
 /// The parameters of a fetch.
@@ -163,14 +163,11 @@ impl Pull {
     pub async fn answer(&self, destination: &str, lease: &str, answer: Answer) -> Result<()> {
         let claims = &self.queue(destination)?.claims;
         let lease: PullLease = lease.parse()?;
-        let read = ReadMessages {
-            taken: Leases {
-                token: lease.token,
-                scheduled: vec![lease.seq],
-                ..Leases::default()
-            },
-            blocking: self.relay.blocking.clone(),
-        };
+        let read = self.relay.read_messages(Leases {
+            token: lease.token,
+            scheduled: vec![lease.seq],
+            ..Leases::default()
+        });
         let mut seen = claims.store.read(read).await?;
         let belongs_here = |message: &LeasedMessage| message.destination == destination;
         let Some(message) = seen.held.pop().filter(belongs_here) else {
@@ -244,10 +241,7 @@ impl Pull {
     ) -> Result<Vec<PulledMessage>> {
         let state = self.state(destination)?;
         let taken = Mutex::new(taken);
-        let read = |taken| ReadMessages {
-            taken,
-            blocking: self.relay.blocking.clone(),
-        };
+        let read = |taken| self.relay.read_messages(taken);
         let seen = claims.read(&taken, read).await?;
         let (chains, mut done) = chains(seen.held, state.destination.blocks_on_dead);
         let mut ready = Vec::new();

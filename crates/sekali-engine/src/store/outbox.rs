@@ -128,6 +128,7 @@ impl WrittenMessages<'_> {
             ),
             is_damaged: false,
             is_transformed: message.body.is_some(),
+            original: None,
             placed: message.placed.cloned(),
             waits_since: None,
             before: None,
@@ -279,6 +280,8 @@ pub(crate) struct LeasedMessage {
     pub(crate) is_damaged: bool,
     /// Whether `body` is the result of a transform.
     pub(crate) is_transformed: bool,
+    /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
+    pub(crate) original: Option<Bytes>,
     /// Set if it was made for an application's handlers.
     pub(crate) placed: Option<Placed>,
     /// Since when a handler has asked it to wait, in milliseconds UTC.
@@ -301,7 +304,12 @@ pub(crate) struct ReadMessages {
     pub(crate) taken: Leases,
     /// The destinations at which a dead letter blocks later messages.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
+    /// The sources whose events can contradict their signatures.
+    pub(crate) with_claims: Arc<HashSet<Arc<str>>>,
 }
+
+const ORIGINAL: &str = "select p.body, p.encoding, p.raw_bytes \
+    from webhook_outbox o join webhook_payloads p on p.seq = o.inbox_seq where o.seq = ?";
 
 static HELD: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
@@ -346,6 +354,13 @@ impl Transaction for ReadMessages {
             }
         };
         let mut seen = read_leased(conn, &self.taken, &HELD, read).await?;
+        for message in &mut seen.held {
+            if message.is_transformed && self.with_claims.contains(&*message.source) {
+                let seq = [message.seq.into()];
+                let body = conn.query_one(ORIGINAL, &seq, StoredBody::read_bytes);
+                message.original = body.await.step(Self::STEP)?.flatten().map(Bytes::from);
+            }
+        }
         let ordered: Vec<(usize, i64)> = seen
             .held
             .iter()
@@ -416,6 +431,7 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
         body,
         is_damaged,
         is_transformed: row.get("is_transformed")?,
+        original: None,
         placed: placed(row)?,
         waits_since: row.get("waits_since")?,
         before: None,

@@ -90,6 +90,12 @@ struct Pass<'b> {
 impl Pass<'_> {
     async fn entity(&mut self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<()> {
         let events = self.history.entity(conn, &mut self.ledger, key).await?;
+        for seq in &events.contradicted {
+            self.built
+                .report
+                .contradicted
+                .add(|| format!("#{seq} ({})", key.entity_id));
+        }
         let mut rows = BTreeMap::new();
         for writes in events
             .events

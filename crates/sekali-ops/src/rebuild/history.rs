@@ -33,6 +33,8 @@ pub(super) struct EntityEvents {
     pub(super) events: Vec<Known>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
+    /// Those that an earlier release applied although they contradict their signatures.
+    pub(super) contradicted: Vec<i64>,
 }
 
 /// Where an event stands among those that were stored under one entity.
@@ -121,7 +123,16 @@ impl<'j> History<'j> {
                     },
                 );
                 let epoch = origins.epoch.filter(|_| reset_at.is_none());
-                let known = self.read(conn, ledger, (source, key), event, epoch).await?;
+                let writes =
+                    TableEvent::read(conn, ledger, source, event.seq, &self.job.table).await?;
+                if event.status == Some(Status::Processed)
+                    && writes.as_ref().is_some_and(|writes| writes.is_contradicted)
+                {
+                    found.contradicted.push(event.seq);
+                }
+                let known = self
+                    .classify(conn, writes, (source, key), event, epoch)
+                    .await?;
                 if known.is_none()
                     && event.status == Some(Status::Processed)
                     && !found.has_unmatched
@@ -206,45 +217,45 @@ impl<'j> History<'j> {
             .is_some_and(|known| known.as_ref().is_none_or(|known| known.writes.is_some()))
     }
 
-    async fn read(
+    /// Decides how an event counts, given what it writes today. Returns `None` if it does not concern the table.
+    async fn classify(
         &self,
         conn: &mut Conn<'_>,
-        ledger: &mut Ledger<'_>,
+        writes: Option<TableEvent>,
         (source, key): (&Arc<Source>, &EntityKey),
         event: &EventSummary,
         epoch: Option<i64>,
     ) -> Result<Option<Known>> {
         let table = &self.job.table;
-        let (origin, writes) =
-            match TableEvent::read(conn, ledger, source, event.seq, table).await? {
-                Some(writes) if writes.is_unusable => (writes.origin, None),
-                Some(writes)
-                    if writes.rows.is_empty()
-                        && writes.opaque.is_empty()
-                        && writes.lists.is_empty() =>
-                {
-                    return Ok(None);
-                }
-                Some(writes) => (writes.origin.clone(), Some(Arc::new(writes))),
-                None if source
-                    .effects_for(&event.event_type)
-                    .any(|effect| effect.is_handler() || may_write(effect, table)) =>
-                {
-                    (origin_at(conn, key, &event.position, epoch).await?, None)
-                }
-                // Its body is gone, so the origins have to say whether it wrote a row.
-                None => {
-                    let origin = Arc::new(origin_at(conn, key, &event.position, epoch).await?);
-                    return Ok(self
-                        .wrote_table(conn, source, event)
-                        .await?
-                        .then_some(Known {
-                            origin,
-                            writes: None,
-                            has_run: true,
-                        }));
-                }
-            };
+        let (origin, writes) = match writes {
+            Some(writes) if writes.is_unusable => (writes.origin, None),
+            Some(writes)
+                if writes.rows.is_empty()
+                    && writes.opaque.is_empty()
+                    && writes.lists.is_empty() =>
+            {
+                return Ok(None);
+            }
+            Some(writes) => (writes.origin.clone(), Some(Arc::new(writes))),
+            None if source
+                .effects_for(&event.event_type)
+                .any(|effect| effect.is_handler() || may_write(effect, table)) =>
+            {
+                (origin_at(conn, key, &event.position, epoch).await?, None)
+            }
+            // Its body is gone, so the origins have to say whether it wrote a row.
+            None => {
+                let origin = Arc::new(origin_at(conn, key, &event.position, epoch).await?);
+                return Ok(self
+                    .wrote_table(conn, source, event)
+                    .await?
+                    .then_some(Known {
+                        origin,
+                        writes: None,
+                        has_run: true,
+                    }));
+            }
+        };
         let origin = Arc::new(Origin {
             position: event.position.clone(),
             epoch,

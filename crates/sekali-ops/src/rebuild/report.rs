@@ -6,8 +6,8 @@ use sekali_model::private::HIDDEN;
 
 /// How many examples are kept of each kind of change.
 const MAX_EXAMPLES: usize = 3;
-/// How many refused rows are named.
-const MAX_REFUSED: usize = 100;
+/// How many refused rows and contradicted events are named.
+const MAX_NAMED: usize = 100;
 /// Longer values are cut in examples.
 const MAX_VALUE_CHARS: usize = 60;
 
@@ -15,7 +15,9 @@ const MAX_VALUE_CHARS: usize = 60;
 #[derive(Clone, Debug)]
 pub struct Report {
     /// The rows that the database refuses, each with the reason.
-    pub refused: Tally<MAX_REFUSED>,
+    pub refused: Tally<MAX_NAMED>,
+    /// The applied events that contradict their signatures, each with its entity.
+    pub contradicted: Tally<MAX_NAMED>,
     /// The rows that a dry run would create.
     pub created: Tally<MAX_EXAMPLES>,
     /// The rows that it would delete.
@@ -32,6 +34,7 @@ impl Default for Report {
     fn default() -> Self {
         Self {
             refused: Tally::default(),
+            contradicted: Tally::default(),
             created: Tally::default(),
             deleted: Tally::default(),
             changed: 0,
@@ -103,6 +106,7 @@ impl Report {
 
     pub(super) fn merge(&mut self, other: Self) {
         self.refused.merge(other.refused);
+        self.contradicted.merge(other.contradicted);
         self.created.merge(other.created);
         self.deleted.merge(other.deleted);
         self.changed += other.changed;

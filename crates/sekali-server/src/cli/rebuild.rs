@@ -5,6 +5,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::{Database, ReadTable, Store};
 use sekali_engine::sources::source::Sources;
+use sekali_ops::display::format::counted;
 use sekali_ops::display::format::parse_time;
 use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, SwapTables};
 
@@ -120,6 +121,7 @@ impl RebuildArgs {
         let report = rebuild.report();
         print_changes(&self.table, &report);
         if self.dry_run {
+            warn_of_contradictions(&report);
             self.report_gaps(&rebuild, rebuilt)?;
             output::line("nothing was changed");
             fail_if_refused(&report)?;
@@ -170,6 +172,7 @@ impl RebuildArgs {
         };
         audit::record(store, "table.rebuild", &subject).await;
         let mut all = with_progress(rebuild).await?;
+        warn_of_contradictions(&rebuild.report());
         fail_if_refused(&rebuild.report())?;
         if let (copied @ 1.., None) = (rebuild.copied_rows(), &self.until) {
             output::note(&format!(
@@ -314,6 +317,18 @@ fn print_changes(table: &str, report: &Report) {
                 .iter()
                 .for_each(|example| output::line(&format!("    {example}")));
         }
+    }
+}
+
+fn warn_of_contradictions(report: &Report) {
+    let events = &report.contradicted;
+    if events.count > 0 {
+        output::note(&format!(
+            "warning: an earlier release applied {} whose status contradicts the signature and may be forged: {}. What no genuine \
+             event overwrites stays in the table; ask the provider, and correct those rows",
+            counted(events.count, "event"),
+            events.examples.join(", ")
+        ));
     }
 }
 

@@ -12,7 +12,7 @@ use sekali_model::order::states::Report;
 use sekali_model::private::Private;
 
 use crate::apply::order::{Ledger, ListId, Target, origin_of, parents_in, targets};
-use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::prepare::{Exclusion, Prepared, prepare_stored};
 use crate::sources::effect::{
     Effect, Plan, PlannedStatements, RowEffect, RowId, TableWrite, WrittenTable, table_identity,
 };
@@ -34,6 +34,8 @@ pub struct TableEvent {
     pub lists: Vec<ListId>,
     /// Whether it lacks a value that one of the table's effects needs.
     pub is_unusable: bool,
+    /// Whether it contradicts its signature, and so writes nothing.
+    pub is_contradicted: bool,
     is_timed: bool,
 }
 
@@ -100,6 +102,7 @@ impl TableEvent {
             opaque: Vec::new(),
             lists: Vec::new(),
             is_unusable: false,
+            is_contradicted: matches!(prepared.excluded, Some(Exclusion::Contradiction(_))),
             is_timed: prepared.is_timed(),
         };
         let targets = targets(conn, &prepared, ledger.sources.tables()).await?;

@@ -11,6 +11,11 @@ use sekali_verify::{Claim, FieldValues, ValueSource};
 use super::{Lookup, Mapping};
 
 impl Mapping {
+    /// Returns whether an event can contradict its signature.
+    pub(crate) fn has_claims(&self) -> bool {
+        !self.rules.claims.is_empty()
+    }
+
     /// Names the fields of an event that contradict each other, if any do. It quotes none of the event's values.
     pub(crate) fn contradiction(&self, lookup: &Lookup<'_>) -> Option<String> {
         let mut claims = self.rules.claims.iter();
@@ -19,7 +24,7 @@ impl Mapping {
 
     /// Does the same for a stored event. It parses the body only if the source has claims.
     pub(crate) fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
-        if self.rules.claims.is_empty() {
+        if !self.has_claims() {
             return None;
         }
         self.look(headers, body, |lookup| self.contradiction(&lookup))

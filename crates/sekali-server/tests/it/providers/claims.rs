@@ -116,7 +116,10 @@ fn no_redrive_replay_or_rebuild_runs_it() {
 
     // An old node takes it for genuine.
     server.edit("update webhook_inbox set processing_status = 'processed', status_reason = null, attempts = 1, next_attempt_at = null where seq = 2");
-    commands.succeeds(&["rebuild", "orders"]);
+    assert_has(
+        &commands.succeeds(&["rebuild", "orders"]),
+        "may be forged: #2 (o)",
+    );
     commands.succeeds(&[
         "events",
         "replay",
@@ -142,9 +145,16 @@ fn no_redrive_replay_or_rebuild_runs_it() {
 
 #[test]
 fn a_message_that_an_old_node_queued_for_it_is_not_sent() {
-    let config = "effect = [{ kind = 'message', to = 'out' }]\n\
-        [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'";
-    let server = start(&[preset("midtrans")], config).serve();
+    assert_message_is_refused("");
+    assert_message_is_refused("transform = '{ order_id }'");
+}
+
+fn assert_message_is_refused(transform: &str) {
+    let config = format!(
+        "[[source.effect]]\nkind = 'message'\nto = 'out'\n{transform}\n\
+        [[destination]]\nid = 'out'\nkind = 'file'\npath = 'out.jsonl'"
+    );
+    let server = start(&[preset("midtrans")], &config).serve();
     let message = || server.column("select processing_status from webhook_outbox", &[]);
     notify(&server, "o", "201", &status("pending", "accept"));
     notify(&server, "o", "201", &status("settlement", "accept"));
