@@ -224,7 +224,9 @@ impl Worker {
             }
         }
         let is_forwarded = |prepared: &Prepared| {
-            prepared.source.forward.is_some() || prepared.event.stored_answer.is_some()
+            prepared.source.forward.is_some()
+                || prepared.event.stored_answer.is_some()
+                || prepared.event.has_damaged_answer
         };
         let (forwarded, others) = usable.into_iter().partition(is_forwarded);
         // Events without a forward go first, so that they do not wait for another source's application.

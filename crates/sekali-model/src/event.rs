@@ -305,6 +305,8 @@ pub struct ClaimedEvent {
     /// The application's final refusal, if it was stored while the event's effects were still to run.
     #[doc(hidden)]
     pub early_refusal: Option<StoredAnswer>,
+    /// Whether an answer is stored that cannot be decoded.
+    pub has_damaged_answer: bool,
 }
 
 impl ClaimedEvent {
@@ -343,6 +345,7 @@ impl ClaimedEvent {
             private: Private::default(),
             stored_answer: None,
             early_refusal: None,
+            has_damaged_answer: false,
         }
     }
 

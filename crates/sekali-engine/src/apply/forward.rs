@@ -11,6 +11,7 @@ use http::HeaderMap;
 use sekali_db::Transaction as _;
 use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
+use sekali_model::reason::Reason;
 
 use super::prepare::Prepared;
 use super::worker::Worker;
@@ -91,6 +92,10 @@ impl Worker {
     }
 
     async fn forward(&self, mut prepared: Prepared) -> Result<Prepared, (ClaimedEvent, Failure)> {
+        if prepared.event.has_damaged_answer {
+            let failure = damaged_answer(prepared.event.seq);
+            return Err((prepared.event, failure));
+        }
         let source = prepared.source.clone();
         match &prepared.event.stored_answer {
             Some(answer) if answer.is_success() => {
@@ -168,5 +173,18 @@ impl Worker {
             judge(answer, &forward.final_answers, self.clock.now_ms())?,
             None,
         ))
+    }
+}
+
+/// Only the stored answer says whether the application has accepted an event, and whether its effects have run.
+fn damaged_answer(seq: i64) -> Failure {
+    Failure {
+        reason: Reason::PayloadDamaged,
+        message: format!(
+            "the stored answer is damaged; restore it from a backup. To call the application and run the effects again, run \
+             `update webhook_inbox set response = null where seq = {seq}` and redrive"
+        ),
+        is_permanent: true,
+        retry_after: None,
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Rows, Select, Update};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::event::{Answered, StoredAnswer};
 use sekali_model::reason::{Reason, Status};
 
@@ -44,6 +44,28 @@ pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
     BulkWrite::update(&DELIVERY, rows)
 }
 
+/// Reads the column `response` for a sender. A damaged answer is logged, and the sender gets Sekali's own.
+pub(super) fn read_answer(row: &NamedRow<'_>, seq: i64) -> Result<Option<StoredAnswer>, DbError> {
+    let Some(bytes) = row.get::<Option<Vec<u8>>>("response")? else {
+        return Ok(None);
+    };
+    let answer = StoredAnswer::from_bytes(&bytes);
+    if answer.is_none() && is_damaged(&bytes) {
+        tracing::error!(
+            target: "sekali::store",
+            event = "event.answer_damaged",
+            seq,
+            "a stored answer is damaged, so a duplicate does not get it; restore it from a backup"
+        );
+    }
+    Ok(answer)
+}
+
+/// Returns whether the bytes are in neither of the forms of a stored answer.
+pub(super) fn is_damaged(bytes: &[u8]) -> bool {
+    StoredAnswer::from_bytes(bytes).is_none() && StoredAnswer::from_early_bytes(bytes).is_none()
+}
+
 static ANSWERS: Select = Select::new(
     "processing_status, status_reason, response",
     "webhook_inbox",
@@ -68,10 +90,7 @@ impl Transaction for ReadAnswers {
                     .get::<Option<Status>>("processing_status")?
                     .unwrap_or(Status::Processing),
                 reason: row.get("status_reason")?,
-                answer: row
-                    .get::<Option<Vec<u8>>>("response")?
-                    .as_deref()
-                    .and_then(StoredAnswer::from_bytes),
+                answer: read_answer(row, self.seqs[index])?,
             };
             Ok((self.seqs[index], answered))
         });

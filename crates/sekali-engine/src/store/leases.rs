@@ -18,8 +18,8 @@ use sekali_model::reason::Status;
 
 use super::chunks::ChunkRemainder;
 use super::claim::WORKER_TIMEOUT;
-use super::markers;
 use super::payloads::StoredBody;
+use super::{answers, markers};
 
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
@@ -397,5 +397,6 @@ fn claimed(
         private: Private::default(),
         stored_answer: response.as_deref().and_then(StoredAnswer::from_bytes),
         early_refusal: response.as_deref().and_then(StoredAnswer::from_early_bytes),
+        has_damaged_answer: response.as_deref().is_some_and(answers::is_damaged),
     })
 }

@@ -108,20 +108,48 @@ fn an_undecodable_owner_fails_the_events_of_its_table() {
     a_late_event_fails_until_the_repair(&TestStore::sqlite(), damage, "people", "dead_letter");
 }
 
-#[test]
-fn an_undecodable_order_stops_a_forward_before_the_call() {
-    let application = Application::start(Duration::ZERO);
+/// Starts a server that has forwarded Jane's newest event.
+fn with_jane_forwarded(store: &TestStore, application: &Application) -> Server {
     let forward = format!(
         "mode = 'sync'\nforward = {{ url = 'http://127.0.0.1:{}/', secret = 'env:APP_SECRET' }}",
         application.port()
     );
-    let store = TestStore::sqlite();
     let server = store
         .receiver(&PEOPLE.replace("keep_rejected = 5", &forward), TABLES)
         .env("APP_SECRET", APPLICATION_SECRET)
         .serve();
     let first = hook("unused", event(JANE, 100, "New").to_string());
     assert_eq!(first.to("people").send(&server).status, 204);
+    server
+}
+
+#[test]
+fn an_undecodable_answer_does_not_count_as_none() {
+    let application = Application::start(Duration::ZERO);
+    let store = TestStore::sqlite();
+    let server = with_jane_forwarded(&store, &application);
+    store.run("update webhook_inbox set response = substr(response, 2)");
+    send(&server, &event(JANE, 100, "New"));
+    eventually("the duplicate logs it", || {
+        server.log().contains("event.answer_damaged")
+    });
+
+    store.run("update webhook_inbox set processing_status = 'failed', next_attempt_at = 1");
+    eventually("a worker refuses it", || {
+        store.query("select status_reason from webhook_inbox") == "payload_damaged"
+    });
+    assert_eq!(application.asked().len(), 1);
+    let error = store.query("select error_message from webhook_inbox");
+    store.run(error.split('`').nth(1).unwrap());
+    server.start.succeeds(&["events", "redrive", "#1"]);
+    eventually("it is forwarded again", || application.asked().len() == 2);
+}
+
+#[test]
+fn an_undecodable_order_stops_a_forward_before_the_call() {
+    let application = Application::start(Duration::ZERO);
+    let store = TestStore::sqlite();
+    let server = with_jane_forwarded(&store, &application);
     store.run("update webhook_entities set origins = '{'");
     send(&server, &event(JANE, 200, "Old"));
     store.wait_applied();
@@ -239,6 +267,10 @@ fn undecodable_headers_do_not_count_as_none() {
     );
     let sekali = &server.start;
     assert_has(&sekali.fails(&["events", "export"]), "damaged");
+    assert_has(
+        &sekali.succeeds(&["events", "show", "#1"]),
+        "headers are damaged",
+    );
     assert_has(&sekali.succeeds(&["rebuild", "people"]), "keep old values");
     sekali.succeeds(&["events", "replay", "#1", "--force"]);
     eventually("a worker refuses it", || {

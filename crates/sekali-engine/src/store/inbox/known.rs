@@ -13,6 +13,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::erased::is_erased;
 use super::{EventKey, request_lease, request_token};
+use crate::store::answers::read_answer;
 use crate::store::payloads::StoredBody;
 use crate::store::variants::store_variant;
 use crate::store::{markers, read_state};
@@ -298,10 +299,7 @@ pub(super) async fn find_known<'d>(
                     status: row.get("processing_status")?,
                     reason: row.get("status_reason")?,
                     next_attempt_at: row.get("next_attempt_at")?,
-                    answer: row
-                        .get::<Option<Vec<u8>>>("response")?
-                        .as_deref()
-                        .and_then(StoredAnswer::from_bytes),
+                    answer: read_answer(row, row.get("seq")?)?,
                 }),
             };
             Ok((keys[index], known))

@@ -115,6 +115,13 @@ fn print_details(history: &EventHistory) {
     {
         output::line(&format!("  {name:<11} {}", value.trim()));
     }
+    if let Some(stored) = &history.headers
+        && sekali_model::headers::decode(stored).is_none()
+    {
+        output::line(
+            "  The stored headers are damaged. Restore them from a backup, or erase the event.",
+        );
+    }
 }
 
 fn print_deliveries(history: &EventHistory) {
