@@ -13,6 +13,8 @@ part_of() {
     # Each fills an inbox for a minute or more.
     *_in_a_full_inbox) part=soak ;;
     *under_kills*on_mysql* | *under_kills*in_p*) part=soak ;;
+    # These start the binary hundreds of times, for code that all presets share.
+    it::providers::startup::secrets_*_for_every_preset | it::storm::itself::each_preset_*) part=soak ;;
 
     *on_mysql*) part=mysql ;;
     *on_mariadb*) part=mariadb ;;

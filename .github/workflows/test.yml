@@ -24,7 +24,7 @@ jobs:
           - libraries
           - poolers brokers browser
           - packages docs scripts
-          - released
+          - released builds
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
