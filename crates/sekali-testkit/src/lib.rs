@@ -22,11 +22,13 @@ pub mod python;
 pub mod rabbitmq;
 pub mod redis;
 mod server;
+mod session;
 pub mod sqs;
 
 pub use ports::free_port;
 pub use process::{Process, signal};
 pub use server::Server;
+pub use session::Session;
 
 /// Declares that the test uses a package.
 ///

@@ -99,6 +99,11 @@ impl MySql {
         )
     }
 
+    /// Returns the administrator's command-line client for a database.
+    pub fn client(&self, database: &str) -> Command {
+        root_client(&self.process().folder().join("sock"), database)
+    }
+
     /// Runs statements in a database and returns their output, with tabs between columns.
     ///
     /// # Panics
@@ -142,18 +147,23 @@ pub fn client_of(url: &str) -> Command {
 }
 
 fn client(socket: &Path, database: &str, sql: &str) -> std::process::Output {
+    root_client(socket, database)
+        .args(["-e", sql])
+        .output()
+        .unwrap()
+}
+
+fn root_client(socket: &Path, database: &str) -> Command {
     let mut command = plain_client();
     command.arg("-uroot");
     command.arg(format!("--socket={}", socket.display()));
+    command.args((!database.is_empty()).then_some(database));
     command
-        .args(["-e", sql])
-        .args((!database.is_empty()).then_some(database));
-    command.output().unwrap()
 }
 
 /// Returns a client that prints only values. It uses no TLS, whose set-up would take most of its time.
 fn plain_client() -> Command {
     let mut command = Command::new(crate::program("mariadb", "mariadb-server", &[]));
-    command.args(["--no-defaults", "--skip-ssl", "-N", "-B"]);
+    command.args(["--no-defaults", "--skip-ssl", "--unbuffered", "-N", "-B"]);
     command
 }

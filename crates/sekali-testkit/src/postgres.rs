@@ -9,10 +9,7 @@ use tempfile::TempDir;
 use crate::process::{Process, as_user, copy_of, folder};
 use crate::server::{Server, database_name};
 
-mod session;
 mod standby;
-
-pub use session::Session;
 
 const USER: &str = "postgres";
 

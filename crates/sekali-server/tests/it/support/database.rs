@@ -10,8 +10,8 @@ use std::sync::Mutex;
 
 use sekali_testkit::galera::Galera;
 use sekali_testkit::mysql::{self, Flavor, MySql};
-use sekali_testkit::postgres::Postgres;
-use sekali_testkit::program;
+use sekali_testkit::postgres::{self, Postgres};
+use sekali_testkit::{Session, program};
 
 /// The kinds of servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +50,8 @@ pub(crate) struct Database {
     server: Running,
     /// Whether a later test may have the server.
     is_borrowed: bool,
+    /// The connection of the last count, with which tests wait. Any other statement ends it.
+    counting: Session,
 }
 
 /// The servers that tests have returned.
@@ -125,6 +127,7 @@ impl Database {
             settings: settings.to_vec(),
             server,
             is_borrowed: false,
+            counting: Session::default(),
         }
     }
 
@@ -282,10 +285,21 @@ impl Database {
 
     /// Runs a query that yields one number.
     pub(crate) fn count(&self, sql: &str) -> i64 {
-        self.sql(sql).trim().parse().expect("a number")
+        let counted = match &self.server {
+            // PostgreSQL's statistics have what a session read only once it has ended.
+            _ if !sql.starts_with("select count(") => None,
+            Running::Postgres(server) => self
+                .counting
+                .query(|| postgres::client_of(&server.url(NAME)), sql),
+            Running::MySql(server) => self.counting.query(|| server.client(NAME), sql),
+            Running::Cluster(_) | Running::Down(_) | Running::Between => None,
+        };
+        let text = counted.unwrap_or_else(|| self.sql(sql));
+        text.trim().parse().expect("a number")
     }
 
     fn run(&self, name: &str, sql: &str) -> String {
+        self.counting.close();
         match &self.server {
             Running::Postgres(server) => server.sql(name, sql),
             Running::MySql(server) => server.sql(name, sql),

@@ -1,8 +1,8 @@
 //! A database on a server that all tests share. It is quick to make, but a test may not stop its server.
 
-use std::sync::Mutex;
+use std::process::Command;
 
-use sekali_testkit::{mysql, postgres};
+use sekali_testkit::{Session, mysql, postgres};
 use tempfile::TempDir;
 
 use super::{Kind, Start, eventually};
@@ -21,6 +21,8 @@ macro_rules! on_each_store {
 }
 pub(crate) use on_each_store;
 
+const READ_ONLY: &str = "begin read only;";
+
 /// An empty database.
 pub(crate) struct TestStore {
     /// `None` for SQLite.
@@ -28,8 +30,8 @@ pub(crate) struct TestStore {
     pub(crate) url: String,
     /// The lines of `[store]` with which a receiver reaches it.
     pub(crate) settings: String,
-    /// The connection of the last `select` on PostgreSQL.
-    session: Mutex<Option<postgres::Session>>,
+    /// The connection of the last read.
+    session: Session,
     _folder: Option<TempDir>,
 }
 
@@ -41,7 +43,7 @@ impl TestStore {
             kind: None,
             settings: format!("url = {url:?}"),
             url,
-            session: Mutex::default(),
+            session: Session::default(),
             _folder: Some(folder),
         }
     }
@@ -55,7 +57,7 @@ impl TestStore {
             kind: Some(kind),
             settings: format!("url = {url:?}\nallow_unsafe_durability = true"),
             url,
-            session: Mutex::default(),
+            session: Session::default(),
             _folder: None,
         }
     }
@@ -84,8 +86,9 @@ impl TestStore {
     pub(crate) fn query(&self, sql: &str) -> String {
         let text = match self.kind {
             None => self.query_file(sql).unwrap(),
-            Some(Kind::Postgres) => self.query_postgres(sql),
-            Some(Kind::MySql(_)) => mysql::query(&self.url, sql)
+            Some(Kind::Postgres) => self.query_server(postgres::client_of, sql),
+            Some(Kind::MySql(_)) => self
+                .query_server(mysql::client_of, sql)
                 .replace('\t', "|")
                 .replace("NULL", ""),
         };
@@ -96,25 +99,27 @@ impl TestStore {
     pub(crate) fn wait_applied(&self) {
         let pending = "select count(*) from webhook_inbox where processing_status in ('received', 'processing', 'failed')";
         // `init` gives the tables a schema of their own.
-        let path = match self.kind {
-            Some(Kind::Postgres) => "set search_path = public, sekali;",
-            Some(Kind::MySql(_)) | None => "",
+        let pending = match self.kind {
+            Some(Kind::Postgres) => {
+                format!("{READ_ONLY} set local search_path = public, sekali; {pending}; commit")
+            }
+            Some(Kind::MySql(_)) | None => pending.to_owned(),
         };
-        let pending = format!("{path}{pending}");
         eventually("nothing is pending", || self.query(&pending) == "0");
     }
 
-    /// Selects share a connection. Any other statement ends it, since it may change what a new session starts with.
-    fn query_postgres(&self, sql: &str) -> String {
-        let kept = self.session.lock().unwrap().take();
-        if sql.starts_with("select ") {
-            let mut session = kept.unwrap_or_else(|| postgres::Session::open(&self.url));
-            if let Some(answer) = session.query(sql) {
-                *self.session.lock().unwrap() = Some(session);
-                return answer;
-            }
+    /// Reads share a connection. Any other statement ends it, since it may change what a new session starts with.
+    fn query_server(&self, client_of: fn(&str) -> Command, sql: &str) -> String {
+        if (sql.starts_with("select ") || sql.starts_with(READ_ONLY))
+            && let Some(answer) = self.session.query(|| client_of(&self.url), sql)
+        {
+            return answer;
         }
-        postgres::query(&self.url, sql)
+        self.session.close();
+        match self.kind {
+            Some(Kind::Postgres) => postgres::query(&self.url, sql),
+            _ => mysql::query(&self.url, sql),
+        }
     }
 
     fn file(&self) -> rusqlite::Connection {
