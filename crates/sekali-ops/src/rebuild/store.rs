@@ -121,9 +121,6 @@ impl Transaction for SwapTables {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let Self { table, fresh, old } = self;
         refuse_referrers(conn, table).await?;
-        hand_over_sequences(conn, table, fresh)
-            .await
-            .step(Self::STEP)?;
         let sql = match conn {
             // A single statement, because MySQL commits each rename statement separately.
             Conn::MySql { .. } => {
@@ -140,6 +137,8 @@ impl Transaction for SwapTables {
                 )
             }
         };
-        conn.change_tables(&sql).await.step(Self::STEP)
+        conn.change_tables(&sql).await.step(Self::STEP)?;
+        // An insert also locks the table before its sequence. The other order could deadlock.
+        hand_over_sequences(conn, old, table).await.step(Self::STEP)
     }
 }
