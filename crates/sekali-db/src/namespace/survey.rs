@@ -164,13 +164,13 @@ impl Survey {
         }
     }
 
-    /// Warns a configuration without the key if its set stands beside a placed one. An older release creates such a set unasked.
+    /// Warns if `store.schema` is missing, but was used to create another set. An older release creates a second set unasked.
     fn stray_set_warning(&self) -> Option<Warning> {
         let own = &self.set_for(None).filter(|set| !set.is_placed)?.name;
         let placed = &self.sets().find(|set| set.is_placed)?.name;
         let message = format!(
-            "this configuration uses Sekali's tables in the schema {own}, and would apply the events of those in {placed} again; \
-             set {KEY} to the schema that you mean"
+            "Sekali's tables exist in the schemas {own} and {placed}. This configuration uses {own}, so it would not recognise \
+             a retry of an event in {placed}; set {KEY} to the schema that you mean"
         );
         Some(Warning::new(WarningCode::SecondSet, message))
     }

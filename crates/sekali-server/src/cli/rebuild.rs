@@ -324,8 +324,8 @@ fn warn_of_contradictions(report: &Report) {
     let events = &report.contradicted;
     if events.count > 0 {
         output::note(&format!(
-            "warning: an earlier release applied {} whose status contradicts the signature and may be forged: {}. What no genuine \
-             event overwrites stays in the table; ask the provider, and correct those rows",
+            "warning: an earlier release applied {} whose status contradicts the signature and may be forged: {}. Forged values \
+             stay unless a genuine event replaces them; ask the provider, and correct those rows",
             counted(events.count, "event"),
             events.examples.join(", ")
         ));
