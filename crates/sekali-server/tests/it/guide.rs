@@ -240,7 +240,18 @@ fn handlers_in_django() {
 #[test]
 #[ignore = "./soak storms runs it"]
 fn handlers_in_django_pass_a_whole_storm() {
-    let text = handlers_walkthrough().replace(" --only duplicates", "");
+    const CHECKOUT: &str = r#"
+```sh
+sekali storm http://127.0.0.1:8686/hooks/stripe --source stripe --database sqlite:db.sqlite3 --scenario checkout \
+  --check "select credits from billing_customer" --destroy db.sqlite3 \
+  --reset "delete from billing_customer; insert into billing_customer values (1, 'cus_Example1', 0)"
+```
+
+```text
+ok    calm        the events leave credits = 100
+```
+"#;
+    let text = handlers_walkthrough().replace(" --only duplicates", "") + CHECKOUT;
     with_python("127.0.0.1:8000").play(&text);
 }
 
