@@ -4,6 +4,8 @@
 //! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
 //! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
 //!
+//! A released scenario never changes, because users' expected files hold its values. Put a fuller story into a new one.
+//!
 //! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
 
 use std::collections::{BTreeMap, HashMap};
@@ -89,6 +91,7 @@ pub(in crate::cli) struct Scenario {
     pub(in crate::cli) name: String,
     pub(in crate::cli) about: String,
     /// The objects for whose tables `init` suggests it.
+    #[serde(default)]
     pub(super) tests: Vec<String>,
     pub(super) event: Vec<ScenarioEvent>,
 }

@@ -168,11 +168,17 @@ fn what_init_writes_passes_every_scenario() {
                 .unwrap();
         let scenarios = described[0]["scenarios"].as_array().unwrap();
         assert!(!scenarios.is_empty());
-        // `onboarding::payments` plays the others.
+        // `onboarding::payments` plays the first three, and the next test the others.
         let is_own = |scenario: &&serde_json::Value| {
-            !["two-attempts", "two-payments", "refund"]
-                .iter()
-                .any(|name| scenario["name"] == *name)
+            ![
+                "two-attempts",
+                "two-payments",
+                "refund",
+                "billing",
+                "resubscribe",
+            ]
+            .iter()
+            .any(|name| scenario["name"] == *name)
         };
         for scenario in scenarios.iter().filter(is_own) {
             assert_has(
@@ -181,6 +187,33 @@ fn what_init_writes_passes_every_scenario() {
             );
         }
     });
+}
+
+#[test]
+fn stripes_full_stories_end_with_their_subscriptions_in_any_order() {
+    let start = empty_folder();
+    let suggested = init_and_test(&start, &["--preset", "stripe", "--table", "subscriptions"]);
+    let command = suggested.strip_suffix(" subscription").unwrap();
+    for (scenario, expected) in [
+        ("billing", &["sub_Example1 active"][..]),
+        (
+            "resubscribe",
+            &["sub_Example1 canceled", "sub_Example2 active"],
+        ),
+    ] {
+        let more = [scenario, "--shuffles", "10", "--json"];
+        let words: Vec<&str> = command.split(' ').chain(more).collect();
+        let report = Ended::of(&start, &words).expect(0, &[]).json();
+        let rows = report["rows"]["subscriptions"].as_array().unwrap().iter();
+        let found: Vec<String> = rows
+            .map(|row| {
+                ["id", "status"]
+                    .map(|name| row[name].as_str().unwrap())
+                    .join(" ")
+            })
+            .collect();
+        assert_eq!(found, expected, "{scenario}");
+    }
 }
 
 #[test]
