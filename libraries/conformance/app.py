@@ -6,12 +6,13 @@ import sqlite3
 import time
 from contextlib import suppress
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
-from sekali_app import Reject, Wait
+from sekali_app import Reject, Wait, outside
 
 STACK, PORT, URL = os.environ["STACK"], int(os.environ["PORT"]), urlsplit(os.environ["DATABASE_URL"])
-SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once"}
+SETTINGS = {"secret": os.environ["SEKALI_APP_SECRET"], "once_table": "webhook_once", "strict": Path("strict").exists()}
 LOGIN = {"host": URL.hostname, "port": URL.port, "user": URL.username, "password": URL.password or ""}
 IS_ASYNC = STACK == "sqlalchemy-async"
 
@@ -21,7 +22,7 @@ def django_stack():
     import pymysql
     from django.conf import settings
     from django.core.management import call_command
-    from django.db import connection
+    from django.db import connection, connections, transaction
     from django.urls import path
 
     from sekali_app.django import Handlers
@@ -33,7 +34,7 @@ def django_stack():
     database["NAME"] = URL.path if engine == "sqlite3" else URL.path[1:]
     settings.configure(
         ALLOWED_HOSTS=["*"],
-        DATABASES={"default": database},
+        DATABASES={"default": database, "second": dict(database)},
         INSTALLED_APPS=["sekali_app.django"],
         MIDDLEWARE=["django.middleware.csrf.CsrfViewMiddleware"],
         ROOT_URLCONF=__name__,
@@ -46,17 +47,30 @@ def django_stack():
     def sql(text):
         with connection.cursor() as cursor:
             cursor.execute(text)
-            return cursor.rowcount
+            return cursor.fetchone()[0] if cursor.description else cursor.rowcount
+
+    def beside(text):
+        with connections["second"].cursor() as cursor:
+            cursor.execute(text)
+
+    def undo(function):
+        with transaction.atomic():
+            function()
+            transaction.set_rollback(True)
 
     def serve():
         call_command("migrate", verbosity=0)
         call_command("runserver", f"127.0.0.1:{PORT}", use_reloader=False, skip_checks=True)
 
-    return webhooks, sql, serve
+    return webhooks, SimpleNamespace(sql=sql, beside=beside, undo=undo, serve=serve)
 
 
 def sqlalchemy_url(drivers):
     return f"{drivers[URL.scheme]}://{URL.netloc or '/'}{URL.path}"
+
+
+def value_of(result):
+    return result.scalar() if result.returns_rows else result.rowcount
 
 
 def sqlalchemy_stack():
@@ -67,12 +81,25 @@ def sqlalchemy_stack():
     from sekali_app.sqlalchemy import Handlers, add_tables
 
     url = sqlalchemy_url({"sqlite": "sqlite", "postgres": "postgresql+pg8000", "mysql": "mysql+pymysql"})
-    engine, metadata = sa.create_engine(url), sa.MetaData()
+    engine, second, metadata = sa.create_engine(url), sa.create_engine(url), sa.MetaData()
     add_tables(metadata)
     metadata.create_all(engine)
     webhooks, app = Handlers(sessions=sessionmaker(engine), **SETTINGS), Flask(__name__)
     app.post("/sekali")(lambda: webhooks.wsgi)
-    return webhooks, lambda text, session: session.execute(sa.text(text)).rowcount, lambda: app.run(port=PORT)
+
+    def sql(text, session):
+        return value_of(session.execute(sa.text(text)))
+
+    def beside(text):
+        with second.begin() as connection:
+            connection.execute(sa.text(text))
+
+    def undo(function, session):
+        savepoint = session.begin_nested()
+        function()
+        savepoint.rollback()
+
+    return webhooks, SimpleNamespace(sql=sql, beside=beside, undo=undo, serve=lambda: app.run(port=PORT))
 
 
 def fastapi_server(webhooks):
@@ -92,15 +119,25 @@ def async_stack():
 
     url = sqlalchemy_url({"sqlite": "sqlite+aiosqlite", "postgres": "postgresql+asyncpg", "mysql": "mysql+aiomysql"})
     webhooks = AsyncHandlers(sessions=async_sessionmaker(create_async_engine(url)), **SETTINGS)
+    second = create_async_engine(url)
 
     async def sql(text, session):
-        return (await session.execute(sa.text(text))).rowcount
+        return value_of(await session.execute(sa.text(text)))
+
+    async def beside(text):
+        async with second.begin() as connection:
+            await connection.execute(sa.text(text))
+
+    async def undo(function, session):
+        savepoint = await session.begin_nested()
+        function()
+        await savepoint.rollback()
 
     async def serve():
         await webhooks.migrate()
         await fastapi_server(webhooks).serve()
 
-    return webhooks, sql, lambda: asyncio.run(serve())
+    return webhooks, SimpleNamespace(sql=sql, beside=beside, undo=undo, serve=lambda: asyncio.run(serve()))
 
 
 def dbapi_stack():
@@ -117,15 +154,20 @@ def dbapi_stack():
 
     def sql(text, cursor):
         cursor.execute(text)
-        return cursor.rowcount
+        return cursor.fetchone()[0] if cursor.description else cursor.rowcount
+
+    def undo(function, cursor):
+        cursor.execute("savepoint undone")
+        function()
+        cursor.execute("rollback to savepoint undone")
 
     webhooks = Handlers(connect=connect, **SETTINGS)
     webhooks.migrate()
-    return webhooks, sql, fastapi_server(webhooks).run
+    return webhooks, SimpleNamespace(sql=sql, beside=lambda text: None, undo=undo, serve=fastapi_server(webhooks).run)
 
 
 stacks = {"django": django_stack, "sqlalchemy": sqlalchemy_stack, "sqlalchemy-async": async_stack, "dbapi": dbapi_stack}
-webhooks, run_sql, serve = stacks[STACK]()
+webhooks, stack = stacks[STACK]()
 
 
 def in_stack(function):
@@ -141,10 +183,18 @@ def in_stack(function):
     return function if IS_ASYNC else run
 
 
-async def sql(text, rest):
+async def result_of(value):
+    return await value if IS_ASYNC else value
+
+
+def transaction_in(rest):
     """`rest` is what a handler gets after the event: the transaction, if the stack has one, and what was prepared."""
-    count = run_sql(text, *rest[:-1])
-    return await count if IS_ASYNC else count
+    return () if STACK == "django" else rest[:1]
+
+
+async def sql(text, rest):
+    """Returns the first value that the statement has read, or the number of rows that it has changed."""
+    return await result_of(stack.sql(text, *transaction_in(rest)))
 
 
 async def pause(point, event):
@@ -195,6 +245,7 @@ async def credit(event, *rest):
 @in_stack
 async def keep(event, *rest):
     await sql(f"update states set state = '{event.payload['state']}' where id = '{event.entity}'", rest)
+    call_mail(event, "mails")
     await pause("inside", event)
 
 
@@ -212,9 +263,59 @@ async def notify(event):
         file.write(f"{event.id}\n")
 
 
+@in_stack
+async def save(event, *rest):
+    then, write_beside = event.payload.get("then"), f"insert into ledger values ('beside {event.id}')"
+    amount = await sql(f"select amount from balances where id = '{event.entity}'", rest)
+    await pause("inside", event)
+    await sql(f"update balances set amount = {amount + event.payload['amount']} where id = '{event.entity}'", rest)
+    await sql(f"insert into ledger values ('{event.id}')", rest)
+    call_mail(event, "mails")
+    if then == "beside":
+        with suppress(Exception):
+            await result_of(stack.beside(write_beside))
+    elif then == "outside":
+        await result_of(outside(lambda: stack.beside(write_beside)))
+    elif then == "undo":
+        await result_of(stack.undo(lambda: event.after(mail, "undone"), *transaction_in(rest)))
+    if Path("broken").exists():
+        raise ValueError("it is broken")
+
+
+@in_stack
+async def bonus(event, *rest):
+    await sql(f"insert into ledger values ('bonus {event.id}')", rest)
+    await pause("bonus", event)
+    call_mail(event, "bonus_mails")
+
+
+@in_stack
+async def mail(event, text):
+    await pause("task", event)
+    if Path("broken-task").exists() and text != "safe":
+        raise OSError("no mail today")
+    with open("mailed", "a") as file:
+        file.write(f"{event.id} {text} {event.key}\n")
+
+
+def call_mail(event, field):
+    for text in event.payload.get(field) or []:
+        event.after(mail, text)
+
+
+def is_wanted(event):
+    return event.payload.get("state") != "ignored"
+
+
+if not Path("without-mail").exists():
+    webhooks.task(mail)
 for source in ("shop", "sync"):
     webhooks.each(source, "pay", prepare=prepare)(credit)
-    webhooks.latest(source, "state.*", group="state", prepare=prepare)(keep)
+    webhooks.latest(source, "state.*", group="state", when=is_wanted, prepare=prepare)(keep)
     webhooks.latest(source, "plan", group="plan", by=lambda event: event.payload["owner"], prepare=prepare)(keep_plan)
     webhooks.after(source, "pay")(notify)
-serve()
+    if not Path("without-save").exists():
+        webhooks.each(source, "save", lock=lambda event: event.payload.get("owner"))(save)
+    if Path("with-bonus").exists():
+        webhooks.each(source, "save", lock=lambda event: event.payload.get("second_owner"))(bonus)
+stack.serve()

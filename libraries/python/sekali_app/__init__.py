@@ -4,5 +4,6 @@
 """
 
 from ._event import Event, Reject, Response, Wait
+from ._scope import outside
 
-__all__ = ["Event", "Reject", "Response", "Wait"]
+__all__ = ["Event", "Reject", "Response", "Wait", "outside"]

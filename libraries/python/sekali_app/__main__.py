@@ -1,4 +1,4 @@
-"""Prints the library's tables, creates them, or deletes old receipts."""
+"""Prints the library's tables, creates them, deletes old receipts, or lists the pending calls of tasks."""
 
 import argparse
 import asyncio
@@ -17,7 +17,9 @@ def main() -> None:
     migrate = commands.add_parser("migrate", help="create the tables if they are missing")
     prune = commands.add_parser("prune", help="delete old receipts")
     prune.add_argument("--days", type=int, default=KEEP_DAYS, help=f"how long to keep them ({KEEP_DAYS})")
-    for command in (migrate, prune):
+    tasks = commands.add_parser("tasks", help="list the calls of tasks that have not run yet")
+    tasks.add_argument("--drop", metavar="ID_OR_TASK", help="never run this call, or this task's pending calls")
+    for command in (migrate, prune, tasks):
         command.add_argument("handlers", metavar="MODULE:NAME", help="your Handlers, such as webhooks:webhooks")
     arguments = parser.parse_args()
     if arguments.command == "schema":
@@ -32,6 +34,11 @@ def main() -> None:
     run = asyncio.run if handlers.is_async else handlers._wait_for
     if arguments.command == "migrate":
         run(handlers._migrate())
+    elif arguments.command == "tasks":
+        try:
+            print(run(handlers._list_or_drop_calls(arguments.drop)))
+        except LookupError as error:
+            sys.exit(str(error))
     elif arguments.days < 1:
         parser.error("--days must be at least 1")
     else:

@@ -15,13 +15,18 @@ class CursorTransaction:
     dialect: Dialect
     placeholder: str
     arguments: tuple[object, ...]
+    connection: object = None
+
+    def write(self, sql: str, values: Sequence[object]) -> None:
+        self.cursor.execute(sql.replace("?", self.placeholder), values)
 
     async def execute(self, sql: str, values: Sequence[object] = ()) -> int:
-        self.cursor.execute(sql.replace("?", self.placeholder), values)
+        self.write(sql, values)
         return int(self.cursor.rowcount)
 
-    async def fetch(self, sql: str, values: Sequence[object]) -> str | None:
-        await self.execute(sql, values)
-        for row in self.cursor.fetchall():
-            return str(next(iter(row.values() if isinstance(row, Mapping) else row)))
-        return None
+    async def fetch(self, sql: str, values: Sequence[object]) -> list[tuple[Any, ...]]:
+        self.write(sql, values)
+        return [tuple(row.values() if isinstance(row, Mapping) else row) for row in self.cursor.fetchall()]
+
+    async def flush(self) -> None:
+        return

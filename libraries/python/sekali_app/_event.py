@@ -1,11 +1,19 @@
 """What handlers get, raise and return."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
 from decimal import Decimal
-from typing import Any
+from functools import cached_property
+from typing import TYPE_CHECKING, Any
+
+from ._scope import add_call
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVarTuple, Unpack
+
+    Arguments = TypeVarTuple("Arguments")
 
 
 class Wait(Exception):
@@ -40,11 +48,20 @@ class Event:
     received_at: datetime
     attempt: int
     key: str
-    """An idempotency key for other systems. It is the same on every retry."""
+    """An idempotency key for other systems. It is the same on every retry. Each call of a task has its own."""
     headers: Mapping[str, str] = field(repr=False)
     payload: Any = field(repr=False)
     """The parsed JSON or form, or None. Numbers with a fraction are `Decimal`."""
     body: bytes = field(repr=False)
+
+    @cached_property
+    def json(self) -> Any:
+        """A copy of the payload with floats for its fractions, so that `json.dumps` and JSON columns take it."""
+        return json.loads(json.dumps(self.payload, default=float))
+
+    def after(self, task: "Callable[[Event, Unpack[Arguments]], object]", *arguments: "Unpack[Arguments]") -> None:
+        """Asks for `task(event, *arguments)` after the commit, at least once. The arguments are stored as JSON."""
+        add_call(self.key, task, arguments)
 
 
 def parse_json(text: bytes) -> Any:

@@ -13,14 +13,16 @@ from functools import partial
 from typing import Any, ClassVar, TypeVar
 
 from . import _store as store
-from ._event import Event, Reject, Wait
-from ._protocol import PROTOCOL, Refused, verify, write_error
+from ._calls import drop_calls, list_calls, name_of
+from ._event import Reject, Wait
+from ._plan import DEFAULT_GROUP, Handler, OfEvent
+from ._protocol import PROTOCOL, Refused, Unavailable, verify, write_error
+from ._request import Database, Outcome, Request
 from ._routes import Asgi, Wsgi
-from ._run import DEFAULT_GROUP, Database, Handler, Run
+from ._run import Run
 
 T = TypeVar("T")
 F = TypeVar("F", bound=Callable[..., object])
-OfEvent = Callable[[Event], object]
 KEEP_DAYS = 400
 
 log = logging.getLogger("sekali_app")
@@ -31,22 +33,40 @@ class BaseHandlers(ABC):
 
     `secret` may be a list while it is being rotated. With `destination`, requests for any other are refused.
     `once_table` names a table in whose column `idempotency_key` an earlier handler stored the keys of a forward.
+    With `strict`, a handler's write beside the event's transaction fails the event.
     """
 
     is_async: ClassVar[bool] = False
 
     def __init__(
-        self, *, secret: str | Sequence[str], destination: str | None = None, once_table: str | None = None
+        self,
+        *,
+        secret: str | Sequence[str],
+        destination: str | None = None,
+        once_table: str | None = None,
+        strict: bool = False,
     ) -> None:
         self._secrets = [secret] if isinstance(secret, str) else list(secret or [])
         if not self._secrets or not all(isinstance(key, str) and key.strip() for key in self._secrets):
             raise ValueError("the secret is empty; use the one of Sekali's destination, such as SEKALI_APP_SECRET")
-        self._destination, self._once_table = destination, once_table
+        self._destination, self._once_table, self._is_strict = destination, once_table, bool(strict)
         self._handlers: list[Handler] = []
+        self._tasks: dict[str, Callable[..., object]] = {}
+        self._hook_error: Exception | None = None
 
-    def each(self, source: str, *types: str, prepare: OfEvent | None = None) -> Callable[[F], F]:
-        """Runs the function once for every event, late ones too. In a type, `*` matches any text."""
-        return lambda function: self._add(function, Handler("each", "", function, source, types, prepare))
+    def each(
+        self,
+        source: str,
+        *types: str,
+        when: OfEvent | None = None,
+        lock: OfEvent | None = None,
+        prepare: OfEvent | None = None,
+    ) -> Callable[[F], F]:
+        """Runs the function once for every event, late ones too. In a type, `*` matches any text.
+
+        It skips an event for which `when` is false. Events with one key from `lock` run one after another.
+        """
+        return lambda function: self._add(function, Handler("each", "", function, source, types, when, prepare, lock))
 
     def latest(
         self,
@@ -54,14 +74,29 @@ class BaseHandlers(ABC):
         *types: str,
         group: str | None = None,
         by: OfEvent | None = None,
+        when: OfEvent | None = None,
+        lock: OfEvent | None = None,
         prepare: OfEvent | None = None,
     ) -> Callable[[F], F]:
-        """Runs the function unless its group has handled a newer event of the entity, or of the key from `by`."""
-        return lambda function: self._add(function, Handler("latest", "", function, source, types, prepare, group, by))
+        """Runs the function unless its group has handled a newer event of the entity, or of the key from `by`.
 
-    def after(self, source: str, *types: str) -> Callable[[F], F]:
+        An event for which `when` is false leaves the order as it is, unlike an early `return`.
+        """
+        return lambda function: self._add(
+            function, Handler("latest", "", function, source, types, when, prepare, lock, group, by)
+        )
+
+    def after(self, source: str, *types: str, when: OfEvent | None = None) -> Callable[[F], F]:
         """Runs the function after the commit, at least once."""
-        return lambda function: self._add(function, Handler("after", "", function, source, types))
+        return lambda function: self._add(function, Handler("after", "", function, source, types, when))
+
+    def task(self, function: F) -> F:
+        """Lets handlers ask for the function with `event.after`. Its pending calls are stored under its name."""
+        name = name_of(function)
+        self._check_function(name, function)
+        if self._tasks.setdefault(name, function) != function:
+            raise ValueError(f"two tasks are named {name}; give each a function with its own name")
+        return function
 
     @property
     def asgi(self) -> Asgi:
@@ -84,34 +119,58 @@ class BaseHandlers(ABC):
     def _convert_response(self, value: object) -> object:
         return value
 
-    def _release(self) -> None:
+    async def _end_reads(self) -> None:
+        """Ends a transaction in which the application has read before the route ran."""
+        return
+
+    async def _release(self) -> None:
         """Ends what a function outside of the transaction has left open."""
         return
 
+    def _install_hook(self, install: Callable[[], None]) -> None:
+        """Keeps a failure for the answers of strict handlers, so that the application still starts."""
+        try:
+            install()
+        except Exception as error:
+            self._hook_error = error
+
+    def _check_function(self, name: str, function: object) -> None:
+        if not callable(function):
+            raise TypeError(f"{name} must be a function of the event")
+        if not self.is_async and inspect.iscoroutinefunction(function):
+            raise TypeError(f"{name} is async, but the transaction is not; write it with def")
+
     def _add(self, function: F, handler: Handler) -> F:
-        name = getattr(function, "__name__", type(function).__name__)
+        name = name_of(function)
         if not handler.types or not all(isinstance(text, str) for text in (handler.source, *handler.types)):
             raise TypeError(f'{name}: name a source and its event types, such as {handler.kind}("stripe", "*")')
-        if not self.is_async and any(map(inspect.iscoroutinefunction, (function, handler.prepare))):
-            raise TypeError(f"{name} is async, but the transaction is not; write it with def")
+        self._check_function(name, function)
+        options = {"when": handler.when, "lock": handler.lock, "by": handler.by, "prepare": handler.prepare}
+        for option, value in options.items():
+            # `when=False` must not pass for no condition.
+            if value or (option in ("when", "lock") and value is not None):
+                self._check_function(f"the {option}= of {name}", value)
         handler = replace(handler, name=name)
         for other in self._handlers:
             # One function may be registered for further types.
-            if other.source == handler.source and replace(other, types=handler.types) != handler:
+            if other.source == handler.source and replace(other, types=handler.types, when=handler.when) != handler:
                 _check_pair(other, handler)
         self._handlers.append(handler)
         return function
 
     def _start(self, head: Mapping[str, Any], body: bytes, is_test: bool = False) -> Run:
-        matching: dict[str, Handler] = {}
-        for handler in self._handlers:
-            pattern = "|".join(re.escape(text).replace(r"\*", ".*") for text in handler.types)
-            is_wanted = handler.kind == "latest" or not head["latest_only"]
-            if is_wanted and handler.source == head["source"] and re.fullmatch(pattern, head["type"]):
-                matching.setdefault(handler.name, handler)
-        begin = partial(self._begin, is_test)
-        database = Database(begin, self.is_async, self._once_table, self._convert_response, self._release)
-        return Run(database, list(matching.values()), head, body)
+        database = Database(
+            begin=partial(self._begin, is_test),
+            is_async=self.is_async,
+            is_strict=self._is_strict,
+            hook_error=self._hook_error,
+            once_table=self._once_table,
+            convert_response=self._convert_response,
+            end_reads=self._end_reads,
+            release=self._release,
+        )
+        matching = [handler for handler in self._handlers if _matches(handler, head)]
+        return Run(Request(database, self._tasks, head, body), matching)
 
     async def _answer(self, signature: str, body: bytes) -> tuple[int, bytes]:
         try:
@@ -121,20 +180,30 @@ class BaseHandlers(ABC):
             return 401, json.dumps(refused).encode()
         run = self._start(head, event_body)
         try:
-            answer = {"result": "done", **asdict(await run.finish())}
-            sources = sorted({handler.source for handler in self._handlers})
-            answer["sources"] = [] if run.event.source in sources else sources
-            if not answer["ran"]:
-                of_source = (handler for handler in self._handlers if handler.source == run.event.source)
-                answer["types"] = [text for handler in of_source for text in handler.types]
+            answer = self._done(run, await run.finish())
         except Exception as error:
-            if isinstance(error, Wait | Reject):
-                result = "wait" if isinstance(error, Wait) else "reject"
-            else:
-                result = "failed" if run.running or run.has_reached_tables else "unavailable"
-                log.exception("could not handle the event %s of %s", run.event.id, run.event.source)
-            answer = {"result": result, "ran": run.outcome.ran, "error": write_error(error, run.running)}
+            answer = _not_done(run, error)
+        answer |= {"beside": sorted(run.request.beside), "outside": sorted(run.request.outside)}
+        if head.get("wants_handlers"):
+            fields = ("name", "kind", "source", "types")
+            answer["handlers"] = [{name: getattr(handler, name) for name in fields} for handler in self._handlers]
+            answer["strict"] = self._is_strict
         return 200, json.dumps({"sekali": PROTOCOL, "key": head["key"], **answer}).encode()
+
+    def _done(self, run: Run, outcome: Outcome) -> dict[str, Any]:
+        answer = {"result": "done", **asdict(outcome)}
+        sources = sorted({handler.source for handler in self._handlers})
+        answer["sources"] = [] if run.event.source in sources else sources
+        if not outcome.ran:
+            of_source = (handler for handler in self._handlers if handler.source == run.event.source)
+            answer["types"] = [text for handler in of_source for text in handler.types]
+        if run.request.action in ("inspect", "only"):
+            answer["pending"] = [call.task for call in run.pending]
+        return answer
+
+    async def _list_or_drop_calls(self, drop: str | None) -> str:
+        async with self._begin(False) as tx:
+            return await (list_calls(tx) if drop is None else drop_calls(tx, drop))
 
     async def _migrate(self) -> None:
         async with self._begin(False) as tx:
@@ -164,10 +233,34 @@ class BaseHandlers(ABC):
         raise TypeError("these handlers are asynchronous; use their asgi route, or await deliver_async")
 
 
+def _matches(handler: Handler, head: Mapping[str, Any]) -> bool:
+    if head["latest_only"] and handler.kind != "latest":
+        return False
+    if head.get("action") == "only" and (handler.kind == "after" or handler.name != head.get("handler")):
+        return False
+    pattern = "|".join(re.escape(text).replace(r"\*", ".*") for text in handler.types)
+    return handler.source == head["source"] and re.fullmatch(pattern, head["type"]) is not None
+
+
+def _not_done(run: Run, error: Exception) -> dict[str, Any]:
+    request = run.request
+    if isinstance(error, Wait | Reject):
+        result = "wait" if isinstance(error, Wait) else "reject"
+    else:
+        is_to_blame = (request.running or request.has_reached_tables) and not isinstance(error, Unavailable)
+        result = "failed" if is_to_blame else "unavailable"
+        log.error("could not handle the event %s of %s", run.event.id, run.event.source, exc_info=error)
+    progress = {"ran": run.outcome.ran, "skipped": run.plan.skipped, "tasks": run.finished_tasks}
+    return {"result": result, **progress, "error": write_error(error, request.running)}
+
+
 def _check_pair(one: Handler, other: Handler) -> None:
     """Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear."""
     if one.name == other.name:
-        raise ValueError(f"two handlers of {one.source} are named {one.name}; give each a function with its own name")
+        raise ValueError(
+            f"two handlers of {one.source} are named {one.name}; give each a function with its own name. "
+            "If one function is registered twice, only its types and when= may differ"
+        )
     if one.kind != "latest" or other.kind != "latest":
         return
     if not (one.group and other.group):

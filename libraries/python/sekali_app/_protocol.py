@@ -1,6 +1,7 @@
 """Verifies Sekali's request, and writes the parts of the answer."""
 
 import base64
+import hashlib
 import hmac
 import json
 import re
@@ -14,6 +15,8 @@ from typing import Any
 from ._event import Response, parse_json
 
 PROTOCOL = 1
+PROTOCOL_OF_ACTIONS = 2
+ACTIONS = ("inspect", "only", "rollback")
 TOLERANCE_SECONDS = 300
 MAX_BODY_BYTES = 64 << 20
 MAX_RESPONSE_BYTES = 64 << 10
@@ -22,6 +25,14 @@ _LIBRARIES = (str(Path(__file__).parent), sysconfig.get_path("stdlib"), "<")
 
 class Refused(Exception):
     """The request is not one that Sekali has just sent to these handlers."""
+
+
+class Unavailable(Exception):
+    """No event can be handled at the moment, so this one is not to blame."""
+
+
+def digest(*parts: str) -> str:
+    return hashlib.sha256("\n".join(parts).encode()).hexdigest()
 
 
 def verify(
@@ -38,7 +49,9 @@ def verify(
         raise Refused("the signature has expired; compare the clocks of Sekali and the application")
     line, _, event_body = body.partition(b"\n")
     head: dict[str, Any] = parse_json(line)
-    if head["sekali"] != PROTOCOL:
+    if head["sekali"] == PROTOCOL:
+        head.pop("action", None)
+    elif head["sekali"] != PROTOCOL_OF_ACTIONS or head.get("action") not in ACTIONS:
         raise Refused("it has a newer form; upgrade sekali-app")
     if destination not in (None, head["destination"]):
         raise Refused(f"it is for the destination {head['destination']}, not for {destination}")

@@ -1,227 +1,168 @@
-"""Runs the handlers of one event.
+"""Takes one request through its steps: the plan, the transaction, and what follows the commit.
 
 The code is asynchronous, so that it exists once. With a synchronous database layer it never suspends.
 """
 
 import asyncio
-import hashlib
-import inspect
-import json
+import itertools
 import random
-import secrets
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass, field
-from typing import Any, Literal
-from uuid import UUID
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from typing import TypeVar
 
 from . import _store as store
-from ._event import Event, Reject, Response, Wait, read_event
-from ._protocol import write_response
+from ._attempt import Attempt
+from ._calls import Call, pending_calls
+from ._plan import Handler, Plan, make_plan
+from ._protocol import Unavailable, digest
+from ._request import Outcome, Request
 
+T = TypeVar("T")
 MAX_TRIES = 8
-DEFAULT_GROUP = "default"
+LOCK_SECONDS = 10
+"""How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait for its lock."""
 
 
-@dataclass(frozen=True)
-class Handler:
-    kind: Literal["each", "latest", "after"]
-    name: str
-    function: Callable[..., object]
-    source: str
-    types: Sequence[str]
-    prepare: Callable[[Event], object] | None = None
-    group: str | None = None
-    by: Callable[[Event], object] | None = None
-
-
-@dataclass
-class Outcome:
-    """What the handlers did with an event. The lists hold their names."""
-
-    ran: list[str] = field(default_factory=list)
-    late: list[str] = field(default_factory=list)
-    missed: list[str] = field(default_factory=list)
-    """Handlers that were added after the event had been handled."""
-    duplicate: bool = False
-    response: dict[str, Any] | None = None
-
-
-@dataclass(frozen=True)
-class Database:
-    begin: Callable[[], AbstractAsyncContextManager[store.Transaction]]
-    is_async: bool
-    once_table: str | None
-    convert_response: Callable[[object], object]
-    release: Callable[[], None]
-
-
-def digest(*parts: str) -> str:
-    return hashlib.sha256("\n".join(parts).encode()).hexdigest()
-
-
-def position_key(head: Mapping[str, Any], group: str, by: str | None) -> str:
-    """A named group is shared by all sources and destinations. The default group is not."""
-    owner = (head["destination"], head["source"]) if group == DEFAULT_GROUP else ("", "")
-    return digest(group, *owner, *(("entity", head["order"]["entity"]) if by is None else ("by", by)))
+class _RollBack(Exception):
+    """Ends the transaction of a `rollback` request."""
 
 
 class Run:
-    def __init__(self, database: Database, handlers: Sequence[Handler], head: Mapping[str, Any], body: bytes) -> None:
-        self.database, self.head, self.event = database, head, read_event(head, body)
-        self.inside = [handler for handler in handlers if handler.kind != "after"]
-        self.after = [handler for handler in handlers if handler.kind == "after"]
-        self.outcome = Outcome()
-        self.running: str | None = None
-        """The handler that is to blame for an error."""
-        self.has_reached_tables = False
+    def __init__(self, request: Request, matching: Sequence[Handler]) -> None:
+        self.request, self.matching = request, matching
+        self.database, self.event = request.database, request.event
+        self.plan, self.outcome = Plan(), Outcome()
+        self.pending: list[Call] = []
+        self.finished_tasks: list[str] = []
+        self._is_locking = False
 
     async def finish(self) -> Outcome:
-        if self.inside and not (any(handler.prepare for handler in self.inside) and await self._was_handled()):
-            keys = {handler.name: await self._key(handler) for handler in self.inside if handler.kind == "latest"}
-            prepared = {h.name: (await self._call(h, h.prepare),) for h in self.inside if h.prepare}
-            if prepared or any(handler.by for handler in self.inside):
-                self.database.release()
-            self.outcome = await self._commit(keys, prepared)
-        await self._run_after()
-        return self.outcome
+        await self.database.end_reads()
+        self.plan = await make_plan(self.request, self.matching)
+        await self.database.release()
+        if await self._has_work():
+            await self._commit(await self._prepare())
+        await self._follow_up()
+        return replace(self.outcome, skipped=self.plan.skipped, tasks=self.finished_tasks)
 
-    async def _was_handled(self) -> bool:
-        async with self.database.begin() as tx:
-            stored = await store.read_receipt(tx, self.event.key)
-        if stored is not None:
-            self.outcome = self._repeat(stored)
-        return stored is not None
+    async def _has_work(self) -> bool:
+        """Looks for the receipt first, unless the transaction can find a duplicate at no further cost."""
+        plan, action = self.plan, self.request.action
+        can_run = bool(plan.inside) and action != "inspect"
+        if can_run and not plan.errors and not any(handler.prepare for handler in plan.inside):
+            return True
+        earlier = await self._transact(self._read_receipt)
+        is_due = bool(earlier and earlier.missed) if action == "only" else earlier is None
+        if is_due and plan.errors:
+            self.request.running, error = next(iter(plan.errors.items()))
+            raise error
+        if not (is_due and can_run):
+            self.outcome = earlier or Outcome()
+            self.request.has_reached_tables = True
+        return is_due and can_run
 
-    async def _key(self, handler: Handler) -> str:
-        by = await self._call(handler, handler.by) if handler.by else None
-        self.running = handler.name
-        if handler.by and (by == "" or not isinstance(by, str | int | UUID)):
-            raise ValueError("by= must return a text, an integer or a UUID")
-        if not handler.by and self.event.entity is None:
-            raise ValueError("the event has no entity to be ordered by; pass by=, or set the source's map.entity_id")
-        self.running = None
-        return position_key(self.head, handler.group or DEFAULT_GROUP, None if by is None else str(by))
+    async def _read_receipt(self, tx: store.Transaction) -> Outcome | None:
+        stored = await store.read_receipt(tx, self.event.key)
+        self.pending = await pending_calls(tx, self.request.base)
+        self.request.has_reached_tables = stored is not None
+        return None if stored is None else self.plan.repeat(self.event.key, stored)
 
-    async def _commit(self, keys: Mapping[str, str], prepared: Mapping[str, tuple[object]]) -> Outcome:
-        tries = 1
+    async def _prepare(self) -> dict[str, object]:
+        call, handlers = self.request.call, self.plan.inside
+        try:
+            return {one.name: await call(one.name, one.prepare, self.event) for one in handlers if one.prepare}
+        finally:
+            await self.database.release()
+
+    async def _commit(self, prepared: dict[str, object]) -> None:
+        async def work(tx: store.Transaction) -> Outcome:
+            self._is_locking = True
+            # In sorted order, so that two events cannot wait for each other, and before a read takes its snapshot.
+            for key in sorted(self.plan.locks):
+                await store.take_lock(tx, key)
+            self._is_locking = False
+            attempt = Attempt(self.request, self.plan, prepared, tx)
+            outcome = await (attempt.run_missed() if self.request.action == "only" else attempt.run_all())
+            if self.request.action == "rollback":
+                raise _RollBack(outcome)
+            self.pending = await pending_calls(tx, self.request.base)
+            return outcome
+
+        try:
+            self.outcome = await self._transact(work)
+        except _RollBack as end:
+            self.outcome = end.args[0]
+
+    async def _follow_up(self) -> None:
+        """Runs the pending calls, and then the `after` handlers. One that fails does not hold up the others."""
+        steps: list[tuple[str, Callable[[], Awaitable[None]]]] = []
+        if self.request.action in (None, "only"):
+            steps += [(call.task, partial(self._run_call, call)) for call in self.pending]
+        if self.request.action is None:
+            steps += [(handler.name, partial(self._run_after, handler)) for handler in self.plan.after]
+        errors: list[tuple[str, Exception]] = []
+        for name, step in steps:
+            try:
+                await step()
+            except Exception as error:
+                errors.append((name, error))
+        if errors:
+            self.request.running, first = errors[0]
+            raise first
+
+    async def _run_call(self, call: Call) -> None:
+        # Another request for this event may have run it since the list was read.
+        if await self._transact(lambda tx: store.read_pending(tx, (call.id, call.id))):
+            task = self.request.tasks.get(call.task)
+            if task is None:
+                raise LookupError(
+                    f"the task {call.task} has a pending call, but is not registered. Register it again, "
+                    "or drop its calls with `sekali-app tasks` or `manage.py sekali_tasks`"
+                )
+            try:
+                await self.request.call(call.task, task, replace(self.event, key=call.id), *call.arguments)
+            finally:
+                await self.database.release()
+            await self._transact(lambda tx: store.finish_call(tx, call.id), is_patient=True)
+            self.finished_tasks.append(call.task)
+        self.pending.remove(call)
+
+    async def _run_after(self, handler: Handler) -> None:
+        marks = [digest(key, handler.name) for key in (self.event.key, self.request.head["first_key"]) if key]
+
+        async def insert_marks(tx: store.Transaction) -> None:
+            for mark in marks:
+                await store.open_receipt(tx, mark, "", "{}")
+
+        if await self._transact(lambda tx: store.read_receipt(tx, marks[0])) is None:
+            if handler.name in self.plan.errors:
+                raise self.plan.errors[handler.name]
+            try:
+                await self.request.call(handler.name, handler.function, self.event)
+            finally:
+                await self.database.release()
+            await self._transact(insert_marks, is_patient=True)
+        self.outcome.ran.append(handler.name)
+
+    async def _transact(self, work: Callable[[store.Transaction], Awaitable[T]], is_patient: bool = False) -> T:
+        """Runs the work in a transaction, and again after a conflict.
+
+        Work that records a success is patient with a busy pool, since giving up would repeat an email.
+        """
+        tries, deadline = itertools.count(1), time.monotonic() + LOCK_SECONDS
+        failures = 0
         while True:
             try:
                 async with self.database.begin() as tx:
-                    return await self._apply(tx, keys, prepared)
+                    return await work(tx)
             except Exception as error:
-                if tries == MAX_TRIES or not store.is_conflict(error):
+                is_queued = self._is_locking and time.monotonic() < deadline
+                failures += 0 if is_queued else 1
+                may_pass = store.is_conflict(error) or (is_patient and isinstance(error, Unavailable))
+                if failures == MAX_TRIES or not may_pass:
                     raise
-            pause, tries, self.running = random.uniform(0, 0.005 * 2**tries), tries + 1, None
+            self.request.running, self._is_locking = None, False
+            pause = random.uniform(0, 0.005 * 2 ** min(next(tries), MAX_TRIES - 1))
             await asyncio.sleep(pause) if self.database.is_async else time.sleep(pause)
-
-    async def _apply(
-        self, tx: store.Transaction, keys: Mapping[str, str], prepared: Mapping[str, tuple[object]]
-    ) -> Outcome:
-        key, token, outcome = self.event.key, secrets.token_hex(16), Outcome()
-        if not await store.open_receipt(tx, key, token):
-            return self._repeat(await store.read_receipt(tx, key) or "")
-        if self.head["latest_only"] and await store.read_receipt(tx, self.head["first_key"]) is None:
-            raise Wait("its order has changed, but its handlers have not run yet")
-        if self.head["first_key"] and not self.head["latest_only"]:
-            # A forced replay may be the event's first run.
-            await store.open_receipt(tx, self.head["first_key"], "", "{}")
-        if self.database.once_table and self.head["once_key"]:
-            outcome.duplicate = await self._was_forwarded(tx, self.database.once_table, self.head["once_key"])
-        self.has_reached_tables = True
-        # In sorted order, so that two events cannot wait for each other.
-        own_keys = {keys[handler.name] for handler in self.inside if handler.by}
-        is_newest = {one: await self._advance(tx, one, token, one in own_keys) for one in sorted({*keys.values()})}
-        for handler in [] if outcome.duplicate else self.inside:
-            if handler.kind == "latest" and not is_newest[keys[handler.name]]:
-                outcome.late.append(handler.name)
-                continue
-            value = await self._call(handler, handler.function, *tx.arguments, *prepared.get(handler.name, ()))
-            self.running = handler.name
-            outcome.response = self._respond(self.database.convert_response(value)) or outcome.response
-            self.running = None
-            outcome.ran.append(handler.name)
-        stored = json.dumps({"ran": outcome.ran, "late": outcome.late, "response": outcome.response})
-        problem = "the transaction ended before the commit, so nothing is stored. "
-        problem += "A handler may have caught a database error without a savepoint"
-        try:
-            has_receipt = await store.close_receipt(tx, key, token, stored)
-        except Exception as error:
-            raise RuntimeError(f"{problem}: {error}") from error
-        if has_receipt:
-            return outcome
-        if tx.dialect == "mysql":
-            raise RuntimeError(problem)
-        # Every retry would store those writes again.
-        raise Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint")
-
-    async def _was_forwarded(self, tx: store.Transaction, table: str, once_key: str) -> bool:
-        """Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds."""
-        mark = digest("once", once_key)
-        if await tx.fetch(f"select idempotency_key from {table} where idempotency_key = ?", [once_key]):
-            return await store.read_receipt(tx, mark) is None
-        await tx.execute(f"insert into {table} (idempotency_key) values (?)", [once_key])
-        await store.open_receipt(tx, mark, "", "{}")
-        return False
-
-    async def _advance(self, tx: store.Transaction, key: str, token: str, is_own_key: bool) -> bool:
-        order = self.head["order"]
-        # A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
-        keys = [digest(key, order["entity"]), key] if is_own_key and self.event.version is not None else [key]
-        for one in keys:
-            if not await store.advance(tx, one, token, order):
-                return False
-        return True
-
-    def _respond(self, value: object) -> dict[str, Any] | None:
-        wants_response = self.head["wants_response"]
-        if isinstance(value, Response) and value.status >= (500 if wants_response else 400):
-            raise ValueError(f"it returned the status {value.status}; to fail, raise an error, Wait or Reject")
-        return write_response(value) if wants_response and value is not None else None
-
-    def _repeat(self, stored: str) -> Outcome:
-        self.has_reached_tables = True
-        if not stored:
-            raise RuntimeError(
-                "an earlier attempt committed only a part of its work, by a commit or a schema change in a handler. "
-                f"Undo that part, then delete the row {self.event.key} from sekali_receipts"
-            )
-        outcome = Outcome(**json.loads(stored), duplicate=True)
-        known = outcome.ran + outcome.late
-        outcome.missed = [handler.name for handler in self.inside if known and handler.name not in known]
-        return outcome
-
-    async def _run_after(self) -> None:
-        """Runs each that has no mark yet. One that fails does not hold up the others."""
-        errors: list[tuple[str, Exception]] = []
-        for handler in self.after:
-            mark = digest(self.event.key, handler.name)
-            async with self.database.begin() as tx:
-                is_done = await store.read_receipt(tx, mark) is not None
-            self.has_reached_tables = True
-            if not is_done:
-                try:
-                    await self._call(handler, handler.function)
-                except Exception as error:
-                    errors.append((handler.name, error))
-                    continue
-                finally:
-                    self.database.release()
-                async with self.database.begin() as tx:
-                    for key in filter(None, (self.event.key, self.head["first_key"])):
-                        await store.open_receipt(tx, digest(key, handler.name), "", "{}")
-            self.outcome.ran.append(handler.name)
-        if errors:
-            self.running, first = errors[0]
-            raise first
-
-    async def _call(self, handler: Handler, function: Callable[..., object], *arguments: object) -> object:
-        self.running = handler.name
-        value = function(self.event, *arguments)
-        if inspect.isawaitable(value) and self.database.is_async:
-            value = await value
-        if inspect.isawaitable(value) or inspect.isgenerator(value) or inspect.isasyncgen(value):
-            raise TypeError("it returned without having run; a synchronous database needs a plain function")
-        self.running = None
-        return value

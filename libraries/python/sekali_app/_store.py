@@ -3,11 +3,13 @@
 Every decision is made by a write, because a read on MySQL may see an old snapshot.
 """
 
+import secrets
 import time
 from collections.abc import Mapping, Sequence
-from typing import Literal, Protocol
+from typing import Any, Literal, Protocol
 
 Dialect = Literal["postgresql", "mysql", "sqlite"]
+_INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
 
 
 class Transaction(Protocol):
@@ -20,11 +22,20 @@ class Transaction(Protocol):
     def arguments(self) -> tuple[object, ...]:
         """What handlers get after the event."""
 
+    @property
+    def connection(self) -> object:
+        """What the hook that sees statements calls this connection. None if the layer has no hook."""
+
+    def write(self, sql: str, values: Sequence[object]) -> None:
+        """Runs a statement for code that cannot await it. It belongs to the savepoint that is open."""
+
     async def execute(self, sql: str, values: Sequence[object] = ()) -> int:
         """Returns the number of changed rows."""
 
-    async def fetch(self, sql: str, values: Sequence[object]) -> str | None:
-        """Returns the first column of the first row."""
+    async def fetch(self, sql: str, values: Sequence[object]) -> list[tuple[Any, ...]]: ...
+
+    async def flush(self) -> None:
+        """Sends the writes that the layer has held back."""
 
 
 def schema(dialect: Dialect) -> list[str]:
@@ -43,9 +54,17 @@ def schema(dialect: Dialect) -> list[str]:
 
 async def open_receipt(tx: Transaction, key: str, token: str, outcome: str = "") -> bool:
     """Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end."""
+    return await tx.execute(_insert_if_new(tx), [key, token, int(time.time()), outcome]) == 1
+
+
+def _insert_if_new(tx: Transaction) -> str:
     into = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)"
-    sql = f"insert ignore {into}" if tx.dialect == "mysql" else f"insert {into} on conflict do nothing"
-    return await tx.execute(sql, [key, token, int(time.time()), outcome]) == 1
+    return f"insert ignore {into}" if tx.dialect == "mysql" else f"insert {into} on conflict do nothing"
+
+
+async def lock_receipt(tx: Transaction, key: str, token: str) -> bool:
+    """Gives a finished receipt this token. A read then sees its current outcome, also on MySQL."""
+    return await tx.execute("update sekali_receipts set token = ? where id = ? and outcome <> ''", [token, key]) == 1
 
 
 async def close_receipt(tx: Transaction, key: str, token: str, outcome: str) -> bool:
@@ -55,13 +74,36 @@ async def close_receipt(tx: Transaction, key: str, token: str, outcome: str) -> 
 
 
 async def read_receipt(tx: Transaction, key: str) -> str | None:
-    return await tx.fetch("select outcome from sekali_receipts where id = ?", [key])
+    rows = await tx.fetch("select outcome from sekali_receipts where id = ?", [key])
+    return str(rows[0][0]) if rows else None
+
+
+def add_call(tx: Transaction, key: str, call: str) -> None:
+    """Leaves an existing row as it is, so that a resend does not repeat a finished call."""
+    tx.write(_insert_if_new(tx), [key, "pending", int(time.time()), call])
+
+
+async def read_pending(tx: Transaction, ids: tuple[str, str] | None) -> list[tuple[Any, ...]]:
+    """Returns the id, time and text of each pending call, or of those in a range of ids."""
+    sql = "select id, created_at, outcome from sekali_receipts where token = 'pending'"
+    return await tx.fetch(f"{sql} and id between ? and ?" if ids else sql, ids or ())
+
+
+async def finish_call(tx: Transaction, key: str) -> bool:
+    sql = "update sekali_receipts set token = '', outcome = '{}' where id = ? and token = 'pending'"
+    return await tx.execute(sql, [key]) == 1
+
+
+async def take_lock(tx: Transaction, key: str) -> None:
+    """Waits for the lock's holder. The write also fails a transaction whose snapshot is older than that commit."""
+    token = secrets.token_hex(16)
+    conflict = "on duplicate key update" if tx.dialect == "mysql" else "on conflict (id) do update set"
+    await tx.execute(f"{_INSERT_POSITION} {conflict} token = ?", [key, token, "", "", "", token])
 
 
 async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str]) -> bool:
     """Moves a position to this event and locks it. Returns False if a newer event has it."""
     entity, position, at = order["entity"], order["position"], order["time"]
-    insert = "insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)"
     update = "token = ?, entity = ?, entity_order = ?, time_order = ?"
     as_bytes = {"postgresql": '{} collate "C"', "mysql": "cast({} as binary)", "sqlite": "{}"}[tx.dialect].format
     is_newer = (
@@ -70,16 +112,16 @@ async def advance(tx: Transaction, key: str, token: str, order: Mapping[str, str
     )
     values = [token, entity, position, at]
     if tx.dialect != "mysql":
-        sql = f"{insert} on conflict (id) do update set {update} where {is_newer}"
+        sql = f"{_INSERT_POSITION} on conflict (id) do update set {update} where {is_newer}"
         return await tx.execute(sql, [key, *values, *values, entity, position, at]) == 1
     # MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
-    await tx.execute(f"{insert} on duplicate key update id = id", [key, "", "", "", ""])
+    await tx.execute(f"{_INSERT_POSITION} on duplicate key update id = id", [key, "", "", "", ""])
     sql = f"update sekali_positions set {update} where id = ? and {is_newer}"
     return await tx.execute(sql, [*values, key, entity, position, at]) == 1
 
 
 async def prune_some(tx: Transaction, before: int) -> int:
-    old = "select id from sekali_receipts where created_at < ? limit 1000"
+    old = "select id from sekali_receipts where created_at < ? and token <> 'pending' limit 1000"
     return await tx.execute(f"delete from sekali_receipts where id in (select id from ({old}) as old_ones)", [before])
 
 

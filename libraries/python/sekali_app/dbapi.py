@@ -19,7 +19,10 @@ _DIALECTS: dict[str, Dialect] = {
 
 
 class Handlers(SyncHandlers):
-    """Handlers that get `(event, cursor)`. `connect` returns a new connection, which is closed afterwards."""
+    """Handlers that get `(event, cursor)`. `connect` returns a new connection, which is closed afterwards.
+
+    A driver has no hook that sees other connections, so `strict` refuses nothing here.
+    """
 
     def __init__(
         self,
@@ -28,8 +31,9 @@ class Handlers(SyncHandlers):
         connect: Callable[[], Any],
         destination: str | None = None,
         once_table: str | None = None,
+        strict: bool = False,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self._connect = connect
 
     @asynccontextmanager

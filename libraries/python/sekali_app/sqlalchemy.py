@@ -3,16 +3,19 @@
 import itertools
 import re
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 import sqlalchemy as sa
 from sqlalchemy.dialects.mysql import LONGTEXT
-from sqlalchemy.orm import Session, scoped_session
+from sqlalchemy.orm import Session
 
 from ._cursor import NESTED
 from ._handlers import KEEP_DAYS, BaseHandlers, SyncHandlers
+from ._pool import async_share_of, share_of
+from ._scope import refuse_within_outside
+from ._sessions import DeferredWrites, end_reads, install_hooks, listening
 from ._store import Dialect
 
 if TYPE_CHECKING:
@@ -29,20 +32,28 @@ class Handlers(SyncHandlers):
         sessions: Callable[[], Session],
         destination: str | None = None,
         once_table: str | None = None,
+        strict: bool = False,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self.sessions = sessions
+        self._install_hook(lambda: install_hooks(_is_scoped(sessions)))
 
     @asynccontextmanager
     async def _begin(self, is_test: bool) -> AsyncIterator["_Transaction"]:
         session = self.sessions()
         _refuse_nesting(session, is_test)
-        with session, session.begin(), _without_commit(session):
-            yield _Transaction(session, _dialect(session), (session,))
+        pool = _limited_pool(session)
+        share = share_of(*pool) if pool else nullcontext()
+        with share, _closing(session, _is_scoped(self.sessions)), session.begin(), _guarded(session):
+            yield _Transaction(session, _dialect(session), (session,), session.connection())
 
-    def _release(self) -> None:
-        if isinstance(self.sessions, scoped_session):
-            self.sessions.rollback()
+    async def _end_reads(self) -> None:
+        if _is_scoped(self.sessions):
+            end_reads(self.sessions())
+
+    async def _release(self) -> None:
+        if _is_scoped(self.sessions):
+            self.sessions().rollback()
 
 
 class AsyncHandlers(BaseHandlers):
@@ -57,9 +68,11 @@ class AsyncHandlers(BaseHandlers):
         sessions: Callable[[], "AsyncSession"],
         destination: str | None = None,
         once_table: str | None = None,
+        strict: bool = False,
     ) -> None:
-        super().__init__(secret=secret, destination=destination, once_table=once_table)
+        super().__init__(secret=secret, destination=destination, once_table=once_table, strict=strict)
         self.sessions = sessions
+        self._install_hook(lambda: install_hooks(_is_scoped(sessions)))
 
     async def migrate(self) -> None:
         """Creates the library's tables if they are missing."""
@@ -73,9 +86,19 @@ class AsyncHandlers(BaseHandlers):
     async def _begin(self, is_test: bool) -> AsyncIterator["_AsyncTransaction"]:
         session = self.sessions()
         _refuse_nesting(session.sync_session, is_test)
-        async with session, session.begin():
-            with _without_commit(session.sync_session):
-                yield _AsyncTransaction(session, await session.run_sync(_dialect), (session,))
+        pool, deferred = _limited_pool(session.sync_session), DeferredWrites()
+        async with async_share_of(*pool) if pool else nullcontext(), session, session.begin():
+            dialect, connection = await session.run_sync(lambda own: (_dialect(own), own.connection()))
+            with _guarded(session.sync_session), deferred.following(session.sync_session, connection):
+                yield _AsyncTransaction(session, dialect, (session,), connection, deferred)
+
+    async def _end_reads(self) -> None:
+        if _is_scoped(self.sessions):
+            await self.sessions().run_sync(end_reads)
+
+    async def _release(self) -> None:
+        if _is_scoped(self.sessions):
+            await self.sessions().rollback()
 
 
 def add_tables(metadata: sa.MetaData) -> None:
@@ -105,12 +128,19 @@ class _Transaction:
     session: Session
     dialect: Dialect
     arguments: tuple[object, ...]
+    connection: sa.Connection
+
+    def write(self, sql: str, values: Sequence[object]) -> None:
+        _execute(self.session, sql, values)
 
     async def execute(self, sql: str, values: Sequence[object] = ()) -> int:
         return _execute(self.session, sql, values).rowcount
 
-    async def fetch(self, sql: str, values: Sequence[object]) -> str | None:
-        return cast("str | None", _execute(self.session, sql, values).scalar())
+    async def fetch(self, sql: str, values: Sequence[object]) -> list[tuple[Any, ...]]:
+        return [tuple(row) for row in _execute(self.session, sql, values)]
+
+    async def flush(self) -> None:
+        self.session.flush()
 
 
 @dataclass(frozen=True)
@@ -118,18 +148,51 @@ class _AsyncTransaction:
     session: "AsyncSession"
     dialect: Dialect
     arguments: tuple[object, ...]
+    connection: sa.Connection
+    deferred: DeferredWrites
+
+    def write(self, sql: str, values: Sequence[object]) -> None:
+        self.deferred.statements.append((sql, values))
 
     async def execute(self, sql: str, values: Sequence[object] = ()) -> int:
         return (await self.session.run_sync(_execute, sql, values)).rowcount
 
-    async def fetch(self, sql: str, values: Sequence[object]) -> str | None:
-        return cast("str | None", (await self.session.run_sync(_execute, sql, values)).scalar())
+    async def fetch(self, sql: str, values: Sequence[object]) -> list[tuple[Any, ...]]:
+        return [tuple(row) for row in await self.session.run_sync(_execute, sql, values)]
+
+    async def flush(self) -> None:
+        await self.session.flush()
+        while statements := self.deferred.take():
+            for sql, values in statements:
+                await self.execute(sql, values)
 
 
 def _execute(session: Session, sql: str, values: Sequence[object]) -> sa.CursorResult[Any]:
     numbers = itertools.count()
     named = sa.text(re.sub(r"\?", lambda _: f":p{next(numbers)}", sql))
     return session.connection().execute(named, {f"p{number}": value for number, value in enumerate(values)})
+
+
+def _is_scoped(sessions: object) -> bool:
+    # `async_scoped_session` cannot be imported without greenlet.
+    return isinstance(getattr(sessions, "registry", None), sa.util.ScopedRegistry | sa.util.ThreadLocalRegistry)
+
+
+def _limited_pool(session: Session) -> tuple[sa.Pool, int] | None:
+    """Returns the pool that the session's connection will come from, and its size, if it can run out."""
+    bind = session.get_bind()
+    if not isinstance(bind, sa.Engine) or not isinstance(bind.pool, sa.QueuePool):
+        return None
+    overflow = getattr(bind.pool, "_max_overflow", 0)
+    return None if overflow < 0 else (bind.pool, bind.pool.size() + overflow)
+
+
+@contextmanager
+def _closing(session: Session, is_scoped: bool) -> Iterator[None]:
+    """Leaves a scoped session open, so that an object from `before_request` stays usable, and is read anew."""
+    session.expire_all()
+    with nullcontext() if is_scoped else session:
+        yield
 
 
 def _refuse_nesting(session: Session, is_test: bool) -> None:
@@ -153,15 +216,15 @@ def _dialect(session: Session) -> Dialect:
 
 
 @contextmanager
-def _without_commit(session: Session) -> Iterator[None]:
-    """Refuses `session.commit()`, which would store a part of the event's work."""
+def _guarded(session: Session) -> Iterator[None]:
+    """Refuses `session.commit()`, which would store a part of the event's work, and `add` within `outside`."""
 
     def refuse(_: Session) -> None:
         if not session.in_nested_transaction():
             raise RuntimeError("a handler must not commit; call session.flush(), and the library commits at the end")
 
-    sa.event.listen(session, "before_commit", refuse)
-    try:
+    with (
+        listening(session, "before_commit", refuse),
+        listening(session, "before_attach", lambda *_: refuse_within_outside()),
+    ):
         yield
-    finally:
-        sa.event.remove(session, "before_commit", refuse)

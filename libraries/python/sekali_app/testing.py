@@ -7,7 +7,9 @@ from decimal import Decimal
 from typing import TYPE_CHECKING, Any, TypedDict
 
 from ._handlers import BaseHandlers
-from ._run import Outcome, Run, digest
+from ._protocol import digest
+from ._request import Outcome
+from ._run import Run
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -29,7 +31,7 @@ class Options(TypedDict, total=False):
 
 
 def deliver(handlers: BaseHandlers, source: str, type: str, payload: object, **options: "Unpack[Options]") -> Outcome:
-    """Runs the handlers as for a request from Sekali, and raises what they raise. A transaction may be open."""
+    """Runs handlers and tasks as for a real request, and raises what they raise. A transaction may be open."""
     return handlers._wait_for(deliver_async(handlers, source, type, payload, **options))
 
 

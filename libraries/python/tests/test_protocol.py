@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 from sekali_app._event import read_event
+from sekali_app._plan import position_key
 from sekali_app._protocol import Refused, verify
-from sekali_app._run import position_key
 
 VECTORS = json.loads(Path("vectors.json").read_text())
 
