@@ -24,7 +24,11 @@ $providers = [
 $config = [
     'app' => ['env' => 'testing', 'providers' => $providers, 'timezone' => 'UTC'],
     'cache' => ['default' => 'array', 'stores' => ['array' => ['driver' => 'array']]],
-    'database' => ['default' => 'main', 'migrations' => 'migrations', 'connections' => ['main' => ['url' => $url]]],
+    'database' => [
+        'default' => 'main',
+        'migrations' => 'migrations',
+        'connections' => ['main' => ['url' => $url], 'second' => ['url' => $url]],
+    ],
     'logging' => ['default' => 'errorlog', 'channels' => ['errorlog' => ['driver' => 'errorlog']]],
     'sekali' => ['once_table' => getenv('STACK') === 'laravel' ? 'webhook_once' : null],
 ];
@@ -39,6 +43,9 @@ if (!is_dir(__DIR__ . '/config')) {
 $app = new Foundation\Application(__DIR__);
 $app->singleton(Contracts\Debug\ExceptionHandler::class, Foundation\Exceptions\Handler::class);
 $app->singleton(Contracts\Console\Kernel::class, Foundation\Console\Kernel::class);
+if (file_exists('strict')) {
+    $app->booting(fn () => config(['sekali.strict' => true]));
+}
 if (PHP_SAPI === 'cli') {
     $input = new Console\Input\ArgvInput(count($argv) > 1 ? $argv : ['artisan', 'migrate']);
     return $app->make(Contracts\Console\Kernel::class)->handle($input, new Console\Output\ConsoleOutput());

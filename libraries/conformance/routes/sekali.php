@@ -4,7 +4,9 @@
 
 declare(strict_types=1);
 
+use Illuminate\Support\Facades\DB;
 use Sekali\App\Event;
+use Sekali\App\Handlers;
 use Sekali\App\Reject;
 use Sekali\App\Wait;
 
@@ -58,8 +60,15 @@ $credit = function (Event $event, object $db, int $attempt) use ($sql, $quietly,
     return ['attempt' => $attempt];
 };
 
-$keep = function (Event $event, object $db) use ($sql, $pause): void {
+$mailEach = function (Event $event, string $field): void {
+    foreach ($event->json[$field] ?? [] as $text) {
+        $event->after('mail', $text);
+    }
+};
+
+$keep = function (Event $event, object $db) use ($sql, $pause, $mailEach): void {
     $sql($db, "update states set state = '{$event->payload['state']}' where id = '$event->entity'");
+    $mailEach($event, 'mails');
     $pause('inside', $event);
 };
 
@@ -75,9 +84,60 @@ $notify = function (Event $event) use ($pause): void {
     file_put_contents('notified', "$event->id\n", FILE_APPEND);
 };
 
+$undo = function (Event $event, object $db): void {
+    $db instanceof PDO ? $db->exec('savepoint undone') : $db->beginTransaction();
+    $event->after('mail', 'undone');
+    $db instanceof PDO ? $db->exec('rollback to savepoint undone') : $db->rollBack();
+};
+
+$save = function (Event $event, object $db) use ($sql, $pause, $mailEach, $undo): void {
+    $read = "select amount from balances where id = '$event->entity'";
+    $balance = $db instanceof PDO ? $db->query($read)->fetchColumn() : $db->selectOne($read)->amount;
+    $pause('inside', $event);
+    $sum = $balance + $event->payload['amount'];
+    $sql($db, "update balances set amount = $sum where id = '$event->entity'");
+    $sql($db, "insert into ledger values ('$event->id')");
+    $mailEach($event, 'mails');
+    $row = "insert into ledger values ('beside $event->id')";
+    $beside = fn () => $db instanceof PDO || DB::connection('second')->insert($row);
+    match ($event->payload['then'] ?? '') {
+        'beside' => $db instanceof PDO || rescue($beside, report: false),
+        'outside' => Handlers::outside($beside),
+        'undo' => $undo($event, $db),
+        default => null,
+    };
+    if (file_exists('broken')) {
+        throw new RangeException('it is broken');
+    }
+};
+
+$bonus = function (Event $event, object $db) use ($sql, $pause, $mailEach): void {
+    $sql($db, "insert into ledger values ('bonus $event->id')");
+    $pause('bonus', $event);
+    $mailEach($event, 'bonus_mails');
+};
+
+if (!file_exists('without-mail')) {
+    $webhooks->task('mail', function (Event $event, string $text) use ($pause): void {
+        $pause('task', $event);
+        if (file_exists('broken-task') && $text !== 'safe') {
+            throw new RuntimeException('no mail today');
+        }
+        file_put_contents('mailed', "$event->id $text $event->key\n", FILE_APPEND);
+    });
+}
+
+$field = fn (string $name) => fn (Event $event) => $event->payload[$name] ?? null;
+$isKept = fn (Event $event) => $event->payload['state'] !== 'ignored';
 foreach (['shop', 'sync'] as $source) {
     $webhooks->each($source, 'pay', $credit, prepare: $prepare, name: 'credit');
-    $webhooks->latest($source, 'state.*', $keep, group: 'state', prepare: $prepare, name: 'keep');
+    $webhooks->latest($source, 'state.*', $keep, group: 'state', prepare: $prepare, name: 'keep', when: $isKept);
     $webhooks->latest($source, 'plan', $keepPlan, group: 'plan', by: fn (Event $event) => $event->payload['owner']);
     $webhooks->after($source, 'pay', $notify, name: 'notify');
+    if (!file_exists('without-save')) {
+        $webhooks->each($source, 'save', $save, name: 'save', lock: $field('owner'));
+    }
+    if (file_exists('with-bonus')) {
+        $webhooks->each($source, 'save', $bonus, name: 'bonus', lock: $field('second_owner'));
+    }
 }

@@ -8,6 +8,8 @@ return [
     'path' => 'sekali',
     // Only writes to this connection are in the event's transaction. Null is the default one.
     'connection' => null,
+    // Whether a handler's write to any other connection is refused. A retry would repeat it.
+    'strict' => false,
     // If set, requests for any other destination are refused.
     'destination' => null,
     // A table in whose column `idempotency_key` an earlier handler stored the keys of a forward.

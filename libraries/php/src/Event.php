@@ -8,6 +8,7 @@ use DateTimeImmutable;
 use JsonException;
 use Sekali\App\Internal\Head;
 use Sekali\App\Internal\Protocol;
+use Sekali\App\Internal\Scope;
 
 /** An event whose signature Sekali has verified. */
 final class Event
@@ -22,15 +23,17 @@ final class Event
     public readonly ?DateTimeImmutable $time;
     public readonly DateTimeImmutable $receivedAt;
     public readonly int $attempt;
-    /** An idempotency key for other systems. It is the same on every retry. */
+    /** An idempotency key for other systems. It is the same on every retry. Each call of a task has its own. */
     public readonly string $key;
     /** @var array<string, string> */
     public readonly array $headers;
     /** The parsed JSON or form, or null. A number that neither an int nor a float can hold is a string. */
     public readonly mixed $payload;
+    /** The same as `payload`, which has only plain values in PHP. */
+    public readonly mixed $json;
 
     /** @internal */
-    public function __construct(Head $head, public readonly string $body)
+    public function __construct(Head $head, public readonly string $body, ?string $key = null)
     {
         $fields = $head->fields;
         $this->source = $fields['source'];
@@ -43,12 +46,22 @@ final class Event
         $this->time = $fields['time'] === null ? null : new DateTimeImmutable($fields['time']);
         $this->receivedAt = new DateTimeImmutable($fields['received_at']);
         $this->attempt = $fields['attempt'];
-        $this->key = $fields['key'];
+        $this->key = $key ?? $fields['key'];
         $this->headers = $fields['headers'];
         try {
             $this->payload = $fields['document'] ?? Protocol::parseJson($body);
         } catch (JsonException) {
             $this->payload = null;
         }
+        $this->json = $this->payload;
+    }
+
+    /**
+     * Asks for a task to run after the commit, at least once, with the event and these arguments. They are stored as
+     * JSON in the event's transaction, so only an `each` or `latest` handler may call this.
+     */
+    public function after(string $task, mixed ...$arguments): void
+    {
+        Scope::call($this, $task, $arguments);
     }
 }

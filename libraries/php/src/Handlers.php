@@ -8,21 +8,33 @@ use InvalidArgumentException;
 use PDO;
 use Psr\Http\Message\ResponseInterface;
 use Psr\Http\Message\ServerRequestInterface;
+use Sekali\App\Internal\Calls;
 use Sekali\App\Internal\Handler;
 use Sekali\App\Internal\Head;
+use Sekali\App\Internal\Leftovers;
+use Sekali\App\Internal\PartlyCommitted;
 use Sekali\App\Internal\Protocol;
+use Sekali\App\Internal\Receipts;
 use Sekali\App\Internal\Refused;
 use Sekali\App\Internal\Run;
+use Sekali\App\Internal\Scope;
+use Sekali\App\Internal\Settings;
 use Sekali\App\Internal\Store;
+use Sekali\App\Internal\Tasks;
 use Throwable;
 
-/** Registers handlers, and answers Sekali's requests with them. In a type, `*` matches any text. */
+/**
+ * Registers handlers, and answers Sekali's requests with them. In a type, `*` matches any text.
+ *
+ * @SuppressWarnings(PHPMD.TooManyPublicMethods) It is the library's whole interface.
+ */
 final class Handlers
 {
     public const KEEP_DAYS = 400;
 
     private readonly Protocol $protocol;
     private readonly Database $database;
+    private readonly Settings $settings;
     /** @var list<Handler> */
     private array $handlers = [];
 
@@ -30,12 +42,15 @@ final class Handlers
      * @param string|list<string>|false|null $secret that of Sekali's destination, or several while it is being rotated
      * @param ?string $destination if set, requests for any other destination are refused
      * @param ?string $onceTable a table in whose column `idempotency_key` an earlier handler stored a forward's keys
+     * @param bool $strict whether a handler's write to another of Laravel's connections is refused
+     * @SuppressWarnings(PHPMD.BooleanArgumentFlag) Callers name it.
      */
     public function __construct(
         string|array|false|null $secret,
         PDO|Database $database,
         ?string $destination = null,
-        private readonly ?string $onceTable = null,
+        ?string $onceTable = null,
+        bool $strict = false,
     ) {
         $secrets = is_array($secret) ? array_map(strval(...), $secret) : [(string) $secret];
         if ($secrets === [] || in_array('', array_map(trim(...), $secrets), true)) {
@@ -45,6 +60,7 @@ final class Handlers
         }
         $this->protocol = new Protocol($secrets, $destination);
         $this->database = $database instanceof PDO ? new PdoDatabase($database) : $database;
+        $this->settings = new Settings($onceTable, $strict, new Tasks());
     }
 
     /**
@@ -52,6 +68,8 @@ final class Handlers
      * `prepare`, which runs before the transaction.
      *
      * @param string|list<string> $types
+     * @param ?callable $when gets the event; if it returns false, the handler skips the event
+     * @param ?callable $lock gets the event, and returns a key or null; events with one key run one after another
      */
     public function each(
         string $source,
@@ -59,15 +77,19 @@ final class Handlers
         callable $handler,
         ?callable $prepare = null,
         ?string $name = null,
+        ?callable $when = null,
+        ?callable $lock = null,
     ): void {
-        $prepare = $prepare === null ? null : $prepare(...);
-        $this->add(new Handler('each', $source, (array) $types, $handler(...), $name, $prepare));
+        $options = ['prepare' => $prepare, 'when' => $when, 'lock' => $lock];
+        $this->add(new Handler('each', $source, (array) $types, $handler(...), $name, null, $options));
     }
 
     /**
      * Runs the handler unless its group has handled a newer event of the entity, or of the key that `by` returns.
      *
      * @param string|list<string> $types
+     * @param ?callable $when gets the event; if it returns false, the handler skips the event
+     * @param ?callable $lock gets the event, and returns a key or null; events with one key run one after another
      */
     public function latest(
         string $source,
@@ -77,19 +99,46 @@ final class Handlers
         ?callable $by = null,
         ?callable $prepare = null,
         ?string $name = null,
+        ?callable $when = null,
+        ?callable $lock = null,
     ): void {
-        [$prepare, $by] = [$prepare === null ? null : $prepare(...), $by === null ? null : $by(...)];
-        $this->add(new Handler('latest', $source, (array) $types, $handler(...), $name, $prepare, $group, $by));
+        $options = ['prepare' => $prepare, 'by' => $by, 'when' => $when, 'lock' => $lock];
+        $this->add(new Handler('latest', $source, (array) $types, $handler(...), $name, $group, $options));
     }
 
     /**
      * Runs the handler after the commit, at least once. It gets only the event.
      *
      * @param string|list<string> $types
+     * @param ?callable $when gets the event; if it returns false, the handler skips the event
      */
-    public function after(string $source, string|array $types, callable $handler, ?string $name = null): void
+    public function after(
+        string $source,
+        string|array $types,
+        callable $handler,
+        ?string $name = null,
+        ?callable $when = null,
+    ): void {
+        $this->add(new Handler('after', $source, (array) $types, $handler(...), $name, null, ['when' => $when]));
+    }
+
+    /** Registers a function for `$event->after()`, and returns its name. It gets the event and the call's arguments. */
+    public function task(string $name, callable $task): string
     {
-        $this->add(new Handler('after', $source, (array) $types, $handler(...), $name));
+        $this->settings->tasks->add($name, $task(...));
+        return $name;
+    }
+
+    /**
+     * Runs work that writes to another connection on purpose, and returns its result. A retry repeats those writes.
+     *
+     * @template T
+     * @param callable(): T $work
+     * @return T
+     */
+    public static function outside(callable $work): mixed
+    {
+        return Scope::outside($work);
     }
 
     /** Answers the current request of a plain PHP script. */
@@ -128,24 +177,15 @@ final class Handlers
         // An `echo` or a warning would make the answer unreadable.
         ob_start();
         try {
-            $answer = ['result' => 'done'] + get_object_vars($run->finish());
-            $sources = array_values(array_unique(array_column($this->handlers, 'source')));
-            $answer['sources'] = in_array($run->event->source, $sources, true) ? [] : $sources;
-            if ($answer['ran'] === []) {
-                $answer['types'] = array_merge(...array_column($this->ofSource($run->event->source), 'types'));
-            }
-        } catch (Throwable $error) {
-            $failure = $run->running !== null || $run->hasReachedTables ? 'failed' : 'unavailable';
-            $result = [Wait::class => 'wait', Reject::class => 'reject'][$error::class] ?? $failure;
-            if ($result === $failure) {
-                $report === null ? error_log("could not handle the event {$run->event->id}: $error") : $report($error);
-            }
-            $described = Protocol::writeError($error, $run->running);
-            $answer = ['result' => $result, 'ran' => $run->outcome->ran, 'error' => $described];
+            $answer = $this->finish($run, $report);
         } finally {
             ob_end_clean();
         }
-        return [200, $write(['key' => $run->event->key] + $answer)];
+        if ($head->fields['wants_handlers'] ?? false) {
+            $answer['handlers'] = array_map(static fn (Handler $one): array => $one->describe(), $this->handlers);
+            $answer['strict'] = $this->settings->isStrict;
+        }
+        return [200, $write(['key' => $run->event->key] + $answer + $run->report->lists)];
     }
 
     /** Creates the library's tables if they are missing. */
@@ -162,10 +202,16 @@ final class Handlers
         }
         [$store, $before, $total] = [new Store($this->database, false), time() - $days * 86400, 0];
         do {
-            $deleted = $store->transaction(static fn (): int => $store->pruneSome($before));
+            $deleted = $store->transaction(static fn (): int => (new Receipts($store))->pruneSome($before));
             $total += $deleted;
         } while ($deleted > 0);
         return $total;
+    }
+
+    /** @internal Use `sekali-app tasks`. */
+    public function leftovers(): Leftovers
+    {
+        return new Leftovers(new Calls(new Store($this->database, false)));
     }
 
     /** @internal Use `Testing::deliver`. */
@@ -180,7 +226,40 @@ final class Handlers
         foreach ($this->handlers as $handler) {
             $matching += $handler->matches($head) ? [$handler->name => $handler] : [];
         }
-        return new Run($store, $this->onceTable, $matching, $head, new Event($head, $body));
+        return new Run($store, $this->settings, array_values($matching), $head, new Event($head, $body));
+    }
+
+    /**
+     * Runs the handlers, and returns the answer's result with what belongs to it.
+     *
+     * @param ?callable(Throwable): void $log
+     * @return array<mixed>
+     */
+    private function finish(Run $run, ?callable $log): array
+    {
+        try {
+            $answer = ['result' => 'done'] + get_object_vars($run->finish());
+        } catch (Throwable $error) {
+            $isOfEvent = $run->report->running !== null || $run->report->hasReachedTables;
+            $failure = $isOfEvent || $error instanceof PartlyCommitted ? 'failed' : 'unavailable';
+            $result = [Wait::class => 'wait', Reject::class => 'reject'][$error::class] ?? $failure;
+            if ($result === $failure) {
+                $log === null ? error_log("could not handle the event {$run->event->id}: $error") : $log($error);
+            }
+            return [
+                'result' => $result,
+                'ran' => $run->outcome->ran,
+                'skipped' => $run->outcome->skipped,
+                'tasks' => $run->outcome->tasks,
+                'error' => Protocol::writeError($error, $run->report->running),
+            ];
+        }
+        $sources = array_values(array_unique(array_column($this->handlers, 'source')));
+        $answer['sources'] = in_array($run->event->source, $sources, true) ? [] : $sources;
+        if ($run->outcome->ran === []) {
+            $answer['types'] = array_merge(...array_column($this->ofSource($run->event->source), 'types'));
+        }
+        return $answer;
     }
 
     /** @return array<Handler> */

@@ -13,6 +13,10 @@ final class Outcome
     public array $late = [];
     /** @var list<string> Handlers that were added after the event had been handled. */
     public array $missed = [];
+    /** @var list<string> Handlers whose `when` was false. */
+    public array $skipped = [];
+    /** @var list<string> The task of each call that has just run. */
+    public array $tasks = [];
     public bool $duplicate = false;
     /** @var array{status: int, content_type: string, body: string}|null The body is in base64. */
     public ?array $response = null;

@@ -14,5 +14,6 @@ $throws = static function (string $text, callable $work): void {
     }
     throw new LogicException("nothing threw: $text");
 };
+$pick = static fn (array $answer, string ...$names): array => array_map(fn ($name) => $answer[$name] ?? null, $names);
 
-return [$same, $throws];
+return [$same, $throws, $pick];

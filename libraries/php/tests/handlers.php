@@ -12,7 +12,8 @@ use Sekali\App\Testing;
 use Sekali\App\Wait;
 
 require __DIR__ . '/vendor/autoload.php';
-[$same, $throws] = require __DIR__ . '/assertions.php';
+[$same, $throws, $pick] = require __DIR__ . '/assertions.php';
+$send = require __DIR__ . '/request.php';
 
 $setUp = static function (string $file = ':memory:'): array {
     $webhooks = new Handlers('fake-app-secret-for-tests', $database = new PDO("sqlite:$file"));
@@ -109,9 +110,7 @@ $database->beginTransaction();
 Testing::deliver($webhooks, 'stripe', 'paid', []);
 $throws('not yet', fn () => Testing::deliver($webhooks, 'stripe', 'early', []));
 $same(1, $receipts());
-[$now, $body] = [time(), base64_decode($vectors['requests'][0]['body'])];
-$signature = "t=$now,v1=" . hash_hmac('sha256', "sekali-app-v1\n$now\n$body", 'fake-app-secret-for-tests');
-$same(true, str_contains($webhooks->answer($signature, $body, fn () => null)[1], 'a transaction is already open'));
+$same(true, str_contains($send($webhooks, 'one', ['source' => 'stripe'])['error']['message'], 'is already open'));
 $database->rollBack();
 $same(0, $receipts());
 
@@ -123,3 +122,7 @@ foreach ([399, 401] as $days) {
 }
 $same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php'));
 $same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php --days 1'));
+
+require __DIR__ . '/options.php';
+require __DIR__ . '/tasks.php';
+require __DIR__ . '/statements.php';

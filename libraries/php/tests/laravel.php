@@ -7,6 +7,7 @@ declare(strict_types=1);
 use Illuminate\Database\Capsule\Manager;
 use Illuminate\Database\Connection;
 use Illuminate\Database\DatabaseTransactionsManager;
+use Illuminate\Events\Dispatcher;
 use Sekali\App\Event;
 use Sekali\App\Handlers;
 use Sekali\App\Laravel\LaravelDatabase;
@@ -14,10 +15,12 @@ use Sekali\App\Testing;
 
 require '/usr/share/php/Illuminate/autoload.php';
 require __DIR__ . '/vendor/autoload.php';
-[$same, $throws] = require __DIR__ . '/assertions.php';
+[$same, $throws, $pick] = require __DIR__ . '/assertions.php';
+$send = require __DIR__ . '/request.php';
 
 $callbacks = new DatabaseTransactionsManager();
 $capsule = new Manager();
+$capsule->setEventDispatcher(new Dispatcher());
 $capsule->getContainer()->instance('db.transactions', $callbacks);
 foreach (['main', 'other'] as $name) {
     $capsule->addConnection(['url' => strtok(getenv('DATABASE_URL'), '?')], $name);
@@ -78,3 +81,5 @@ if ($isPostgres) {
 }
 $deliver('queued', $queues);
 $same(['queued'], $jobs);
+
+require __DIR__ . '/strict.php';

@@ -13,21 +13,33 @@ use Sekali\App\Event;
 final class Handler
 {
     public string $name;
+    /** @var list<string> */
+    public readonly array $types;
+    public readonly ?Closure $prepare;
+    public readonly ?Closure $by;
+    public readonly ?Closure $when;
+    private readonly ?Closure $lock;
 
     /**
      * @param 'each'|'latest'|'after' $kind
-     * @param list<string> $types
+     * @param array<string> $types
+     * @param array<string, ?callable> $options
      */
     public function __construct(
         public readonly string $kind,
         public readonly string $source,
-        public readonly array $types,
+        array $types,
         public readonly Closure $run,
         ?string $name,
-        public readonly ?Closure $prepare = null,
-        public readonly ?string $group = null,
-        public readonly ?Closure $by = null,
+        public readonly ?string $group,
+        array $options,
     ) {
+        $given = array_map(Closure::fromCallable(...), array_filter($options));
+        $this->prepare = $given['prepare'] ?? null;
+        $this->by = $given['by'] ?? null;
+        $this->when = $given['when'] ?? null;
+        $this->lock = $given['lock'] ?? null;
+        $this->types = array_values($types);
         $function = new ReflectionFunction($run);
         if ($types === [] || $function->isGenerator()) {
             throw new InvalidArgumentException("write $kind('stripe', '*', \$handler), with a function that returns");
@@ -50,9 +62,9 @@ final class Handler
     /** Returns whether it is the same function, registered for other types. */
     public function isSame(self $other): bool
     {
+        $functions = static fn (self $one): array => [$one->run, $one->prepare, $one->by, $one->when, $one->lock];
         // Two closures of one function or method are equal, but not identical.
-        return [$this->kind, $this->group] === [$other->kind, $other->group]
-            && [$this->run, $this->prepare, $this->by] == [$other->run, $other->prepare, $other->by];
+        return [$this->kind, $this->group] === [$other->kind, $other->group] && $functions($this) == $functions($other);
     }
 
     /** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
@@ -95,5 +107,26 @@ final class Handler
         return is_int($by) || is_string($by) && $by !== ''
             ? $head->positionKey($this->group ?? Head::DEFAULT_GROUP, (string) $by)
             : throw new InvalidArgumentException('`by` returned no key');
+    }
+
+    /** Returns the id of the lock that it takes for this event. */
+    public function lockId(Event $event): ?string
+    {
+        /** @var mixed $key */
+        $key = $this->lock === null ? null : ($this->lock)($event);
+        if ($key === null) {
+            return null;
+        }
+        return is_int($key) || is_string($key) && $key !== '' ? hash('sha256', "lock\n$key")
+            : throw new InvalidArgumentException(
+                '`lock` returned ' . ($key === '' ? 'an empty string' : 'a value of the type ' . get_debug_type($key))
+                . '; return a string or an integer, or null for no lock'
+            );
+    }
+
+    /** @return array{name: string, kind: string, source: string, types: list<string>} */
+    public function describe(): array
+    {
+        return ['name' => $this->name, 'kind' => $this->kind, 'source' => $this->source, 'types' => $this->types];
     }
 }

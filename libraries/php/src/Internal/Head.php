@@ -12,16 +12,24 @@ namespace Sekali\App\Internal;
  *     sekali: int, destination: string, key: string, first_key: ?string, once_key: ?string,
  *     latest_only: bool, wants_response: bool,
  *     source: string, tenant: string, id: string, type: string, entity_type: ?string, entity: ?string, version: ?int,
- *     time: ?string, received_at: string, attempt: int, headers: array<string, string>, order: Order, document?: mixed
+ *     time: ?string, received_at: string, attempt: int, headers: array<string, string>, order: Order, document?: mixed,
+ *     action?: string, handler?: string, wants_handlers?: bool
  * }
  */
 final class Head
 {
     public const DEFAULT_GROUP = 'default';
 
+    /** What a command asks for, or null for a delivery. */
+    public readonly ?Action $action;
+    /** The handler that `only` asks for. */
+    public readonly ?string $handler;
+
     /** @param Fields $fields */
     public function __construct(public readonly array $fields)
     {
+        $this->action = $fields['sekali'] === 2 ? Action::tryFrom($fields['action'] ?? '') : null;
+        $this->handler = $fields['handler'] ?? null;
     }
 
     /** A named group is shared by all sources and destinations. The default group is not. */

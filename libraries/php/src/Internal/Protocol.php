@@ -49,13 +49,14 @@ final class Protocol
         $end = (int) strpos($body, "\n");
         /** @var Fields $fields */
         $fields = self::parseJson(substr($body, 0, $end));
-        if ($fields['sekali'] !== self::VERSION) {
+        $head = new Head($fields);
+        if ($fields['sekali'] !== self::VERSION && $head->action === null) {
             throw new Refused('it has a newer form; upgrade sekali/app');
         }
         if ($this->destination !== null && $this->destination !== $fields['destination']) {
             throw new Refused("it is for the destination {$fields['destination']}, not for $this->destination");
         }
-        return [new Head($fields), substr($body, $end + 1)];
+        return [$head, substr($body, $end + 1)];
     }
 
     /** Parses JSON without rounding a number. */

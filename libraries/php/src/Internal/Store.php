@@ -9,15 +9,12 @@ use PDOException;
 use PDOStatement;
 use RuntimeException;
 use Sekali\App\Database;
-use Sekali\App\Reject;
 use Throwable;
 
 /**
- * The library's two tables, and all of its SQL.
+ * The library's two tables, and transactions on them. `Receipts`, `Calls` and `Positions` have the SQL of their rows.
  *
  * Every decision is made by a write, because a read on MySQL may see an old snapshot.
- *
- * @phpstan-import-type Order from Head
  */
 final class Store
 {
@@ -78,81 +75,34 @@ final class Store
         }
     }
 
-    /** Inserts a receipt, and returns whether its key is new. A twin waits for the first transaction to end. */
-    public function openReceipt(string $id, string $token, string $outcome): bool
-    {
-        $into = 'into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)';
-        $sql = $this->driver() === 'mysql' ? "insert ignore $into" : "insert $into on conflict do nothing";
-        return $this->run($sql, [$id, $token, time(), $outcome])->rowCount() === 1;
-    }
-
-    /** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
-    public function wasForwarded(string $table, string $onceKey): bool
-    {
-        $mark = hash('sha256', "once\n$onceKey");
-        if ($this->run("select 1 from $table where idempotency_key = ?", [$onceKey])->fetchAll() !== []) {
-            return $this->readReceipt($mark) === null;
-        }
-        $this->run("insert into $table (idempotency_key) values (?)", [$onceKey]);
-        $this->openReceipt($mark, '', '{}');
-        return false;
-    }
-
-    /** Stores the outcome. Fails if the receipt is gone, because its transaction was rolled back. */
-    public function closeReceipt(string $id, string $token, string $outcome): void
-    {
-        $problem = 'the transaction ended before the commit, so nothing is stored. '
-            . 'A handler may have caught a database error without a savepoint';
-        try {
-            $sql = 'update sekali_receipts set outcome = ? where id = ? and token = ?';
-            $count = $this->run($sql, [$outcome, $id, $token])->rowCount();
-        } catch (PDOException $error) {
-            throw new RuntimeException("$problem: {$error->getMessage()}", 0, $error);
-        }
-        if ($count !== 1) {
-            // Only on MySQL is autocommit off. Elsewhere, every retry would store those writes again.
-            throw $this->driver() === 'mysql' ? new RuntimeException($problem) : new Reject(
-                'a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint'
-            );
-        }
-    }
-
-    public function readReceipt(string $id): ?string
-    {
-        $rows = $this->run('select outcome from sekali_receipts where id = ?', [$id])->fetchAll(PDO::FETCH_COLUMN);
-        return $rows === [] ? null : (string) reset($rows);
-    }
-
     /**
-     * Moves a position to this event and locks it. Returns false if a newer event has it.
+     * Inserts a row into `sekali_receipts` unless its id exists, and returns whether it did.
      *
-     * @param Order $order
+     * @param string $row the SQL of its id, token, time and outcome
+     * @param list<string|int> $values
      */
-    public function advance(string $id, string $token, array $order): bool
+    public function insertReceipt(string $row, array $values): bool
     {
-        $insert = 'insert into sekali_positions (id, token, entity, entity_order, time_order) values (?, ?, ?, ?, ?)';
-        $update = 'token = ?, entity = ?, entity_order = ?, time_order = ?';
-        $asBytes = ['pgsql' => '%s collate "C"', 'mysql' => 'cast(%s as binary)'][$this->driver()] ?? '%s';
-        $isNewer = sprintf(
-            "case when sekali_positions.entity = ? then $asBytes <= ? else $asBytes < ? end",
-            'sekali_positions.entity_order',
-            'sekali_positions.time_order',
-        );
-        $place = [$order['entity'], $order['position'], $order['time']];
-        if ($this->driver() !== 'mysql') {
-            $sql = "$insert on conflict (id) do update set $update where $isNewer";
-            return $this->run($sql, [$id, $token, ...$place, $token, ...$place, ...$place])->rowCount() === 1;
-        }
-        // MySQL's row count cannot tell an insert from a refused update. `insert ignore` would only share the lock.
-        $this->run("$insert on duplicate key update id = id", [$id, '', '', '', '']);
-        $sql = "update sekali_positions set $update where id = ? and $isNewer";
-        return $this->run($sql, [$token, ...$place, $id, ...$place])->rowCount() === 1;
+        $into = "into sekali_receipts (id, token, created_at, outcome) $row";
+        $sql = $this->driver() === 'mysql' ? "insert ignore $into" : "insert $into on conflict do nothing";
+        return $this->run($sql, $values)->rowCount() === 1;
     }
 
-    public function pruneSome(int $before): int
+    /** @param list<string|int> $values */
+    public function run(string $sql, array $values): PDOStatement
     {
-        $old = "select id from sekali_receipts where created_at < $before limit 1000";
-        return $this->run("delete from sekali_receipts where id in (select id from ($old) as oldest)", [])->rowCount();
+        $statement = $this->database->pdo()->prepare($sql);
+        if ($statement === false || !$statement->execute($values)) {
+            throw new RuntimeException("could not run: $sql");
+        }
+        return $statement;
+    }
+
+    public function driver(): string
+    {
+        $driver = (string) $this->database->pdo()->getAttribute(PDO::ATTR_DRIVER_NAME);
+        return in_array($driver, ['pgsql', 'mysql', 'sqlite'], true) ? $driver
+            : throw new RuntimeException("$driver is not supported; use PostgreSQL, MySQL, MariaDB or SQLite");
     }
 
     /** Returns whether the database asks for the transaction to be run again. */
@@ -164,6 +114,14 @@ final class Store
         $isBusy = $state === 'HY000' && in_array($code, [5, 1020], true);
         return $isBusy || in_array($state, ['40001', '40P01'], true)
             || $error !== null && self::isConflict($error->getPrevious());
+    }
+
+    /** Returns whether a statement failed only because another transaction holds a row. */
+    public static function isContention(PDOException $error): bool
+    {
+        /** @var array{string, int} $info */
+        $info = ($error->errorInfo ?? []) + ['', 0];
+        return $info[0] === '55P03' || $info[1] === 1205 || self::isConflict($error);
     }
 
     /**
@@ -204,22 +162,5 @@ final class Store
         } catch (PDOException) {
             return false;
         }
-    }
-
-    /** @param list<string|int> $values */
-    private function run(string $sql, array $values): PDOStatement
-    {
-        $statement = $this->database->pdo()->prepare($sql);
-        if ($statement === false || !$statement->execute($values)) {
-            throw new RuntimeException("could not run: $sql");
-        }
-        return $statement;
-    }
-
-    private function driver(): string
-    {
-        $driver = (string) $this->database->pdo()->getAttribute(PDO::ATTR_DRIVER_NAME);
-        return in_array($driver, ['pgsql', 'mysql', 'sqlite'], true) ? $driver
-            : throw new RuntimeException("$driver is not supported; use PostgreSQL, MySQL, MariaDB or SQLite");
     }
 }

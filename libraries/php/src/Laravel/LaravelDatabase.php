@@ -5,27 +5,32 @@ declare(strict_types=1);
 namespace Sekali\App\Laravel;
 
 use Illuminate\Database\Connection;
+use Illuminate\Database\DatabaseManager;
 use Illuminate\Database\DatabaseTransactionsManager;
+use Illuminate\Database\Eloquent\Model;
 use PDO;
 use PDOException;
 use RuntimeException;
 use Sekali\App\Database;
 use Sekali\App\Internal\Store;
+use Sekali\App\Internal\Watched;
 use Sekali\App\Response;
 use Symfony\Component\HttpFoundation\Response as HttpResponse;
 use Throwable;
 use WeakMap;
 
 /** Runs handlers in the transaction of a Laravel connection, which Eloquent and `afterCommit` jobs follow. */
-final class LaravelDatabase implements Database
+final class LaravelDatabase implements Database, Watched
 {
     /** @var ?WeakMap<Connection, int> The level of each connection's transaction while handlers run, or else 0. */
     private static ?WeakMap $levels = null;
     private bool $isConnected = false;
 
+    /** @param ?DatabaseManager $databases has the other connections; by default it is Eloquent's */
     public function __construct(
         private readonly Connection $connection,
         private readonly ?DatabaseTransactionsManager $callbacks = null,
+        private readonly ?DatabaseManager $databases = null,
     ) {
     }
 
@@ -62,6 +67,31 @@ final class LaravelDatabase implements Database
             $this->rollBack($level);
             throw $error;
         }
+    }
+
+    /** @internal */
+    public function watch(): void
+    {
+        Hooks::install($this->connection, $this->manager());
+    }
+
+    /** @internal */
+    public function checkHooks(): void
+    {
+        Hooks::check($this->connection, $this->manager());
+    }
+
+    /** @internal */
+    public function isOwn(object $connection): bool
+    {
+        return $connection === $this->connection
+            || $connection instanceof Connection && $connection->getRawPdo() === $this->connection->getRawPdo();
+    }
+
+    private function manager(): ?DatabaseManager
+    {
+        $manager = $this->databases ?? Model::getConnectionResolver();
+        return $manager instanceof DatabaseManager ? $manager : null;
     }
 
     private function rollBack(int $level): void

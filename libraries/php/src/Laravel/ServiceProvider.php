@@ -12,7 +12,7 @@ use Illuminate\Support\ServiceProvider as BaseProvider;
 use RuntimeException;
 use Sekali\App\Handlers;
 
-/** Adds the route, the migration and `sekali:prune`. The handlers are those of `routes/sekali.php`. */
+/** Adds the route, the migration and the commands. The handlers are those of `routes/sekali.php`. */
 final class ServiceProvider extends BaseProvider
 {
     private const CONFIG = __DIR__ . '/../../laravel/config.php';
@@ -29,8 +29,15 @@ final class ServiceProvider extends BaseProvider
             $settings = $config->get('sekali');
             /** @var DatabaseTransactionsManager $callbacks */
             $callbacks = $this->app->make('db.transactions');
-            $database = new LaravelDatabase($databases->connection($settings['connection']), $callbacks);
-            $webhooks = new Handlers($settings['secret'], $database, $settings['destination'], $settings['once_table']);
+            $database = new LaravelDatabase($databases->connection($settings['connection']), $callbacks, $databases);
+            $webhooks = new Handlers(
+                $settings['secret'],
+                $database,
+                $settings['destination'],
+                $settings['once_table'],
+                // A configuration that was cached before an upgrade lacks the key.
+                filter_var($config->get('sekali.strict'), FILTER_VALIDATE_BOOL),
+            );
             $file = $this->app->basePath('routes/sekali.php');
             is_file($file) ? require $file : throw new RuntimeException("write your handlers in $file");
             return $webhooks;
@@ -41,7 +48,7 @@ final class ServiceProvider extends BaseProvider
     {
         $this->publishes([self::CONFIG => $this->app->configPath('sekali.php')], 'sekali');
         $this->loadMigrationsFrom(__DIR__ . '/../../laravel/migrations');
-        $this->commands([PruneCommand::class]);
+        $this->commands([PruneCommand::class, TasksCommand::class]);
         // It is in no middleware group, so it has no session and no CSRF check.
         $router->post((string) $config->get('sekali.path'), Controller::class);
     }

@@ -1,0 +1,67 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Sekali\App\Internal;
+
+use Sekali\App\Event;
+use Throwable;
+
+/** The handlers that want an event, and their keys. It keeps their errors, which a duplicate need not report. */
+final class Plan
+{
+    /** @var list<Handler> The `each` and `latest` handlers. */
+    public array $inside = [];
+    /** @var list<Handler> */
+    public array $after = [];
+    /** @var list<string> */
+    public array $skipped = [];
+    /** @var array<string, string> The position of each `latest` handler. */
+    public array $positions = [];
+    /** @var list<string> */
+    public array $locks = [];
+    /** @var array<Throwable> By name, what a handler's `when`, `by` or `lock` threw. */
+    public array $errors = [];
+
+    /** @param list<Handler> $matching */
+    public function __construct(array $matching, private readonly Head $head, private readonly Event $event)
+    {
+        foreach ($matching as $handler) {
+            if ($head->action !== Action::Only || $handler->name === $head->handler) {
+                $this->consider($handler);
+            }
+        }
+    }
+
+    private function consider(Handler $handler): void
+    {
+        try {
+            if ($handler->when !== null && !($handler->when)($this->event)) {
+                $this->skipped[] = $handler->name;
+                return;
+            }
+            if ($this->head->action !== Action::Inspect) {
+                $this->addKeys($handler);
+            }
+        } catch (Throwable $error) {
+            $this->errors[$handler->name] = $error;
+        }
+        if ($handler->kind === 'after') {
+            $this->after[] = $handler;
+            return;
+        }
+        $this->inside[] = $handler;
+    }
+
+    private function addKeys(Handler $handler): void
+    {
+        $position = $handler->positionKey($this->head, $this->event);
+        if ($position !== null) {
+            $this->positions[$handler->name] = $position;
+        }
+        $lock = $handler->lockId($this->event);
+        if ($lock !== null) {
+            $this->locks[] = $lock;
+        }
+    }
+}
