@@ -1,3 +1,3 @@
 SECRET_KEY = "fake-key-for-tests"
 INSTALLED_APPS = ["django.contrib.contenttypes", "django.contrib.auth", "sekali_app.django"]
-DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}}
+DATABASES = {alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for alias in ("default", "billing")}

@@ -1,22 +1,17 @@
 import base64
+import json
 import sqlite3
 import subprocess
 import sys
 from datetime import datetime, timezone
+from decimal import Decimal
+from uuid import UUID
 
 import pytest
 from sekali_app import Reject, Response, Wait
 from sekali_app.dbapi import Handlers
 from sekali_app.testing import deliver
-
-SECRET = "fake-app-secret-for-tests"
-
-
-@pytest.fixture
-def webhooks(tmp_path):
-    webhooks = Handlers(secret=SECRET, connect=lambda: sqlite3.connect(tmp_path / "app.db"))
-    webhooks.migrate()
-    return webhooks
+from support import SECRET, digest, pick, send
 
 
 def on(day):
@@ -145,3 +140,66 @@ def test_the_command_migrates_and_prunes(tmp_path):
     assert command("prune", "hooks:webhooks") == "receipts deleted: 1\n"
     assert command("prune", "hooks:webhooks", "--days", "1") == "receipts deleted: 1\n"
     assert "create table if not exists sekali_positions" in command("schema", "mysql")
+
+
+def test_a_skipped_event_leaves_the_order_alone(webhooks):
+    webhooks.latest("shop", "*", when=lambda event: event.payload["is_wanted"])(keep)
+    webhooks.after("shop", "*", when=lambda event: False)(lambda event: 1 / 0)
+    newer = deliver(webhooks, "shop", "set", {"is_wanted": False}, time=on(2))
+    assert (newer.ran, newer.skipped) == ([], ["keep", "<lambda>"])
+    assert deliver(webhooks, "shop", "set", {"is_wanted": True}, time=on(1)).ran == ["keep"]
+
+
+def test_each_registration_of_a_function_has_its_own_condition(webhooks):
+    webhooks.each("shop", "*", when=lambda event: event.payload > 5)(count)
+    webhooks.each("shop", "paid", when=lambda event: event.payload % 2)(count)
+    events = [("paid", 1), ("paid", 7), ("paid", 2), ("sent", 1)]
+    assert [deliver(webhooks, "shop", *event).ran for event in events] == [["count"], ["count"], [], []]
+    with pytest.raises(ValueError, match="only its types and when= may differ"):
+        webhooks.each("shop", "sent", lock=lambda event: 1)(count)
+
+
+@pytest.mark.parametrize("option", ["when", "lock", "by"])
+def test_an_option_that_would_not_run_is_refused(webhooks, option):
+    async def later(event):
+        return False
+
+    with pytest.raises(TypeError, match=f"the {option}= of keep is async"):
+        webhooks.latest("shop", "*", **{option: later})(keep)
+    webhooks.latest("shop", "*", **{option: lambda event: later(event)})(keep)
+    answer = send(webhooks)
+    assert (answer["result"], answer["error"]["handler"]) == ("failed", "keep")
+    assert "without having run" in answer["error"]["message"]
+
+
+def test_a_failing_condition_counts_only_for_what_has_not_run(webhooks):
+    rows = {"one": True}
+    webhooks.each("shop", "*", when=lambda event: rows[event.id])(lambda event, cursor: rows.clear())
+    send(webhooks)
+    assert pick(send(webhooks), "result", "duplicate") == ("done", True)
+    assert send(webhooks, "two")["error"]["type"] == "KeyError"
+    webhooks.after("shop", "*", when=lambda event: rows[event.id])(count)
+    assert pick(send(webhooks)["error"], "handler", "type") == ("count", "KeyError")
+
+
+def test_a_lock_is_a_row_that_is_written_before_the_receipt(webhooks, sql):
+    sql(
+        "create trigger note after insert on sekali_receipts begin "
+        "insert into ledger select count(*) || ' ' || new.id from sekali_positions; end"
+    )
+    keys = {"a": None, "b": 7, "c": "7", "d": UUID(int=7), "empty": "", "flag": True, "fraction": 7.0}
+    webhooks.each("shop", "*", lock=lambda event: keys[event.id])(count)
+    answers = [send(webhooks, id) for id in keys]
+    assert [entry[0] for entry in sql("select entry from ledger order by rowid")] == ["0", "1", "1", "2"]
+    assert set(sql("select id from sekali_positions")) == {digest("lock", "7"), digest("lock", str(UUID(int=7)))}
+    assert all("lock= must return" in answer["error"]["message"] for answer in answers[4:])
+
+
+def test_json_is_the_payload_with_plain_numbers(webhooks):
+    events = []
+    webhooks.each("shop", "*")(lambda event, cursor: events.append(event))
+    payload = {"off": [25.5], "id": 9007199254740993}
+    send(webhooks, "json", payload)
+    send(webhooks, "form", "off=25.5", document=payload)
+    assert [json.dumps(event.json) for event in events] == [json.dumps(payload)] * 2
+    assert isinstance(events[0].payload["off"][0], Decimal)

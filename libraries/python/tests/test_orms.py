@@ -1,9 +1,5 @@
 import asyncio
-import hmac
-import json
-import time
 from base64 import b64decode
-from pathlib import Path
 
 import pytest
 import sqlalchemy as sa
@@ -15,8 +11,7 @@ from sekali_app.django import Handlers
 from sekali_app.testing import deliver, deliver_async
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import scoped_session, sessionmaker
-
-SECRET = "fake-app-secret-for-tests"
+from support import SECRET, send
 
 
 def add_group(event):
@@ -37,13 +32,10 @@ def test_django_runs_in_the_transaction_of_a_test(db):
 
 def test_django_refuses_a_request_in_another_transaction(transactional_db):
     webhooks = Handlers(secret=SECRET)
-    webhooks.each("stripe", "*")(add_group)
-    now, body = int(time.time()), b64decode(json.loads(Path("vectors.json").read_text())["requests"][0]["body"])
-    signed = b"sekali-app-v1\n%d\n%s" % (now, body)
-    signature = f"t={now},v1={hmac.digest(SECRET.encode(), signed, 'sha256').hex()}"
+    webhooks.each("shop", "*")(add_group)
     with transaction.atomic():
-        assert b"a transaction is already open" in webhooks.answer(signature, body)[1]
-    assert b'"ran": ["add_group"]' in webhooks.answer(signature, body)[1]
+        assert "a transaction is already open" in send(webhooks)["error"]["message"]
+    assert send(webhooks)["ran"] == ["add_group"]
 
 
 def test_django_has_a_current_migration_and_prunes(transactional_db, capsys):
