@@ -96,6 +96,15 @@ foreach (['next' => ['action' => 'only', 'handler' => 'bonus'], 'meant' => ['key
     $same(['pay', 'bonus'], $send($webhooks, $id, ['action' => 'inspect'])['ran']);
 }
 
+// Pruning keeps a pending call.
+$webhooks = $make(true);
+$webhooks->task('note', fn () => throw new Exception('not yet'));
+$webhooks->each('shop', '*', fn (Event $event) => $event->after('note'));
+$send($webhooks, 'stuck');
+$other->update('update sekali_receipts set created_at = 0');
+$webhooks->prune();
+$same(['pending'], $other->table('sekali_receipts')->pluck('token')->all());
+
 // After all those requests, there is still one hook.
 $extensions = fn () => (new ReflectionProperty($manager, 'extensions'))->getValue($manager);
 $before = $extensions();
