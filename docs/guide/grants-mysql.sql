@@ -29,6 +29,7 @@ grant select, insert, update on webhook_row_keys to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_nodes to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_outages to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_fitted_effects to sekali_receiver@'%';
+grant select, insert, update on webhook_applications to sekali_receiver@'%';
 -- Late events of erased entities keep no body.
 grant select on webhook_erasure_key to sekali_receiver@'%';
 grant select on webhook_erasures to sekali_receiver@'%';

@@ -72,6 +72,7 @@ grant select, insert on webhook_row_owners to sekali_receiver;
 grant select, insert on webhook_row_keys to sekali_receiver;
 -- The evidence behind the verdict.
 grant select, insert, update, delete on webhook_nodes, webhook_outages, webhook_fitted_effects to sekali_receiver;
+grant select, insert, update on webhook_applications to sekali_receiver;
 -- Late events of erased entities keep no body.
 grant select on webhook_erasure_key, webhook_erasures to sekali_receiver;
 grant update (count) on webhook_rejections to sekali_receiver;

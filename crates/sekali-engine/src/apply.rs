@@ -42,6 +42,7 @@ mod past_rows;
 mod placement;
 mod prepare;
 mod ready;
+pub mod recall;
 mod replay;
 mod rounds;
 mod schedule;

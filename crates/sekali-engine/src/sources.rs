@@ -1,6 +1,6 @@
 //! What users configure: sources, their mappings and effects, and destinations. Nothing here starts a task.
 
-pub(crate) mod app;
+pub mod app;
 pub mod effect;
 pub mod forward;
 pub mod handler;

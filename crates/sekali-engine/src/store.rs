@@ -61,7 +61,7 @@ pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, Wai
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
     LeasedMessage, NewMessage, NextAttempt, Predecessor, ReadMessages, SettleMessages,
-    SettledMessage, WrittenMessages, has_message, write_messages,
+    SettledMessage, WrittenMessages, has_message, read_placements, write_messages,
 };
 pub use past::{
     AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_entity,

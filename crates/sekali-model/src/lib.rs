@@ -12,6 +12,7 @@ pub mod error;
 pub mod event;
 pub mod facts;
 pub mod fingerprint;
+pub mod handled;
 pub mod headers;
 pub mod in_flight;
 pub mod limits;

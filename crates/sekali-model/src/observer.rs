@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::handled::Handled;
 use crate::order::TieRule;
 use crate::reason::{Outcome, Reason, Status};
 
@@ -112,6 +113,9 @@ pub trait Observer: Send + Sync {
     fn settled(&self, _settled: Settled<'_>) {}
     /// An attempt to deliver a message ended.
     fn handed_on(&self, _handed_on: DeliveryAttempt<'_>) {}
+    /// A request to an application's handlers ended.
+    #[doc(hidden)]
+    fn handled(&self, _handled: Handled<'_>) {}
     /// An admission transaction committed this many deliveries.
     fn admitted_batch(&self, _len: usize) {}
     /// An apply transaction committed this many events.
@@ -153,6 +157,11 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
     fn handed_on(&self, handed_on: DeliveryAttempt<'_>) {
         self.0.handed_on(handed_on);
         self.1.handed_on(handed_on);
+    }
+
+    fn handled(&self, handled: Handled<'_>) {
+        self.0.handled(handled);
+        self.1.handled(handled);
     }
 
     fn admitted_batch(&self, len: usize) {

@@ -25,6 +25,12 @@ pub const UNREACHABLE_AFTER: Timing = Timing::seconds(20);
 pub const CALM_AFTER: Timing = Timing::seconds(5);
 /// A shorter failure to store is not recorded, if it refused no delivery.
 pub const MIN_OUTAGE: Timing = Timing::seconds(10);
+/// The shortest time between two requests that ask one application for its handlers.
+pub const LIST_HANDLERS: Timing = Timing::seconds(5);
+/// The time between two writes of what a node has learned about handlers.
+pub const RECORD_HANDLERS: Timing = Timing::seconds(2);
+/// A handler is missing once no answer has named it for this long. During a rolling deploy, some answers still do.
+pub const HANDLER_MISSING_AFTER: Timing = Timing::seconds(15);
 /// The time between two checks for alerts while a node is active, unless `alerts.every` is shorter.
 pub const ALERT_INTERVAL: Timing = Timing::seconds(5);
 

@@ -152,6 +152,8 @@ pub enum WarningCode {
     MissingColumnGrant,
     /// A configuration without `store.schema` uses one set of Sekali's tables, and that key has placed another.
     SecondSet,
+    /// The role may not record what the handlers of applications do.
+    UnwatchedHandlers,
 }
 
 impl WarningCode {
@@ -204,7 +206,10 @@ impl WarningCode {
             | Self::HandlersOnOldRevision
             | Self::PrivateInId
             | Self::UnfinishedUpgrade => edition >= Edition::Second,
-            Self::HiddenTable | Self::MissingColumnGrant | Self::SecondSet => false,
+            Self::HiddenTable
+            | Self::MissingColumnGrant
+            | Self::SecondSet
+            | Self::UnwatchedHandlers => false,
         }
     }
 }

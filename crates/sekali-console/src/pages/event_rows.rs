@@ -69,6 +69,7 @@ fn code_of(handover: &Handover) -> &'static str {
         (Status::Processed, None) => "handlers_ran",
         (Status::Processed, Some(Reason::NoEffect)) => "no_handler",
         (Status::Processed, Some(Reason::OlderTime)) => Status::IgnoredOutOfOrder.code(),
+        (Status::Processed, Some(Reason::Unchanged)) => "handlers_skipped",
         (Status::Processed, _) => "handled_before",
         (other, _) => other.code(),
     }

@@ -79,7 +79,7 @@ impl<'e> Messages<'e> {
                 _ => forced_replay(conn, event, Some(&message.planned.to)).await?,
             };
             *placed = Some(Placed {
-                sort_key: placement.sort_key.clone(),
+                sort_key: placement.sort_key.to_string(),
                 replayed_at,
                 is_latest_only: false,
             });

@@ -102,7 +102,7 @@ impl Compared {
 /// The keys that follow from one event.
 pub(super) struct Placement {
     /// The event's own key.
-    pub(super) sort_key: String,
+    pub(super) sort_key: SortKey,
     /// The other events that got a higher key.
     pub(super) raised: Vec<(EventSummary, Placed)>,
 }
@@ -172,7 +172,7 @@ impl Placing<'_> {
             }
         }
         Ok(Placement {
-            sort_key: own.to_string(),
+            sort_key: own,
             raised,
         })
     }

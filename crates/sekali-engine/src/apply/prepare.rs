@@ -13,13 +13,15 @@ use sekali_model::fingerprint::payload_hash;
 use sekali_model::headers;
 use sekali_model::order::EffectOrder;
 use sekali_model::order::tick::SequenceValue;
+use sekali_model::placed::Placed;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 use sekali_verify::{Environment, Revision};
 
-use crate::sources::app::AppAnswer;
+use crate::sources::app::{AppAnswer, AppEvent};
 use crate::sources::effect::{Effect, Plan};
 use crate::sources::mapping::RemappedEvent;
+use crate::sources::outbox::Message;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
@@ -73,6 +75,36 @@ impl Prepared {
     /// Returns whether the event has a time or version of its own.
     pub(super) fn is_timed(&self) -> bool {
         self.event.position.is_placed() && !self.remapped.is_untimed
+    }
+
+    /// Returns the event as an application's handlers get it, without a message in between.
+    pub(super) fn for_app(&self, placed: Placed, body: Bytes) -> AppEvent {
+        let event = &self.event;
+        let message = Message {
+            id: String::new(),
+            source: event.source.clone(),
+            scope: event.scope.clone(),
+            event_id: event.position.event_id.clone(),
+            event_type: event.event_type.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+            topic: None,
+            headers: headers::read(&event.headers),
+            body,
+            is_stale: false,
+            attempt: event.attempt,
+            received_at: event.received_at,
+            traceparent: event.traceparent.clone(),
+        };
+        AppEvent {
+            placed,
+            version: event.position.version,
+            occurred_at: event
+                .position
+                .occurred_at
+                .filter(|_| !self.remapped.is_untimed),
+            ..AppEvent::new(message, Some(&self.source))
+        }
     }
 
     /// Returns the entries by which a search for the key of a row finds the event. It could confirm a guess, so a private key has none.

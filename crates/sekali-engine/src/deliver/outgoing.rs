@@ -4,10 +4,11 @@ use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use sekali_model::error::{Failure, storable};
 use sekali_model::headers;
+use sekali_model::observer::Observer;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
 
-use crate::sources::app::{AppAnswer, AppRequest};
+use crate::sources::app::{AppAnswer, AppEvent};
 use crate::sources::outbox::{Answer, Destination, Message, Publisher};
 use crate::sources::source::Sources;
 use crate::store::LeasedMessage;
@@ -33,6 +34,7 @@ pub(super) async fn send(
     to: &Destination,
     publisher: &dyn Publisher,
     sources: &Sources,
+    observer: &dyn Observer,
 ) -> (Answer, Option<AppAnswer>) {
     let message = match outgoing(leased, to, sources) {
         Ok(message) => message,
@@ -41,18 +43,13 @@ pub(super) async fn send(
     let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.placed) else {
         return (publisher.send(&message).await, None);
     };
-    let request = AppRequest {
-        destination: &to.id,
-        message: &message,
-        placed,
+    let event = AppEvent {
+        placed: placed.clone(),
         version: leased.version,
         occurred_at: leased.occurred_at,
-        document: sources
-            .get(&leased.source)
-            .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
-        forward_key: None,
+        ..AppEvent::new(message, sources.get(&leased.source).map(|source| &**source))
     };
-    match handlers.call(&request).await {
+    match handlers.call(&event, observer).await {
         Ok(handled) => (Answer::taken(Some(200)), Some(handled)),
         Err(failure) => (
             Answer {
@@ -134,15 +131,7 @@ pub(super) fn outgoing(
         entity_id: message.entity_id.clone(),
         topic: message.topic.clone(),
         headers,
-        body: match &to.edit {
-            Some(edit) => edit(
-                sources
-                    .hide_secret(&message.source, &body)
-                    .into_owned()
-                    .into(),
-            ),
-            None => body,
-        },
+        body: to.edited(body, &message.source, sources),
         is_stale: message.is_stale,
         attempt: message.attempt,
         received_at: message.received_at,

@@ -127,6 +127,7 @@ impl<'a> InFlightSends<'a> {
         let scheduler = self.relay.claims.scheduler.clone();
         let congestion = self.relay.claims.congestion.clone();
         let sources = self.relay.sources.clone();
+        let observer = self.relay.claims.observer.clone();
         let mut stop = self.relay.claims.stop.clone();
         self.tasks.spawn(async move {
             let _permit = state.permits.acquire().await;
@@ -146,7 +147,13 @@ impl<'a> InFlightSends<'a> {
             let began = Instant::now();
             let (answer, handled) = match &state.destination.outlet {
                 Some(publisher) if !is_skipped => {
-                    let sending = send(&message, &state.destination, &**publisher, &sources);
+                    let sending = send(
+                        &message,
+                        &state.destination,
+                        &**publisher,
+                        &sources,
+                        &*observer,
+                    );
                     let panicked = |_| (Answer::not_now("the attempt panicked"), None);
                     let (answer, handled) = AssertUnwindSafe(sending)
                         .catch_unwind()

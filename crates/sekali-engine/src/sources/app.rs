@@ -5,6 +5,8 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,54 +14,106 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use sekali_model::clock::Clock;
-use sekali_model::error::Failure;
+use sekali_model::handled::Handled;
 use sekali_model::order::sort_key::time_key;
 use sekali_model::placed::Placed;
+use sekali_model::timings;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
 use super::forward::{Call, Forwarder, scoped_key};
 use super::outbox::Message;
+use super::source::Source;
 
 mod answer;
+mod summary;
 
 pub(crate) use answer::AppAnswer;
+pub use answer::{Reply, TooOld};
+pub use summary::{missed_in, similar_pattern, summarize};
 
 /// The version of the protocol.
 const PROTOCOL: u8 = 1;
+/// The version of a request with an action. A library of 0.1.2 refuses it, and would ignore a mere field.
+const PROTOCOL_WITH_ACTIONS: u8 = 2;
 /// The start of every signed text. No other signature of Sekali has it.
 const SIGNATURE_PREFIX: &str = "sekali-app-v1";
 /// The destination that a forward's requests name.
-pub(crate) const FORWARD: &str = "forward";
+pub const FORWARD: &str = "forward";
 
 /// An application whose handlers run in one of Sekali's libraries.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct App {
     url: String,
     timeout: Duration,
     allow_private: bool,
     signer: Hmac<Sha256>,
+    /// When the next request asks for the list of handlers, in milliseconds UTC.
+    list_due_at: Arc<AtomicI64>,
+}
+
+/// An event as an application's handlers get it.
+#[derive(Clone, Debug)]
+pub struct AppEvent {
+    /// Its ids, headers and body.
+    pub message: Message,
+    /// Its place in the order of its entity.
+    pub placed: Placed,
+    /// Its version.
+    pub version: Option<i64>,
+    /// Its time, in nanoseconds UTC.
+    pub occurred_at: Option<i64>,
+    /// The event as JSON, if the body is a form.
+    pub document: Option<Box<RawValue>>,
+}
+
+impl AppEvent {
+    /// Creates an event without a version, a time or a place. Its source knows whether the body is a form.
+    pub fn new(message: Message, source: Option<&Source>) -> Self {
+        Self {
+            document: source
+                .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
+            message,
+            placed: Placed::default(),
+            version: None,
+            occurred_at: None,
+        }
+    }
+}
+
+/// What a command asks of the library, in place of handling an event. `serve` sends none of these.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Says what the event's receipt names, and writes nothing.
+    Inspect,
+    /// Runs this handler, if the receipt names others and lacks it.
+    Only(String),
+    /// Runs the handlers, and rolls back.
+    Rollback,
 }
 
 /// One call of an application's handlers.
 pub(crate) struct AppRequest<'r> {
     pub(crate) destination: &'r str,
-    pub(crate) message: &'r Message,
-    pub(crate) placed: &'r Placed,
-    pub(crate) version: Option<i64>,
-    /// The event's time, in nanoseconds UTC.
-    pub(crate) occurred_at: Option<i64>,
-    /// The event as JSON, if the body is a form.
-    pub(crate) document: Option<Box<RawValue>>,
+    pub(crate) event: &'r AppEvent,
     /// The `Idempotency-Key`, if the request is a forward. The sender then waits for the handlers' response.
     pub(crate) forward_key: Option<&'r str>,
+    pub(crate) action: Option<&'r Action>,
+    /// Whether the answer is to list the application's handlers.
+    pub(crate) wants_handlers: bool,
 }
 
 /// The first line of the request's body.
 #[derive(Serialize)]
 struct Head<'r> {
     sekali: u8,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    action: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    handler: Option<&'r str>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    wants_handlers: bool,
     destination: &'r str,
     key: &'r str,
     first_key: Option<String>,
@@ -91,13 +145,25 @@ struct Order<'r> {
 }
 
 impl AppRequest<'_> {
+    /// Describes the reply to this request for the observer.
+    pub(crate) fn handled<'a>(&'a self, reply: &'a Reply) -> Handled<'a> {
+        Handled {
+            destination: self.forward_key.is_none().then_some(self.destination),
+            source: &self.event.message.source,
+            event_type: &self.event.message.event_type,
+            is_for_all: !self.event.placed.is_latest_only,
+            is_done: reply.result.is_ok(),
+            report: &reply.report,
+        }
+    }
+
     /// Returns what tells this request from the event's first one, if the event is meant to run again.
     fn repeat(&self) -> Option<String> {
         let Placed {
             sort_key,
             replayed_at,
             is_latest_only,
-        } = self.placed;
+        } = &self.event.placed;
         if *is_latest_only {
             Some(sort_key.clone())
         } else {
@@ -116,7 +182,7 @@ impl AppRequest<'_> {
             scope,
             event_id,
             ..
-        } = self.message;
+        } = &self.event.message;
         // Only the destination may contain a newline, and it is last.
         let parts = format!(
             "{source}\n{scope}\n{event_id}\n{repeat}\n{}",
@@ -132,7 +198,7 @@ impl AppRequest<'_> {
             scope,
             event_id,
             ..
-        } = self.message;
+        } = &self.event.message;
         let scoped = || scoped_key(source, scope, event_id);
         self.repeat()
             .is_none()
@@ -141,7 +207,13 @@ impl AppRequest<'_> {
 
     /// Writes the head as one line of JSON, followed by the event's raw body.
     fn body(&self, key: &str, once_key: Option<&str>) -> serde_json::Result<Vec<u8>> {
-        let message = self.message;
+        let AppEvent {
+            message,
+            placed,
+            version,
+            occurred_at,
+            document,
+        } = self.event;
         let Message {
             source,
             scope,
@@ -151,22 +223,31 @@ impl AppRequest<'_> {
         } = message;
         let has_entity = !entity_id.is_empty();
         let entity = format!("{source}\n{scope}\n{entity_type}\n{entity_id}");
+        let (sekali, action, handler) = match self.action {
+            None => (PROTOCOL, None, None),
+            Some(Action::Inspect) => (PROTOCOL_WITH_ACTIONS, Some("inspect"), None),
+            Some(Action::Only(name)) => (PROTOCOL_WITH_ACTIONS, Some("only"), Some(&**name)),
+            Some(Action::Rollback) => (PROTOCOL_WITH_ACTIONS, Some("rollback"), None),
+        };
         let head = Head {
-            sekali: PROTOCOL,
+            sekali,
+            action,
+            handler,
+            wants_handlers: self.wants_handlers,
             destination: self.destination,
             key,
             first_key: self.repeat().map(|_| self.key_of("")),
             once_key,
-            latest_only: self.placed.is_latest_only,
-            wants_response: self.forward_key.is_some() && !self.placed.is_latest_only,
+            latest_only: placed.is_latest_only,
+            wants_response: self.forward_key.is_some() && !placed.is_latest_only,
             source,
             tenant: scope,
             id: &message.event_id,
             event_type: &message.event_type,
             entity_type: has_entity.then_some(entity_type),
             entity: has_entity.then_some(entity_id),
-            version: self.version,
-            time: self.occurred_at.and_then(|at| rfc3339(at / 1000)),
+            version: *version,
+            time: occurred_at.and_then(|at| rfc3339(at / 1000)),
             received_at: rfc3339(message.received_at.saturating_mul(1000)),
             attempt: message.attempt,
             headers: message
@@ -176,11 +257,11 @@ impl AppRequest<'_> {
                 .collect(),
             order: Order {
                 entity: hex::encode(Sha256::digest(&entity)),
-                position: &self.placed.sort_key,
+                position: &placed.sort_key,
                 // As for rows, the greater entity wins at equal times.
-                time: time_key(self.occurred_at, message.received_at) + &hex::encode(entity),
+                time: time_key(*occurred_at, message.received_at) + &hex::encode(entity),
             },
-            document: self.document.as_deref(),
+            document: document.as_deref(),
         };
         let mut body = serde_json::to_vec(&head)?;
         // A document may have line breaks between its values, and nowhere else.
@@ -212,7 +293,20 @@ impl App {
             timeout,
             allow_private,
             signer: Hmac::new_from_slice(secret).map_err(|problem| format!("secret: {problem}"))?,
+            list_due_at: Arc::default(),
         })
+    }
+
+    pub(crate) fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Returns whether a request that starts now is to ask for the list of handlers. Few do, since the list may be long.
+    pub(crate) fn takes_turn_to_list(&self, now_ms: i64) -> bool {
+        let next = |due_at| (now_ms >= due_at).then(|| now_ms + timings::LIST_HANDLERS.ms());
+        self.list_due_at
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
+            .is_ok()
     }
 
     /// Sends a request and reads its answer.
@@ -221,13 +315,22 @@ impl App {
         request: &AppRequest<'_>,
         forwarder: &dyn Forwarder,
         clock: &Clock,
-    ) -> Result<AppAnswer, Failure> {
+    ) -> Reply {
         let key = request.key();
         let answer = match self.call(request, &key, clock.now_ms()) {
             Ok(call) => forwarder.call(call).await,
             Err(problem) => Err(problem),
         };
-        AppAnswer::read(answer, &key, &request.message.event_type, clock.now_ms())
+        if answer.is_err() {
+            // An application that comes back may have other handlers.
+            self.list_due_at.store(0, Ordering::Relaxed);
+        }
+        Reply::read(
+            answer,
+            &key,
+            &request.event.message.event_type,
+            clock.now_ms(),
+        )
     }
 
     /// Builds the signed HTTP request.
@@ -245,7 +348,7 @@ impl App {
         for (name, value) in [
             ("sekali-signature", Some(signature.as_str())),
             ("idempotency-key", once_key.as_deref()),
-            ("traceparent", request.message.traceparent.as_deref()),
+            ("traceparent", request.event.message.traceparent.as_deref()),
         ] {
             if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
                 headers.insert(name, value);
@@ -309,17 +412,21 @@ mod tests {
         };
         let sort_key =
             "10.e20000000000002.g98867251edfa0001.g8000000000000001.10.12.6576745f31.".into();
-        let request = AppRequest {
-            destination: "shop",
-            message: &message,
-            placed: &Placed {
+        let event = AppEvent {
+            placed: Placed {
                 sort_key,
                 ..Placed::default()
             },
             version: Some(9_007_199_254_740_993),
             occurred_at: Some(1_767_225_600_000_000_000),
-            document: None,
+            ..AppEvent::new(message, None)
+        };
+        let request = AppRequest {
+            destination: "shop",
+            event: &event,
             forward_key: None,
+            action: None,
+            wants_handlers: false,
         };
         let secret = vectors["secret"].as_str().unwrap();
         let app = App::new("http://127.0.0.1/", secret.as_bytes(), Duration::MAX, false).unwrap();
@@ -346,12 +453,8 @@ mod tests {
         let key = vectors["requests"][0]["event"]["key"].as_str().unwrap();
         let event_type = vectors["requests"][0]["event"]["type"].as_str().unwrap();
         for vector in vectors["answers"].as_array().unwrap() {
-            let (reason, shown) = match AppAnswer::read(
-                Ok(StoredAnswer::json(&vector["answer"])),
-                key,
-                event_type,
-                0,
-            ) {
+            let answer = Ok(StoredAnswer::json(&vector["answer"]));
+            let (reason, shown) = match Reply::read(answer, key, event_type, 0).result {
                 Ok(answer) => (answer.reason, answer.summary),
                 Err(failure) => (Some(failure.reason), failure.message),
             };

@@ -16,6 +16,8 @@ use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
 use sekali_model::retry::Retry;
 
+use super::source::Sources;
+
 mod endpoint;
 mod handlers;
 
@@ -71,6 +73,14 @@ impl Destination {
             concurrency: 16,
             per_second: None,
             edit: None,
+        }
+    }
+
+    /// Returns the body of a source's event as this destination gets it.
+    pub(crate) fn edited(&self, body: Bytes, source: &str, sources: &Sources) -> Bytes {
+        match &self.edit {
+            Some(edit) => edit(sources.hide_secret(source, &body).into_owned().into()),
+            None => body,
         }
     }
 }

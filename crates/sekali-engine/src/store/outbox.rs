@@ -242,6 +242,22 @@ pub(crate) async fn has_message(
     Ok(found.step("look for an event's messages")?.is_some())
 }
 
+/// Reads the places with which an event's messages went to an application.
+pub(crate) async fn read_placements(
+    conn: &mut Conn<'_>,
+    inbox_seq: i64,
+    destination: &str,
+) -> Result<Vec<Placed>> {
+    const ALL: &str = "select sort_key, replayed_at, latest_only from webhook_outbox where inbox_seq = ? and destination = ?";
+    let values = [inbox_seq.into(), Value::Text(destination)];
+    let found = conn.query(ALL, &values, placed).await;
+    Ok(found
+        .step("read an event's messages")?
+        .into_iter()
+        .flatten()
+        .collect())
+}
+
 /// Builds the insert that queues message chunks.
 pub(super) fn queue<'p>(chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
     MESSAGES.chunks.queue(chunks)

@@ -80,7 +80,8 @@ fn is_damaged(event: &ClaimedEvent) -> bool {
 pub struct PastEvent {
     /// The event, with its body unless that is damaged.
     pub event: ClaimedEvent,
-    pub(crate) status: Status,
+    /// Its status.
+    pub status: Status,
     /// Whether another event set its entity's current position.
     pub(crate) is_superseded: bool,
     /// What is wrong with its body or its entity's order.

@@ -13,7 +13,6 @@ use crate::apply::prepare::Prepared;
 use crate::apply::worker::Worker;
 use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
-use crate::sources::outbox::Message;
 
 impl Worker {
     /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
@@ -71,48 +70,27 @@ impl Worker {
         app: &App,
         forwarder: &dyn Forwarder,
     ) -> Result<AppAnswer, Failure> {
-        let event = &prepared.event;
-        let (headers, body) = prepared.payload.clone().unwrap_or_default();
-        let document = prepared.source.mapping.form_as_json(&headers, &body);
-        let message = Message {
-            id: String::new(),
-            source: event.source.clone(),
-            scope: event.scope.clone(),
-            event_id: event.position.event_id.clone(),
-            event_type: event.event_type.clone(),
-            entity_type: event.entity_type.clone(),
-            entity_id: event.entity_id.clone(),
-            topic: None,
-            headers,
-            body,
-            is_stale: false,
-            attempt: event.attempt,
-            received_at: event.received_at,
-            traceparent: event.traceparent.clone(),
-        };
-        let forward_key = idempotency_key(event);
+        let (event, forward_key) = (
+            prepared.for_app(placed.clone(), prepared.body.clone()),
+            idempotency_key(&prepared.event),
+        );
         let request = AppRequest {
             destination: FORWARD,
-            message: &message,
-            placed,
-            version: event.position.version,
-            occurred_at: event
-                .position
-                .occurred_at
-                .filter(|_| !prepared.remapped.is_untimed),
-            document,
+            event: &event,
             forward_key: Some(&forward_key),
+            action: None,
+            wants_handlers: app.takes_turn_to_list(self.clock.now_ms()),
         };
-        app.send(&request, forwarder, &self.clock)
-            .await
-            .map_err(|failure| Failure {
-                // Events have other codes for these than messages.
-                reason: match failure.reason {
-                    Reason::DestinationUnavailable => Reason::ForwardFailed,
-                    Reason::MessageRefused => Reason::HandlerFailed,
-                    other => other,
-                },
-                ..failure
-            })
+        let reply = app.send(&request, forwarder, &self.clock).await;
+        self.claims.observer.handled(request.handled(&reply));
+        reply.result.map_err(|failure| Failure {
+            // Events have other codes for these than messages.
+            reason: match failure.reason {
+                Reason::DestinationUnavailable => Reason::ForwardFailed,
+                Reason::MessageRefused => Reason::HandlerFailed,
+                other => other,
+            },
+            ..failure
+        })
     }
 }

@@ -148,7 +148,7 @@ async fn order(
         raised.extend(stored.and_then(|stored| Raised::new(stored, other.status, placed)));
     }
     let placed = Placed {
-        sort_key: placement.sort_key,
+        sort_key: placement.sort_key.to_string(),
         replayed_at: forced_replay(conn, &prepared.event, None).await?,
         is_latest_only: false,
     };
@@ -180,7 +180,7 @@ async fn raise_overtakers(conn: &mut Conn<'_>, untimed: &Prepared) -> Result<Vec
                 occasion: Occasion::Forward,
             };
             let placed = Placed {
-                sort_key: placing.place(conn).await?.sort_key,
+                sort_key: placing.place(conn).await?.sort_key.to_string(),
                 replayed_at: None,
                 is_latest_only: true,
             };

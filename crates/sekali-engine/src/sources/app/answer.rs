@@ -1,16 +1,32 @@
-//! Reads the answer of an application's handlers, and describes it for people.
+//! Reads the answer of an application's handlers.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use sekali_model::error::{Failure, storable};
+use sekali_model::error::Failure;
 use sekali_model::event::StoredAnswer;
+use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
 use serde::Deserialize;
 
 use super::PROTOCOL;
+use super::summary::{names, summarize};
 use crate::sources::forward::retry_after;
 
-/// Most real types differ in more letters: `customer.created` and `customer.updated` differ in three.
-const MAX_TYPOS: usize = 2;
+/// How every library starts its refusal of a version or an action that it does not know.
+const NEWER_FORM: &str = "it has a newer form";
+
+/// The result of a request to an application.
+#[derive(Clone, Debug)]
+pub struct Reply {
+    /// What the library said about its handlers. It is empty if no library answered.
+    pub report: HandlerReport,
+    pub(crate) result: Result<AppAnswer, Failure>,
+    pub(crate) is_too_old: bool,
+}
+
+/// The library has refused an action.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the application's library is too old for this; upgrade it to a version after 0.1.2")]
+pub struct TooOld;
 
 /// What the handlers did with an event that they have finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,20 +45,8 @@ struct Written {
     sekali: u8,
     key: Option<String>,
     result: WrittenResult,
-    #[serde(default)]
-    duplicate: bool,
-    #[serde(default)]
-    ran: Vec<String>,
-    #[serde(default)]
-    late: Vec<String>,
-    #[serde(default)]
-    missed: Vec<String>,
-    /// The sources that have handlers, if the event's has none.
-    #[serde(default)]
-    sources: Vec<String>,
-    /// The types that the source's handlers name, if none of them ran.
-    #[serde(default)]
-    types: Vec<String>,
+    #[serde(flatten)]
+    report: HandlerReport,
     error: Option<WrittenError>,
     response: Option<WrittenResponse>,
 }
@@ -75,28 +79,30 @@ struct WrittenResponse {
     body: String,
 }
 
-impl AppAnswer {
+impl Reply {
+    /// Returns why the result is not `done`. With the reason `destination_unavailable`, other events would fail too.
+    pub fn failure(&self) -> Option<&Failure> {
+        self.result.as_ref().err()
+    }
+
     /// Reads the result of the request with the receipt `key`. Only a library's answer to that request counts.
     pub(crate) fn read(
         answer: Result<StoredAnswer, String>,
         key: &str,
         event_type: &str,
         now_ms: i64,
-    ) -> Result<Self, Failure> {
-        let answer = answer.map_err(|problem| failure(Reason::DestinationUnavailable, problem))?;
-        let is_for_request = |written: &Written| {
-            written.sekali == PROTOCOL
-                && (written.key.as_deref() == Some(key) || written.result == WrittenResult::Refused)
-        };
-        match serde_json::from_slice(&answer.body)
-            .ok()
-            .filter(is_for_request)
-        {
-            Some(written) => written.into_result(event_type),
-            None => Err(Failure {
-                retry_after: retry_after(&answer, now_ms),
-                ..foreign(answer.status)
-            }),
+    ) -> Self {
+        match Written::parse(answer, key, now_ms) {
+            Ok(mut written) => Self {
+                is_too_old: written.is_too_old(),
+                result: written.take_result(event_type),
+                report: written.report,
+            },
+            Err(failure) => Self {
+                report: HandlerReport::default(),
+                result: Err(failure),
+                is_too_old: false,
+            },
         }
     }
 }
@@ -135,7 +141,31 @@ fn foreign(status: u16) -> Failure {
 }
 
 impl Written {
-    fn into_result(mut self, event_type: &str) -> Result<AppAnswer, Failure> {
+    fn parse(
+        answer: Result<StoredAnswer, String>,
+        key: &str,
+        now_ms: i64,
+    ) -> Result<Self, Failure> {
+        let answer = answer.map_err(|problem| failure(Reason::DestinationUnavailable, problem))?;
+        let is_for_request = |written: &Self| {
+            written.sekali == PROTOCOL
+                && (written.key.as_deref() == Some(key) || written.result == WrittenResult::Refused)
+        };
+        serde_json::from_slice(&answer.body)
+            .ok()
+            .filter(is_for_request)
+            .ok_or_else(|| Failure {
+                retry_after: retry_after(&answer, now_ms),
+                ..foreign(answer.status)
+            })
+    }
+
+    fn is_too_old(&self) -> bool {
+        let is_newer = |error: &WrittenError| error.message.starts_with(NEWER_FORM);
+        self.result == WrittenResult::Refused && self.error.as_ref().is_some_and(is_newer)
+    }
+
+    fn take_result(&mut self, event_type: &str) -> Result<AppAnswer, Failure> {
         let WrittenError {
             handler,
             kind,
@@ -146,7 +176,7 @@ impl Written {
         let kind = kind.map_or_else(String::new, |kind| format!("{kind}: "));
         let place = place.map_or_else(String::new, |place| format!(" (at {place})"));
         let (reason, problem) = match self.result {
-            WrittenResult::Done => return self.into_answer(event_type),
+            WrittenResult::Done => return self.take_answer(event_type),
             WrittenResult::Wait => (Reason::WaitingForRow, format!("{handler} waits: {message}")),
             WrittenResult::Reject => (
                 Reason::MessageRefused,
@@ -165,46 +195,20 @@ impl Written {
                 format!("the application refused the request: {message}"),
             ),
         };
-        let committed = names("; already ran", &self.ran).unwrap_or_default();
+        let committed = names("; already ran", &self.report.ran).unwrap_or_default();
         Err(Failure {
             is_permanent: self.result == WrittenResult::Reject,
             ..failure(reason, problem + &committed)
         })
     }
 
-    fn into_answer(self, event_type: &str) -> Result<AppAnswer, Failure> {
-        let parts: Vec<String> = [
-            self.duplicate.then(|| "handled before".to_owned()),
-            names("ran", &self.ran),
-            names("skipped as late:", &self.late),
-            names("not run, because they were added since:", &self.missed),
-        ]
-        .into_iter()
-        .flatten()
-        .collect();
-        let (reason, summary) = match (&self.ran[..], &self.late[..]) {
-            _ if parts.is_empty() => {
-                let typo = similar(&self.types, event_type).map(|similar| {
-                    format!("; a handler names {similar}, which may be a typo of {event_type}")
-                });
-                let hint = names("; the application has handlers only for", &self.sources).or(typo);
-                (
-                    Some(Reason::NoEffect),
-                    format!("no handler matched{}", hint.unwrap_or_default()),
-                )
-            }
-            ([], []) => (Some(Reason::AlreadyApplied), parts.join("; ")),
-            ([], _) => (Some(Reason::OlderTime), parts.join("; ")),
-            _ => (None, parts.join("; ")),
-        };
-        let response = self
-            .response
-            .map(WrittenResponse::into_stored)
-            .transpose()?;
+    fn take_answer(&mut self, event_type: &str) -> Result<AppAnswer, Failure> {
+        let (reason, summary) = summarize(&self.report, event_type);
+        let response = self.response.take();
         Ok(AppAnswer {
             reason,
-            summary: storable(&summary),
-            response,
+            summary,
+            response: response.map(WrittenResponse::into_stored).transpose()?,
         })
     }
 }
@@ -227,33 +231,6 @@ impl WrittenResponse {
     }
 }
 
-/// Finds the pattern that misses an event's type most narrowly, by at most [`MAX_TYPOS`].
-///
-/// Of a pattern with `*`, the part before it counts: `checkout.sesion.*` is compared with `checkout.session.`.
-fn similar<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
-    let typos = |pattern: &'p String| {
-        let (written, meant) = match pattern.split_once('*') {
-            Some((start, _)) => {
-                let separator = start.chars().last()?;
-                let parts = event_type.split_inclusive(separator);
-                (
-                    start,
-                    parts.take(start.matches(separator).count()).collect(),
-                )
-            }
-            None => (pattern.as_str(), event_type.to_owned()),
-        };
-        let typos = strsim::damerau_levenshtein(&written.to_lowercase(), &meant.to_lowercase());
-        (written != meant && typos <= MAX_TYPOS).then_some((typos, pattern))
-    };
-    Some(patterns.iter().filter_map(typos).min()?.1)
-}
-
-/// Lists handlers after some words, if there are any.
-fn names(words: &str, handlers: &[String]) -> Option<String> {
-    (!handlers.is_empty()).then(|| format!("{words} {}", handlers.join(", ")))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -264,26 +241,7 @@ mod tests {
             headers: Vec::new(),
             body: body.into(),
         };
-        AppAnswer::read(Ok(answer), "k", "invoice.paid", 0)
-    }
-
-    #[test]
-    fn only_a_narrow_miss_is_a_typo() {
-        for (pattern, is_typo) in [
-            ("invoice.payed", true),
-            ("invoice_paid", true),
-            ("INVOICE.PAID", true),
-            ("invoices.*", true),
-            ("invoice.paid", false),
-            ("invoice.sent", false),
-            ("invoice.*", false),
-            ("invoiceitem.*", false),
-            ("*.created", false),
-        ] {
-            let patterns = [pattern.to_owned()];
-            let found = similar(&patterns, "invoice.paid");
-            assert_eq!(found.is_some(), is_typo, "{pattern}");
-        }
+        Reply::read(Ok(answer), "k", "invoice.paid", 0).result
     }
 
     #[test]

@@ -1,19 +1,22 @@
-//! Publishes messages to an application's handlers.
+//! Publishes messages to an application's handlers, and sends them the requests of commands.
 
 use std::sync::Arc;
 
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
 use sekali_model::error::Failure;
-use sekali_model::placed::Placed;
+use sekali_model::observer::Observer;
 
 use super::{Answer, Message, Publisher, Sending};
-use crate::sources::app::{App, AppAnswer, AppRequest};
-use crate::sources::forward::{ForwardConfig, Forwarder, check_target};
+use crate::sources::app::{Action, App, AppAnswer, AppEvent, AppRequest, FORWARD, Reply, TooOld};
+use crate::sources::forward::{ForwardConfig, Forwarder, check_target, scoped_key};
+use crate::sources::source::Source;
 
-/// The publisher of a destination with `kind = "app"`.
+/// The publisher of a destination with `kind = "app"`. Commands also reach the application of a forward through it.
+#[derive(Clone)]
 pub struct Handlers {
     destination: String,
+    is_forward: bool,
     app: App,
     forwarder: Arc<dyn Forwarder>,
     clock: Clock,
@@ -33,34 +36,97 @@ impl Handlers {
             .map_err(|problem| Error::config("destination", problem))?;
         Ok(Self {
             destination: destination.to_owned(),
+            is_forward: false,
             app,
             forwarder,
             clock,
         })
     }
 
-    /// Calls the handlers.
-    pub(crate) async fn call(&self, request: &AppRequest<'_>) -> Result<AppAnswer, Failure> {
+    /// Returns the handlers behind a source's forward, if that has `format = "app"`.
+    pub fn of_forward(source: &Source, forwarder: Arc<dyn Forwarder>) -> Option<Self> {
+        let forward = source.forward()?;
+        Some(Self {
+            destination: FORWARD.to_owned(),
+            is_forward: true,
+            app: forward.app()?.clone(),
+            forwarder: forward.headers.added_to(forwarder),
+            clock: Clock::System,
+        })
+    }
+
+    /// Returns the application's URL.
+    pub fn url(&self) -> &str {
+        self.app.url()
+    }
+
+    /// Sends an event with an action. Only commands call this.
+    pub async fn ask(&self, event: &AppEvent, action: &Action) -> Result<Reply, TooOld> {
+        let Message {
+            source,
+            scope,
+            event_id,
+            ..
+        } = &event.message;
+        // A trial is to run as the real forward does, in which a handler may answer the sender.
+        let forward_key = (self.is_forward && *action == Action::Rollback)
+            .then(|| scoped_key(source, scope, event_id));
+        let request = AppRequest {
+            action: Some(action),
+            forward_key: forward_key.as_deref(),
+            ..self.request(event)
+        };
+        let reply = self.send_request(&request).await;
+        if reply.is_too_old {
+            Err(TooOld)
+        } else {
+            Ok(reply)
+        }
+    }
+
+    /// Sends a message that belongs to no stored event, such as a test, and asks for the list of handlers.
+    pub async fn test(&self, message: Message) -> Reply {
+        let event = AppEvent::new(message, None);
+        let request = AppRequest {
+            wants_handlers: true,
+            ..self.request(&event)
+        };
+        self.send_request(&request).await
+    }
+
+    /// Calls the handlers for a stored event.
+    pub(crate) async fn call(
+        &self,
+        event: &AppEvent,
+        observer: &dyn Observer,
+    ) -> Result<AppAnswer, Failure> {
+        let request = self.request(event);
+        let reply = self.send_request(&request).await;
+        observer.handled(request.handled(&reply));
+        reply.result
+    }
+
+    fn request<'r>(&'r self, event: &'r AppEvent) -> AppRequest<'r> {
+        AppRequest {
+            destination: &self.destination,
+            event,
+            forward_key: None,
+            action: None,
+            wants_handlers: self.app.takes_turn_to_list(self.clock.now_ms()),
+        }
+    }
+
+    async fn send_request(&self, request: &AppRequest<'_>) -> Reply {
         self.app.send(request, &*self.forwarder, &self.clock).await
     }
 }
 
 impl Publisher for Handlers {
-    /// Sends a message that belongs to no stored event, such as a test.
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a> {
         Box::pin(async move {
-            let request = AppRequest {
-                destination: &self.destination,
-                message,
-                placed: &Placed::default(),
-                version: None,
-                occurred_at: None,
-                document: None,
-                forward_key: None,
-            };
             Answer {
                 http_status: None,
-                failure: self.call(&request).await.err(),
+                failure: self.test(message.clone()).await.result.err(),
             }
         })
     }

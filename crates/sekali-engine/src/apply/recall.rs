@@ -1,0 +1,137 @@
+//! Recalls stored events as an application has had them, so that a command can send them to one handler.
+//!
+//! Nothing here writes. Unlike a replay, it raises no other event, since that would run other handlers.
+
+use sekali_db::error::Result;
+use sekali_db::{Conn, Transaction};
+use sekali_model::order::sort_key::TiePlace;
+use sekali_model::placed::Placed;
+use sekali_model::reason::Reason;
+
+use super::messages::planned;
+use super::placement::{Compared, Occasion, Placing};
+use super::prepare::{Exclusion, Prepared, prepare};
+use crate::sources::app::{AppEvent, FORWARD};
+use crate::sources::outbox::Destination;
+use crate::sources::source::Sources;
+use crate::store::{PastEvent, read_attempts, read_placements};
+
+/// A stored event, ready to be sent.
+pub struct Recalled {
+    /// The event, with the key of its first receipt.
+    pub event: AppEvent,
+    /// The time of each forced replay that is still known. Each has a receipt of its own.
+    pub forced_at: Vec<i64>,
+}
+
+/// Why a stored event is not sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Unsendable {
+    /// No effect sends it to the destination, or its source ignores its environment.
+    NotRouted,
+    /// It is pending, a dead letter, or dismissed.
+    NotApplied,
+    /// Its body was erased or pruned.
+    BodyGone,
+    /// Its body, its headers or the order of its entity cannot be read.
+    Damaged,
+    /// An unsigned field contradicts its signature.
+    Contradicted,
+}
+
+/// Recalls one event. As a transaction, it reads the keys that the event was sent with.
+pub struct Recall {
+    prepared: Prepared,
+    to: String,
+    body: bytes::Bytes,
+}
+
+impl Recall {
+    /// Prepares an event for a destination, or without one for the forward of its source.
+    pub fn new(
+        past: PastEvent,
+        sources: &Sources,
+        to: Option<&Destination>,
+    ) -> Result<Self, Unsendable> {
+        if past.damage.is_some() {
+            return Err(Unsendable::Damaged);
+        }
+        let prepared =
+            prepare(sources, past.event, true).map_err(|failed| match failed.1.reason {
+                Reason::PayloadUnseen => Unsendable::BodyGone,
+                Reason::SourceRetired => Unsendable::NotRouted,
+                _ => Unsendable::NotApplied,
+            })?;
+        let is_routed = match to {
+            Some(to) => planned(&prepared).any(|message| message.planned.to == to.id),
+            None => prepared.payload.is_some(),
+        };
+        if matches!(prepared.excluded, Some(Exclusion::Contradiction(_))) {
+            return Err(Unsendable::Contradicted);
+        }
+        if !is_routed {
+            return Err(Unsendable::NotRouted);
+        }
+        if !past.status.is_applied() {
+            return Err(Unsendable::NotApplied);
+        }
+        let body = prepared.body.clone();
+        Ok(Self {
+            to: to.map_or(FORWARD, |to| &to.id).to_owned(),
+            body: match to {
+                Some(to) => to.edited(body, &prepared.event.source, sources),
+                None => body,
+            },
+            prepared,
+        })
+    }
+
+    /// Computes the sort key of an event that has no message, because that was pruned or the event was forwarded.
+    ///
+    /// A replay gives all events of a tie new, higher keys. Here only the last of them gets one, and the others go below
+    /// it. Say b follows a, and the application has stored b's first key. With a new key, a would pass that one.
+    async fn place(&self, conn: &mut Conn<'_>) -> Result<String> {
+        let placing = Placing {
+            prepared: &self.prepared,
+            compared: &Compared::read_finished(conn, &self.prepared).await?,
+            occasion: Occasion::Replay(&self.to),
+        };
+        let mut key = placing.place(conn).await?.sort_key;
+        if let TiePlace::Revised(generation, index) = key.tie
+            && index + 1 < generation.tied
+        {
+            key.tie = TiePlace::First(generation.tied - index);
+        }
+        Ok(key.to_string())
+    }
+}
+
+impl Transaction for Recall {
+    type Output = Recalled;
+    const STEP: &'static str = "read how an event was sent";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Recalled> {
+        let seq = self.prepared.event.seq;
+        let sent = read_placements(conn, seq, &self.to).await?;
+        // A forward has no messages, and messages and attempts are pruned at different times.
+        let attempts = read_attempts(conn, seq).await?;
+        let forced = attempts.iter().filter(|attempt| attempt.is_forced_replay());
+        let mut forced_at: Vec<i64> = forced
+            .map(|attempt| attempt.started_at)
+            .chain(sent.iter().filter_map(|placed| placed.replayed_at))
+            .collect();
+        forced_at.sort_unstable();
+        forced_at.dedup();
+        let sort_key = match sent.into_iter().map(|placed| placed.sort_key).max() {
+            Some(highest) => highest,
+            None => self.place(conn).await?,
+        };
+        let placed = Placed {
+            sort_key,
+            ..Placed::default()
+        };
+        let mut event = self.prepared.for_app(placed, self.body.clone());
+        event.message.attempt = 1;
+        Ok(Recalled { event, forced_at })
+    }
+}

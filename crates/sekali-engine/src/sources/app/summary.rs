@@ -1,0 +1,125 @@
+//! Says in one line what an application's handlers did with an event. The line is stored with its message.
+
+use sekali_model::error::storable;
+use sekali_model::handled::HandlerReport;
+use sekali_model::reason::Reason;
+
+/// Most real types differ in more letters: `customer.created` and `customer.updated` differ in three.
+const MAX_TYPOS: usize = 2;
+/// The words before the handlers that a receipt lacks. They are the last part of a summary.
+const NOT_RUN: &str = "not run, because they were added since:";
+
+/// Returns the summary of an event that the handlers have finished, and a reason if none of them ran.
+pub fn summarize(report: &HandlerReport, event_type: &str) -> (Option<Reason>, String) {
+    let parts: Vec<String> = [
+        report.duplicate.then(|| "handled before".to_owned()),
+        names("ran", &report.ran),
+        names("skipped as late:", &report.late),
+        names("skipped by `when`:", &report.skipped),
+        names("finished tasks:", &report.tasks),
+        names(NOT_RUN, &report.missed),
+    ]
+    .into_iter()
+    .flatten()
+    .collect();
+    if parts.is_empty() {
+        let typo = similar_pattern(&report.types, event_type).map(|similar| {
+            format!("; a handler names {similar}, which may be a typo of {event_type}")
+        });
+        let hint = names("; the application has handlers only for", &report.sources).or(typo);
+        let summary = format!("no handler matched{}", hint.unwrap_or_default());
+        return (Some(Reason::NoEffect), storable(&summary));
+    }
+    let reason = if !report.ran.is_empty() || !report.tasks.is_empty() {
+        None
+    } else if !report.late.is_empty() {
+        Some(Reason::OlderTime)
+    } else if report.duplicate {
+        Some(Reason::AlreadyApplied)
+    } else {
+        Some(Reason::Unchanged)
+    };
+    (reason, storable(&parts.join("; ")))
+}
+
+/// Lists the handlers that a stored summary names as not run.
+pub fn missed_in(summary: &str) -> impl Iterator<Item = &str> {
+    let names = summary.split_once(NOT_RUN).map(|(_, names)| names.trim());
+    names.into_iter().flat_map(|names| names.split(", "))
+}
+
+/// Finds the pattern that misses an event's type most narrowly, by at most [`MAX_TYPOS`].
+///
+/// Of a pattern with `*`, the part before it counts: `checkout.sesion.*` is compared with `checkout.session.`.
+pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
+    let typos = |pattern: &'p String| {
+        let (written, meant) = match pattern.split_once('*') {
+            Some((start, _)) => {
+                let separator = start.chars().last()?;
+                let parts = event_type.split_inclusive(separator);
+                (
+                    start,
+                    parts.take(start.matches(separator).count()).collect(),
+                )
+            }
+            None => (pattern.as_str(), event_type.to_owned()),
+        };
+        let typos = strsim::damerau_levenshtein(&written.to_lowercase(), &meant.to_lowercase());
+        (written != meant && typos <= MAX_TYPOS).then_some((typos, pattern))
+    };
+    Some(patterns.iter().filter_map(typos).min()?.1)
+}
+
+/// Lists handlers after some words, if there are any.
+pub(super) fn names(words: &str, handlers: &[String]) -> Option<String> {
+    (!handlers.is_empty()).then(|| format!("{words} {}", handlers.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_narrow_miss_is_a_typo() {
+        for (pattern, is_typo) in [
+            ("invoice.payed", true),
+            ("invoice_paid", true),
+            ("INVOICE.PAID", true),
+            ("invoices.*", true),
+            ("invoice.paid", false),
+            ("invoice.sent", false),
+            ("invoice.*", false),
+            ("invoiceitem.*", false),
+            ("*.created", false),
+        ] {
+            let patterns = [pattern.to_owned()];
+            let found = similar_pattern(&patterns, "invoice.paid");
+            assert_eq!(found.is_some(), is_typo, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn an_event_that_was_skipped_or_ran_tasks_has_matched() {
+        for (answer, reason, summary) in [
+            (
+                json!({ "skipped": ["keep"], "types": ["invoice.payed"] }),
+                Some(Reason::Unchanged),
+                "skipped by `when`: keep",
+            ),
+            (json!({ "tasks": ["mail"] }), None, "finished tasks: mail"),
+            (
+                json!({ "ran": ["pay"], "skipped": ["keep"], "tasks": ["mail", "mail"] }),
+                None,
+                "ran pay; skipped by `when`: keep; finished tasks: mail, mail",
+            ),
+        ] {
+            let report = serde_json::from_value(answer).unwrap();
+            assert_eq!(
+                summarize(&report, "invoice.paid"),
+                (reason, summary.to_owned())
+            );
+        }
+    }
+}
