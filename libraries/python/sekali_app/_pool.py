@@ -8,7 +8,8 @@ from weakref import WeakKeyDictionary
 
 from ._protocol import Unavailable
 
-WAIT_SECONDS = 10.0
+WAIT_SECONDS = 5.0
+"""Half of a destination's default `timeout`, so that Sekali still gets the answer."""
 _BUSY = "handlers already use their half of the connection pool; enlarge it, or lower the destination's concurrency"
 
 _shares: WeakKeyDictionary[object, threading.Semaphore] = WeakKeyDictionary()

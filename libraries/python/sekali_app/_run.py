@@ -4,7 +4,6 @@ The code is asynchronous, so that it exists once. With a synchronous database la
 """
 
 import asyncio
-import itertools
 import random
 import time
 from collections.abc import Awaitable, Callable, Sequence
@@ -151,18 +150,17 @@ class Run:
 
         Work that records a success is patient with a busy pool, since giving up would repeat an email.
         """
-        tries, deadline = itertools.count(1), time.monotonic() + LOCK_SECONDS
-        failures = 0
+        deadline, tries, failures = time.monotonic() + LOCK_SECONDS, 0, 0
         while True:
             try:
                 async with self.database.begin() as tx:
                     return await work(tx)
             except Exception as error:
-                is_queued = self._is_locking and time.monotonic() < deadline
-                failures += 0 if is_queued else 1
+                if not self._is_locking or time.monotonic() > deadline:
+                    failures += 1
                 may_pass = store.is_conflict(error) or (is_patient and isinstance(error, Unavailable))
                 if failures == MAX_TRIES or not may_pass:
                     raise
-            self.request.running, self._is_locking = None, False
-            pause = random.uniform(0, 0.005 * 2 ** min(next(tries), MAX_TRIES - 1))
+            self.request.running, self._is_locking, tries = None, False, tries + 1
+            pause = random.uniform(0, 0.005 * 2 ** min(tries, MAX_TRIES - 1))
             await asyncio.sleep(pause) if self.database.is_async else time.sleep(pause)

@@ -100,23 +100,23 @@ def add_call(event_key: str, task: object, arguments: Sequence[object]) -> None:
 
 def check_statement(scope: Scope, connection: object, database: str, dialect: str, sql: str) -> None:
     """Notes or refuses a statement that is about to run. `database` names its connection in the error."""
-    if connection is scope.connection:
-        scope.has_seen_connection = True
-        if _left.get() is scope and is_write(sql, dialect):
-            refuse_within_outside()
-    elif _left.get() is not scope and is_write(sql, dialect):
+    is_own = connection is scope.connection
+    scope.has_seen_connection |= is_own
+    # Most statements go where they belong, and need not be read.
+    if is_own == (_left.get() is scope) and is_write(sql, dialect):
+        check_write(scope, connection, database)
+
+
+def check_write(scope: Scope, connection: object, database: str) -> None:
+    is_own, is_outside = connection is scope.connection, _left.get() is scope
+    if is_own and is_outside:
+        problem = "a function in outside() wrote in the event's transaction, so a rollback would undo its write. "
+        scope.fail(RuntimeError(f"{problem}Give it another of Django's database aliases, or a session of its own"))
+    if not is_own and not is_outside:
         if scope.is_strict:
             problem = f"a handler wrote to {database}, beside the event's transaction, so a retry would write again. "
             scope.fail(RuntimeError(f"{problem}Write in the transaction or in a task, or on purpose with outside(fn)"))
         scope.wrote_beside = True
-
-
-def refuse_within_outside() -> None:
-    """Called for a write in the event's transaction, which within `outside` is not what the handler has asked for."""
-    scope = current_scope()
-    if scope and _left.get() is scope:
-        problem = "a function in outside() wrote in the event's transaction, so a rollback would undo its write. "
-        scope.fail(RuntimeError(f"{problem}Give it another of Django's database aliases, or a session of its own"))
 
 
 @contextmanager

@@ -8,9 +8,13 @@ from weakref import WeakKeyDictionary
 
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, SessionTransaction
+from sqlalchemy.orm.attributes import instance_state
 
-from ._scope import check_statement, current_scope
+from ._scope import check_statement, check_write, current_scope
 from ._statements import is_write, read_savepoint
+
+CONNECTION = "sekali_connection"
+"""The key under which the `info` of an event's session has the transaction's connection."""
 
 
 @dataclass
@@ -27,7 +31,10 @@ _use_of: WeakKeyDictionary[sa.Connection, _Use] = WeakKeyDictionary()
 
 def install_hooks(is_scoped: bool) -> None:
     """Listens to all engines, since a handler may write to any. Only a scoped session can come with a transaction."""
-    hooks: list[tuple[type, str, Callable[..., None]]] = [(sa.Engine, "before_cursor_execute", _see_statement)]
+    hooks: list[tuple[type, str, Callable[..., None]]] = [
+        (sa.Engine, "before_cursor_execute", _see_statement),
+        (Session, "before_attach", _see_object),
+    ]
     if is_scoped:
         hooks += [(Session, "after_transaction_create", _see_transaction), (Session, "after_begin", _see_connection)]
     for hook in hooks:
@@ -41,6 +48,12 @@ def _see_statement(connection: sa.Connection, cursor: object, sql: str, *_: obje
         check_statement(scope, connection, database, connection.dialect.name, sql)
     if use := _use_of.get(connection):
         use.was_seen, use.has_written = True, use.has_written or is_write(sql, connection.dialect.name)
+
+
+def _see_object(session: Session, instance: object) -> None:
+    """Counts a new object as a write at once, since its session may commit only after the handler has ended."""
+    if (scope := current_scope()) and instance_state(instance).transient:
+        check_write(scope, session.info.get(CONNECTION, session.bind), "another session")
 
 
 def _see_transaction(session: Session, transaction: SessionTransaction) -> None:
@@ -66,7 +79,11 @@ def end_reads(session: Session) -> None:
             "a transaction is already open and has writes that are not committed, probably from a before_request "
             "hook. Commit them there, or skip that hook for this route"
         )
-    session.rollback()
+    if isinstance(session.get_bind(), sa.Connection):
+        # A rollback could also end the transaction in which a test keeps its rows.
+        session.close()
+    else:
+        session.rollback()
 
 
 @contextmanager

@@ -14,8 +14,7 @@ from sqlalchemy.orm import Session
 from ._cursor import NESTED
 from ._handlers import KEEP_DAYS, BaseHandlers, SyncHandlers
 from ._pool import async_share_of, share_of
-from ._scope import refuse_within_outside
-from ._sessions import DeferredWrites, end_reads, install_hooks, listening
+from ._sessions import CONNECTION, DeferredWrites, end_reads, install_hooks, listening
 from ._store import Dialect
 
 if TYPE_CHECKING:
@@ -43,9 +42,11 @@ class Handlers(SyncHandlers):
         session = self.sessions()
         _refuse_nesting(session, is_test)
         pool = _limited_pool(session)
-        share = share_of(*pool) if pool else nullcontext()
-        with share, _closing(session, _is_scoped(self.sessions)), session.begin(), _guarded(session):
-            yield _Transaction(session, _dialect(session), (session,), session.connection())
+        # A scoped session stays open, so that an object from `before_request` can still be used. It is read again.
+        session.expire_all()
+        closing = nullcontext() if _is_scoped(self.sessions) else session
+        with share_of(*pool) if pool else nullcontext(), closing, session.begin(), _without_commit(session):
+            yield _Transaction(session, _dialect(session), (session,), _connection(session))
 
     async def _end_reads(self) -> None:
         if _is_scoped(self.sessions):
@@ -88,8 +89,8 @@ class AsyncHandlers(BaseHandlers):
         _refuse_nesting(session.sync_session, is_test)
         pool, deferred = _limited_pool(session.sync_session), DeferredWrites()
         async with async_share_of(*pool) if pool else nullcontext(), session, session.begin():
-            dialect, connection = await session.run_sync(lambda own: (_dialect(own), own.connection()))
-            with _guarded(session.sync_session), deferred.following(session.sync_session, connection):
+            dialect, connection = await session.run_sync(lambda own: (_dialect(own), _connection(own)))
+            with _without_commit(session.sync_session), deferred.following(session.sync_session, connection):
                 yield _AsyncTransaction(session, dialect, (session,), connection, deferred)
 
     async def _end_reads(self) -> None:
@@ -187,18 +188,15 @@ def _limited_pool(session: Session) -> tuple[sa.Pool, int] | None:
     return None if overflow < 0 else (bind.pool, bind.pool.size() + overflow)
 
 
-@contextmanager
-def _closing(session: Session, is_scoped: bool) -> Iterator[None]:
-    """Leaves a scoped session open, so that an object from `before_request` stays usable, and is read anew."""
-    session.expire_all()
-    with nullcontext() if is_scoped else session:
-        yield
-
-
 def _refuse_nesting(session: Session, is_test: bool) -> None:
     bind = session.get_bind()
     if session.in_transaction() or (isinstance(bind, sa.Connection) and bind.in_transaction() and not is_test):
-        raise RuntimeError(NESTED)
+        raise RuntimeError(f"{NESTED}. If before_request has read, pass the scoped_session itself as sessions=")
+
+
+def _connection(session: Session) -> sa.Connection:
+    session.info[CONNECTION] = connection = session.connection()
+    return connection
 
 
 def _dialect(session: Session) -> Dialect:
@@ -216,15 +214,12 @@ def _dialect(session: Session) -> Dialect:
 
 
 @contextmanager
-def _guarded(session: Session) -> Iterator[None]:
-    """Refuses `session.commit()`, which would store a part of the event's work, and `add` within `outside`."""
+def _without_commit(session: Session) -> Iterator[None]:
+    """Refuses `session.commit()`, which would store a part of the event's work."""
 
     def refuse(_: Session) -> None:
         if not session.in_nested_transaction():
             raise RuntimeError("a handler must not commit; call session.flush(), and the library commits at the end")
 
-    with (
-        listening(session, "before_commit", refuse),
-        listening(session, "before_attach", lambda *_: refuse_within_outside()),
-    ):
+    with listening(session, "before_commit", refuse):
         yield

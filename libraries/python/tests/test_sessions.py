@@ -3,6 +3,7 @@ import asyncio
 import pytest
 import sqlalchemy as sa
 from sekali_app import _pool, sqlalchemy
+from sekali_app.testing import deliver
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 from sqlalchemy.orm import DeclarativeBase, mapped_column, scoped_session, sessionmaker
 from support import SECRET, send, send_async
@@ -64,6 +65,17 @@ def test_what_before_request_has_written_is_left_alone(scoped, sql, how):
     assert sql("select * from ledger") == ["stored"]
     sessions.commit()
     assert "new" in sql("select * from ledger")
+
+
+def test_ending_a_read_keeps_the_transaction_of_a_test(scoped):
+    with scoped[1].get_bind().connect() as connection:
+        connection.execute(sa.insert(Entry).values(entry="fixture"))
+        sessions = scoped_session(sessionmaker(connection))
+        webhooks = sqlalchemy.Handlers(secret=SECRET, sessions=sessions, strict=True)
+        webhooks.each("shop", "*")(lambda event, session: session.add(Entry(entry="paid")))
+        sessions.get(Entry, "fixture")
+        deliver(webhooks, "shop", "paid", {})
+        assert set(connection.scalars(sa.select(Entry.entry))) == {"stored", "fixture", "paid"}
 
 
 POOL = {"pool_size": 2, "max_overflow": 1}

@@ -169,13 +169,16 @@ def test_sqlalchemy_refuses_a_second_connection_but_not_another_thread(tmp_path,
         if event.id == "second":
             with suppress(RuntimeError), session.get_bind().begin() as connection:
                 connection.exec_driver_sql("delete from sekali_positions")
+        elif event.id == "later":
+            Session(other).add(Audit())
         elif event.id == "own":
             outside(lambda: session.add(Audit()))
 
     assert pick(send(webhooks), "result", "outside") == ("done", ["pay"])
     assert "wrote to another connection" in send(webhooks, "second")["error"]["message"]
+    assert "wrote to another session" in send(webhooks, "later")["error"]["message"]
     assert "a rollback would undo" in send(webhooks, "own")["error"]["message"]
-    assert count_audits(other) == 6
+    assert count_audits(other) == 8
 
 
 def test_async_sqlalchemy_watches_only_the_running_handler(tmp_path, other):
