@@ -2,16 +2,17 @@
 import { execFileSync } from "node:child_process";
 import { appendFileSync, existsSync, writeFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Handlers, Reject, Wait } from "sekali-app";
+import { Handlers, outside, Reject, Wait } from "sekali-app";
 
 const { STACK, PORT, SEKALI_APP_SECRET } = process.env;
 const url = new URL(process.env.DATABASE_URL);
 const dialect = { "postgres:": "postgresql", "mysql:": "mysql", "sqlite:": "sqlite" }[url.protocol];
 const login = { host: url.hostname, port: Number(url.port), user: url.username, password: url.password, database: url.pathname.slice(1) };
+const POOL = 5;
 const file = `file:${url.pathname}`;
 
-const pgPool = async (options) => new (await import("pg")).default.Pool({ ...login, ...options }).on("error", console.error);
-const mysqlPool = async () => (await import("mysql2/promise")).createPool(login);
+const pgPool = async (options) => new (await import("pg")).default.Pool({ ...login, max: POOL, ...options }).on("error", console.error);
+const mysqlPool = async () => (await import("mysql2/promise")).createPool({ ...login, connectionLimit: POOL });
 
 async function prismaClient() {
   if (!existsSync("client")) {
@@ -23,8 +24,8 @@ async function prismaClient() {
     execFileSync("node_modules/.bin/prisma", ["generate"], { env });
   }
   const adapters = {
-    postgresql: async () => new (await import("@prisma/adapter-pg")).PrismaPg(login),
-    mysql: async () => new (await import("@prisma/adapter-mariadb")).PrismaMariaDb({ ...login, allowPublicKeyRetrieval: true }),
+    postgresql: async () => new (await import("@prisma/adapter-pg")).PrismaPg({ ...login, max: POOL }),
+    mysql: async () => new (await import("@prisma/adapter-mariadb")).PrismaMariaDb({ ...login, connectionLimit: POOL, allowPublicKeyRetrieval: true }),
     sqlite: async () => new (await import("@prisma/adapter-libsql")).PrismaLibSql({ url: file }),
   };
   return new (await import("./client/index.js")).PrismaClient({ adapter: await adapters[dialect]() });
@@ -36,14 +37,16 @@ const drizzles = {
   sqlite: async () => (await import("drizzle-orm/libsql")).drizzle(file),
 };
 
+const client = await { pg: pgPool, "pg-pipeline": () => pgPool({ pipeline: true }), mysql2: mysqlPool, prisma: prismaClient, drizzle: drizzles[dialect] }[STACK]();
 const database = await {
-  pg: async () => (await import("sekali-app/pg")).withPg(await pgPool()),
-  "pg-pipeline": async () => (await import("sekali-app/pg")).withPg(await pgPool({ pipeline: true }), { prepare: true }),
-  mysql2: async () => (await import("sekali-app/mysql2")).withMysql2(await mysqlPool()),
-  prisma: async () => (await import("sekali-app/prisma")).withPrisma(await prismaClient()),
-  drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(await drizzles[dialect]()),
+  pg: async () => (await import("sekali-app/pg")).withPg(client),
+  "pg-pipeline": async () => (await import("sekali-app/pg")).withPg(client, { prepare: true }),
+  mysql2: async () => (await import("sekali-app/mysql2")).withMysql2(client),
+  prisma: async () => (await import("sekali-app/prisma")).withPrisma(client),
+  drizzle: async () => (await import("sekali-app/drizzle")).withDrizzle(client),
 }[STACK]();
-const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, database, onceTable: "webhook_once" });
+const strict = existsSync("strict");
+const webhooks = new Handlers({ secret: SEKALI_APP_SECRET, database, strict, onceTable: "webhook_once" });
 await webhooks.migrate();
 
 const sql = (tx, text) => database.execute(tx, text, []);
@@ -58,6 +61,19 @@ const nest = {
 
 async function inOrder(tx, texts) {
   for (const text of texts) await sql(tx, text);
+}
+
+/** Runs a handler's `work` in a savepoint, and rolls that back. */
+async function undo(tx, work) {
+  const failing = async () => {
+    work();
+    throw new Error("undo");
+  };
+  if (STACK === "prisma") return (strict ? client : tx).$transaction(failing).catch(ignore);
+  if (STACK === "drizzle") return tx.transaction(failing).catch(ignore);
+  await sql(tx, "savepoint undone");
+  work();
+  await sql(tx, "rollback to savepoint undone");
 }
 
 async function pause(point, event) {
@@ -101,6 +117,7 @@ async function credit(event, tx, attempt) {
 
 async function keep(event, tx) {
   await sql(tx, `update states set state = '${event.payload.state}' where id = '${event.entity}'`);
+  for (const text of event.payload.mails ?? []) event.after(mail, text);
   await pause("inside", event);
 }
 
@@ -114,17 +131,52 @@ async function notify(event) {
   appendFileSync("notified", `${event.id}\n`);
 }
 
+async function save(event, tx) {
+  const { amount, mails, then } = event.payload;
+  // The adapters' methods call only what a client and its transaction both have.
+  const on = strict ? client : tx;
+  const [balance] = await database.query(on, `select amount from balances where id = '${event.entity}'`, []);
+  await pause("inside", event);
+  await sql(on, `update balances set amount = ${Number(balance.amount) + amount} where id = '${event.entity}'`);
+  await sql(on, `insert into ledger values ('${event.id}')`);
+  for (const text of mails) event.after(mail, text);
+  const writeBeside = () => sql(client, `insert into ledger values ('beside ${event.id}')`);
+  if (then === "beside") await writeBeside().catch(ignore);
+  if (then === "outside") await outside(writeBeside);
+  if (then === "undo") await undo(tx, () => event.after(mail, "undone"));
+  if (existsSync("broken")) throw new RangeError("it is broken");
+}
+
+async function bonus(event, tx) {
+  await sql(tx, `insert into ledger values ('bonus ${event.id}')`);
+  await pause("bonus", event);
+  for (const text of event.payload.bonus_mails ?? []) event.after(mail, text);
+}
+
+async function mail(event, text) {
+  await pause("task", event);
+  if (existsSync("broken-task") && text !== "safe") throw new Error("no mail today");
+  appendFileSync("mailed", `${event.id} ${text} ${event.key}\n`);
+}
+
+if (!existsSync("without-mail")) webhooks.task("mail", mail);
 for (const source of ["shop", "sync"]) {
   webhooks.each(source, "pay", { prepare }, credit);
-  webhooks.latest(source, "state.*", { group: "state", prepare }, keep);
+  webhooks.latest(source, "state.*", { group: "state", prepare, when: (event) => event.payload.state !== "ignored" }, keep);
   webhooks.latest(source, "plan", { group: "plan", by: (event) => event.payload.owner }, keep_plan);
   webhooks.after(source, "pay", notify);
+  if (!existsSync("without-save")) webhooks.each(source, "save", { lock: (event) => event.payload.owner }, save);
+  if (existsSync("with-bonus")) webhooks.each(source, "save", { lock: (event) => event.payload.second_owner }, bonus);
 }
+
+/** A page of the application's own. */
+const page = async () => String((await database.query(client, "select id from states", [])).length);
 
 if (["pg", "pg-pipeline", "mysql2"].includes(STACK)) {
   const { default: express } = await import("express");
-  express().use(express.json()).post("/sekali", webhooks.express).listen(Number(PORT), "127.0.0.1");
+  express().use(express.json()).post("/sekali", webhooks.express).get("/page", async (_, response) => response.send(await page())).listen(Number(PORT), "127.0.0.1");
 } else {
   const app = new (await import("hono")).Hono().post("/sekali", (context) => webhooks.fetch(context.req.raw));
+  app.get("/page", async (context) => context.text(await page()));
   (await import("@hono/node-server")).serve({ fetch: app.fetch, port: Number(PORT), hostname: "127.0.0.1" });
 }

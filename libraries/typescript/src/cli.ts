@@ -1,38 +1,26 @@
 #!/usr/bin/env node
-/** Prints the library's tables, creates them, or deletes old receipts. */
+/** Prints the library's tables, creates them, deletes old receipts, or shows the calls of tasks that are left. */
 
 import { pathToFileURL } from "node:url";
+import type { PendingCall } from "./calls.js";
 import type { Dialect } from "./database.js";
 import { type Handlers, KEEP_DAYS } from "./handlers.js";
+import { drizzleTables, prismaModels } from "./models.js";
 import { schema } from "./store.js";
 
-const USAGE = `sekali-app schema postgresql|mysql|sqlite            print the SQL of the library's tables
-sekali-app schema postgresql|mysql|sqlite --prisma   print them as Prisma models
-sekali-app migrate FILE                              create them, with the \`webhooks\` that FILE exports
-sekali-app prune FILE [--days ${KEEP_DAYS}]                   delete older receipts`;
+const USAGE = `sekali-app schema postgresql|mysql|sqlite             print the SQL of the library's tables
+sekali-app schema postgresql|mysql|sqlite --prisma    print them as Prisma models
+sekali-app schema postgresql|mysql|sqlite --drizzle   print them as a Drizzle schema
+sekali-app migrate FILE                               create them, with the \`webhooks\` that FILE exports
+sekali-app prune FILE [--days ${KEEP_DAYS}]                    delete older receipts
+sekali-app tasks FILE                                 list the calls of tasks that have not run yet
+sekali-app tasks FILE --drop ID_OR_TASK               give up one of them, or all of a task`;
 
-function prismaModels(dialect: Dialect): string {
-  const native = (type: string) => (dialect === "sqlite" ? "" : ` @db.${type}`);
-  const key = `  id           String @id${native("VarChar(64)")}\n  token        String${native("VarChar(32)")}`;
-  return `
-model SekaliReceipt {
-${key}
-  created_at   BigInt
-  outcome      String${native(dialect === "mysql" ? "LongText" : "Text")}
-
-  @@index([created_at], map: "sekali_receipts_age")
-  @@map("sekali_receipts")
-}
-
-model SekaliPosition {
-${key}
-  entity       String${native("VarChar(64)")}
-  entity_order String${native("Text")}
-  time_order   String${native("Text")}
-
-  @@map("sekali_positions")
-}`;
-}
+const FORMATS = new Map([
+  ["", (dialect: Dialect) => `${schema(dialect).join(";\n")};`],
+  ["--prisma", prismaModels],
+  ["--drizzle", drizzleTables],
+]);
 
 async function load(file: string): Promise<Handlers<object>> {
   const { webhooks } = await import(pathToFileURL(file).href);
@@ -40,14 +28,24 @@ async function load(file: string): Promise<Handlers<object>> {
   return webhooks;
 }
 
+/** Writes one line. A sender chooses the event's id, so its control characters must not reach the terminal. */
+function describe({ id, task, source, event, createdAt }: PendingCall): string {
+  return [id, task, source, event, createdAt.toISOString()].join("  ").replace(/\p{Cc}/gu, "\ufffd");
+}
+
 const [command, subject = "", ...flags] = process.argv.slice(2);
 const options = flags.join(" ");
-if (command === "schema" && ["postgresql", "mysql", "sqlite"].includes(subject) && /^(--prisma)?$/.test(options)) {
-  console.log(options ? prismaModels(subject as Dialect) : `${schema(subject as Dialect).join(";\n")};`);
+const format = FORMATS.get(options);
+if (command === "schema" && ["postgresql", "mysql", "sqlite"].includes(subject) && format) {
+  console.log(format(subject as Dialect));
 } else if (command === "migrate" && subject && !options) {
   await (await load(subject)).migrate();
 } else if (command === "prune" && subject && /^(--days [1-9]\d*)?$/.test(options)) {
   console.log(`receipts deleted: ${await (await load(subject)).prune(Number(flags[1] ?? KEEP_DAYS))}`);
+} else if (command === "tasks" && subject && !options) {
+  console.log((await (await load(subject)).pendingCalls()).map(describe).join("\n") || "no call is pending");
+} else if (command === "tasks" && subject && flags.length === 2 && flags[0] === "--drop") {
+  console.log(`calls dropped: ${await (await load(subject)).dropCalls(String(flags[1]))}`);
 } else {
   console.error(USAGE);
   process.exitCode = command === "--help" ? 0 : 2;

@@ -1,4 +1,4 @@
-/** What an adapter provides, and what makes its transactions safe. */
+/** What an adapter provides, and the transaction that the library makes of it. */
 
 import { Guard } from "./guard.js";
 
@@ -9,30 +9,63 @@ export interface Database<Tx extends object> {
   dialect: Dialect;
   /** After this time a transaction is rolled back. */
   timeoutMs?: number;
+  /** How many connections the application's pool has. */
+  poolSize?: number;
+  hook?: Hook<Tx>;
   /** Runs `work` on a connection of its own. Commits if it resolves, and rolls back otherwise. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Returns the number of changed rows. If `isLast` is set, the commit may be sent with the statement. */
   execute(tx: Tx, sql: string, values: unknown[], isLast?: boolean): Promise<number>;
   query(tx: Tx, sql: string, values: unknown[]): Promise<unknown[]>;
   /** Wraps `tx` so that the transactions that a handler starts on it become savepoints. `expectOpen` throws once `tx` has ended. */
-  nesting?(tx: Tx, expectOpen: () => void): Tx;
+  nesting?(tx: Tx, expectOpen: () => void, guard?: Guard): Tx;
+}
+
+/** Describes the hook that an adapter has put on the application's own client. It is outside of semver. */
+export interface Hook<Tx> {
+  /** What the hook passes to `scopeOf`: the primary, and then any replicas. */
+  clients: readonly object[];
+  /** Returns what the hook needs to send a statement into `tx`. Throws if that is not there. */
+  connection(tx: Tx): unknown;
+  /** Each uses the client as an application would, and changes nothing. */
+  probes: Record<Use, readonly (() => unknown)[]>;
+}
+
+/** What an application asks of its client: to run one statement, or to keep a connection for several. */
+export type Use = "statement" | "connection";
+
+export interface AdapterOptions {
+  /** How long a transaction may take. With `strict` or Prisma, the default is 30 s. */
+  timeoutMs?: number;
 }
 
 /** An open transaction, as the library uses it. */
 export class Transaction<Tx extends object> {
   readonly dialect: Dialect;
+  readonly hook: Hook<object> | undefined;
+  readonly guard: Guard;
   /** What handlers get. It refuses every use once they are done. */
   readonly forHandlers: Tx;
-  readonly guard = new Guard();
+  /** Resolves to whether it has committed. */
+  readonly ending: Promise<boolean>;
+  isCommitted = false;
   /** After the time limit, the library's own work goes on too, and must stop here. */
-  hasEnded = false;
+  private hasEnded = false;
+  private resolveEnding: (isCommitted: boolean) => void = ignore;
 
   constructor(
     private readonly database: Database<Tx>,
     private readonly tx: Tx,
+    readonly isStrict: boolean,
   ) {
     this.dialect = database.dialect;
-    this.forHandlers = this.guard.watch(database.nesting?.(tx, () => this.open()) ?? tx);
+    this.hook = database.hook as Hook<object> | undefined;
+    if (isStrict && !this.hook?.connection(tx)) throw new Error("`strict` cannot work, because the transaction does not show its connection; upgrade sekali-app");
+    this.guard = new Guard(tx, isStrict);
+    this.forHandlers = this.guard.watch(database.nesting?.(tx, () => this.open(), this.guard) ?? tx);
+    this.ending = new Promise((resolve) => {
+      this.resolveEnding = resolve;
+    });
   }
 
   execute(sql: string, values: unknown[] = [], isLast = false): Promise<number> {
@@ -43,65 +76,16 @@ export class Transaction<Tx extends object> {
     return this.database.query(this.open(), sql, values);
   }
 
-  private open(): Tx {
+  /** Refuses all further statements, and tells the work that was not awaited how the transaction has ended. */
+  end(isCommitted: boolean): void {
+    if (this.hasEnded) return;
+    [this.hasEnded, this.guard.hasEnded, this.isCommitted] = [true, true, isCommitted];
+    this.resolveEnding(isCommitted);
+  }
+
+  open(): Tx {
     if (this.hasEnded) throw new Error("the transaction has ended");
     return this.tx;
-  }
-}
-
-export type Begin<Tx extends object> = <T>(work: (tx: Transaction<Tx>) => Promise<T>) => Promise<T>;
-
-/** Returns the function that runs work in a new transaction. */
-export function transactions<Tx extends object>(database: Database<Tx>): Begin<Tx> {
-  const begin: Begin<Tx> = (work) =>
-    database.transaction(async (tx) => {
-      if (database.dialect !== "mysql") return limited(database, tx, work);
-      // A deadlock ends the transaction. If a handler catches the error, its later statements must not commit by themselves.
-      await database.execute(tx, "set @sekali_autocommit = @@autocommit, autocommit = 0", []);
-      // This commits, so it comes after the rollback.
-      const restore = () => database.execute(tx, "set autocommit = @sekali_autocommit", []);
-      try {
-        const value = await limited(database, tx, work);
-        await restore();
-        return value;
-      } catch (error) {
-        await database.execute(tx, "rollback", []).then(restore).catch(ignore);
-        throw error;
-      }
-    });
-  if (database.dialect !== "sqlite") return begin;
-  // SQLite has one writer, and a second one would block the thread on which the first has to finish.
-  let last: Promise<unknown> = Promise.resolve();
-  return (work) => {
-    const result = last.then(() => begin(work));
-    last = result.catch(ignore);
-    return result;
-  };
-}
-
-/** Returns the function that runs work in a savepoint of a test's transaction. */
-export function savepoints<Tx extends object>(database: Database<Tx>, outer: Tx): Begin<Tx> {
-  return async (work) => {
-    await database.execute(outer, "savepoint sekali", []);
-    return limited(database, outer, work).catch(async (error) => {
-      await database.execute(outer, "rollback to savepoint sekali", []);
-      throw error;
-    });
-  };
-}
-
-async function limited<Tx extends object, T>(database: Database<Tx>, tx: Tx, work: (tx: Transaction<Tx>) => Promise<T>): Promise<T> {
-  const [transaction, { timeoutMs }] = [new Transaction(database, tx), database];
-  let timer: NodeJS.Timeout | undefined;
-  const timeout = (_: unknown, reject: (error: Error) => void) => {
-    timer = setTimeout(() => reject(new Error(`the transaction took over ${timeoutMs} ms; move slow calls to prepare, or raise timeoutMs`)), timeoutMs);
-  };
-  try {
-    return await (timeoutMs ? Promise.race([work(transaction), new Promise<never>(timeout)]) : work(transaction));
-  } finally {
-    clearTimeout(timer);
-    transaction.hasEnded = true;
-    await transaction.guard.close();
   }
 }
 

@@ -2,18 +2,27 @@ import type { EventEmitter } from "node:events";
 import { is, type SQL, sql } from "drizzle-orm";
 import { MySqlDatabase } from "drizzle-orm/mysql-core";
 import { PgDatabase } from "drizzle-orm/pg-core";
-import { type Database, ignore } from "./database.js";
+import { type AdapterOptions, type Database, type Dialect, ignore } from "./database.js";
+import { hookLibsql, hookPool, hookPostgres } from "./hooks.js";
 
 interface Client {
-  transaction(work: (tx: never) => Promise<unknown>): unknown;
+  transaction(work: never): unknown;
+}
+
+/** What a hook needs to know of one of Drizzle's drivers. */
+interface Driver {
+  client: object;
+  poolSize?: number;
+  connection(session: { client: { connection?: object }; tx?: object }): unknown;
 }
 
 /** The transaction of a Drizzle database. */
-export type DrizzleTransaction<C extends Client> = Parameters<Parameters<C["transaction"]>[0]>[0] & object;
+export type DrizzleTransaction<C extends Client> = C["transaction"] extends (work: (tx: infer Tx) => never) => unknown ? Tx & object : never;
 
-/** Runs handlers in Drizzle's transactions. The database must be on a pool. */
-export function withDrizzle<C extends Client>(db: C): Database<DrizzleTransaction<C>> {
-  const dialect = is(db, PgDatabase) ? "postgresql" : is(db, MySqlDatabase) ? "mysql" : "sqlite";
+/** Runs handlers in Drizzle's transactions. The database must be on a pool, and may have replicas. */
+export function withDrizzle<C extends Client>(given: C, { timeoutMs }: AdapterOptions = {}): Database<DrizzleTransaction<C>> {
+  const { $primary: db = given, $replicas: replicas = [] } = given as { $primary?: Client; $replicas?: Client[] };
+  const dialect: Dialect = is(db, PgDatabase) ? "postgresql" : is(db, MySqlDatabase) ? "mysql" : "sqlite";
   const driver = (Reflect.get(db, "$client") ?? {}) as EventEmitter;
   const isOneConnection = "beginTransaction" in driver || ("escapeIdentifier" in driver && !("totalCount" in driver));
   if (isOneConnection || "rollback" in db) throw new TypeError("pass a database on a pool, since each event needs a connection of its own");
@@ -21,9 +30,19 @@ export function withDrizzle<C extends Client>(db: C): Database<DrizzleTransactio
   // A client of node-postgres that loses its connection emits an error, which would end the process.
   if ("totalCount" in driver) driver.on("acquire", (client: EventEmitter) => client.off("error", ignore).on("error", ignore));
   const send = (tx: object, method: string, text: string, values: unknown[]) => Reflect.get(tx, dialect === "sqlite" ? method : "execute").call(tx, statement(text, values));
+  // A strict handler also reads from its transaction, since a replica may lag.
+  const [primary, ...others] = [db, ...replicas].map((one) => hookDriver(Reflect.get(one, "$client") ?? {}));
+  const probes = { statement: [db, ...replicas].map((one) => () => send(one, "run", "select 1", [])), connection: [() => db.transaction((async () => {}) as never)] };
   return {
     dialect,
-    transaction: (work) => db.transaction(work) as ReturnType<typeof work>,
+    timeoutMs,
+    poolSize: primary?.poolSize,
+    hook: primary && {
+      clients: [primary, ...others].flatMap((one) => (one ? [one.client] : [])),
+      connection: (tx) => primary.connection(Object(Reflect.get(tx, "session"))),
+      probes,
+    },
+    transaction: (work) => db.transaction(work as never) as ReturnType<typeof work>,
     async execute(tx, text, values) {
       const result = await send(tx, "run", text, values);
       const counts = dialect === "mysql" ? (result[0] ?? result) : result;
@@ -36,6 +55,26 @@ export function withDrizzle<C extends Client>(db: C): Database<DrizzleTransactio
       return result.rows ?? (dialect === "mysql" ? result[0] : result);
     },
   };
+}
+
+/** Hooks the driver below a database, if it is one that the library knows. */
+function hookDriver(given: object): Driver | undefined {
+  const client = Object(given);
+  if ("totalCount" in client) {
+    hookPool(client, "connect");
+    return { client, poolSize: client.options?.max, connection: (session) => session.client };
+  }
+  if ("getConnection" in client) {
+    const core = client.pool ?? client;
+    hookPool(core, "getConnection");
+    return { client: core, poolSize: core.config?.connectionLimit, connection: (session) => session.client?.connection };
+  }
+  if (typeof client === "function" && "PostgresError" in client) {
+    return { client: hookPostgres(client), poolSize: Number(client.options?.max), connection: (session) => session.client };
+  }
+  if (!("executeMultiple" in client)) return undefined;
+  hookLibsql(client);
+  return { client, connection: (session) => session.tx };
 }
 
 function statement(text: string, values: unknown[]): SQL {

@@ -32,12 +32,22 @@ export interface Event<Payload = any> {
   headers: Record<string, string>;
   /** The parsed JSON or form, or null. If a `number` would change a value, an integer is a bigint and a decimal a string. */
   payload: Payload;
+  /** The payload as `JSON.parse` reads it, so that `JSON.stringify` can write it. A long number may be rounded. */
+  readonly json: Payload;
   body: Uint8Array;
+  /** Asks for `task(event, ...values)` after the commit, at least once. The values must be plain JSON. */
+  after<Values extends unknown[]>(task: Task<Values>, ...values: Values): void;
 }
+
+/** A function that `Handlers.task` has registered. Its `event.key` belongs to the one call. */
+export type Task<Values extends unknown[] = never> = (event: Event, ...values: Values) => unknown;
 
 /** The first line of Sekali's request. */
 export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | "entity" | "version" | "attempt" | "key" | "headers"> {
   sekali: number;
+  action?: "inspect" | "only" | "rollback";
+  handler?: string;
+  wants_handlers?: boolean;
   destination: string;
   first_key: string | null;
   once_key: string | null;
@@ -50,7 +60,7 @@ export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | 
   document?: unknown;
 }
 
-export function readEvent(head: Head, body: Uint8Array): Event {
+export function readEvent(head: Head, body: Uint8Array, after: Event["after"]): Event {
   const { source, tenant, id, type, entity, version, attempt, key, headers } = head;
   let payload: unknown = head.document ?? null;
   try {
@@ -59,7 +69,18 @@ export function readEvent(head: Head, body: Uint8Array): Event {
     if (!(error instanceof SyntaxError)) throw error;
   }
   const [time, receivedAt] = [head.time === null ? null : new Date(head.time), new Date(head.received_at)];
-  return { source, tenant, id, type, entityType: head.entity_type, entity, version, time, receivedAt, attempt, key, headers, payload, body };
+  const event = { source, tenant, id, type, entityType: head.entity_type, entity, version, time, receivedAt, attempt, key, headers, payload, body };
+  let json: unknown;
+  const readJson = (): unknown => {
+    json ??= payload === null ? null : JSON.parse(head.document ? JSON.stringify(head.document, withoutBigints) : UTF8.decode(body));
+    return json;
+  };
+  // These are not enumerable, so that an event can still be cloned or queued.
+  return Object.defineProperties(event, { json: { get: readJson }, after: { value: after } }) as Event;
+}
+
+function withoutBigints(_: string, value: unknown): unknown {
+  return typeof value === "bigint" ? Number(value) : value;
 }
 
 /** Parses JSON without rounding a number. */

@@ -1,11 +1,15 @@
 /** Registers handlers, and answers Sekali's requests with them. */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
-import { setImmediate } from "node:timers";
-import { type Begin, type Database, savepoints, transactions } from "./database.js";
-import { type Event, type Head, Reject, Wait } from "./event.js";
-import { MAX_BODY_BYTES, PROTOCOL, Refused, verify, writeError } from "./protocol.js";
-import { DEFAULT_GROUP, type Registered, Run } from "./run.js";
+import { type Begin, savepoints, transactions } from "./begin.js";
+import { collect, readBody } from "./body.js";
+import { finishCall, type PendingCall, readCalls } from "./calls.js";
+import type { Database } from "./database.js";
+import { type Event, type Head, Reject, type Task, Wait } from "./event.js";
+import { DEFAULT_GROUP, type Registered } from "./plan.js";
+import { PROTOCOL, Refused, verify, writeError } from "./protocol.js";
+import { Run } from "./run.js";
+import { checkHook } from "./scope.js";
 import { pruneSome, schema } from "./store.js";
 
 export const KEEP_DAYS = 400;
@@ -14,18 +18,31 @@ export interface Settings<Tx extends object> {
   /** The secret of Sekali's destination, or several while it is being rotated. */
   secret: string | undefined | readonly (string | undefined)[];
   database: Database<Tx>;
+  /** Whether statements through the application's own client go into the event's transaction while a handler runs. */
+  strict?: boolean;
+  /** How many of the pool's connections events may hold at once. By default that is half of them. */
+  connections?: number;
   /** If set, requests for any other destination are refused. */
   destination?: string;
   /** A table in whose column `idempotency_key` an earlier handler stored the keys of a forward. */
   onceTable?: string;
 }
 
-/** Only writes through `tx` are in the event's transaction. */
+/** Without `strict`, only writes through `tx` are in the event's transaction. */
 export type Handler<Tx, Prepared = undefined> = (event: Event, tx: Tx, prepared: Prepared) => unknown;
 
-export interface Options<Prepared> {
+type Key = string | number | bigint;
+
+export interface AfterOptions {
   /** The name that Sekali's console shows. By default it is the function's. */
   name?: string;
+  /** If this returns false, the handler skips the event. Unlike an early `return`, that leaves the order of `latest` as it is. */
+  when?: (event: Event) => boolean | Promise<boolean>;
+}
+
+export interface Options<Prepared> extends AfterOptions {
+  /** Events with one key run one after another, across handlers and sources. Null and undefined take no lock. */
+  lock?: (event: Event) => Key | null | undefined | Promise<Key | null | undefined>;
   /** Runs before the transaction. The handler gets its result. */
   prepare?: (event: Event) => Prepared | Promise<Prepared>;
 }
@@ -34,7 +51,7 @@ export interface LatestOptions<Prepared> extends Options<Prepared> {
   /** Handlers that write the same thing share a group. */
   group?: string;
   /** Returns a key of your own, in place of the entity. Different entities are then compared by time. */
-  by?: (event: Event) => string | number | bigint;
+  by?: (event: Event) => Key;
 }
 
 /** In a type, `*` matches any text. */
@@ -45,13 +62,20 @@ export class Handlers<Tx extends object> {
   private readonly secrets: string[];
   private readonly begin: Begin<Tx>;
   private readonly handlers: Registered<Tx>[] = [];
+  private readonly tasks = new Map<string, Task>();
+  private readonly isStrict: boolean;
+  /** Whether the hook is known to work, or is not needed. */
+  private isChecked: boolean;
 
   constructor(private readonly settings: Settings<Tx>) {
     this.secrets = [settings.secret].flat().map((secret) => secret ?? "");
     if (this.secrets.length === 0 || this.secrets.some((secret) => secret.trim() === "")) {
       throw new Error("the secret is empty; use the one of Sekali's destination, such as SEKALI_APP_SECRET");
     }
-    this.begin = transactions(settings.database);
+    const { database, connections, strict = false } = settings;
+    if (connections !== undefined && !(Number.isInteger(connections) && connections > 0)) throw new RangeError("`connections` must be a whole number above 0");
+    [this.isStrict, this.isChecked] = [strict, !strict];
+    this.begin = transactions(database, strict, connections);
   }
 
   /** Runs the handler once for every event, late ones too. */
@@ -69,8 +93,16 @@ export class Handlers<Tx extends object> {
   }
 
   /** Runs the handler after the commit, at least once. */
-  after(source: string, types: Types, ...rest: Rest<{ name?: string }, (event: Event) => unknown>): void {
+  after(source: string, types: Types, ...rest: Rest<AfterOptions, (event: Event) => unknown>): void {
     this.add("after", source, types, rest);
+  }
+
+  /** Registers a function that handlers can pass to `event.after`, and returns it. Pending calls are stored under its name. */
+  task<Values extends unknown[]>(name: string, task: Task<Values>): Task<Values> {
+    if (typeof name !== "string" || name === "" || !isPlainFunction(task)) throw new TypeError("write task(name, fn), with a function that returns");
+    if (this.tasks.has(name)) throw new Error(`two tasks are named "${name}"`);
+    this.tasks.set(name, task as Task);
+    return task;
   }
 
   /** The route for the standard `Request`, as in Next.js: `export const POST = webhooks.fetch`. */
@@ -97,19 +129,11 @@ export class Handlers<Tx extends object> {
       if (!(error instanceof Refused)) throw error;
       return [401, { sekali: PROTOCOL, result: "refused", error: { message: error.message } }];
     }
-    const [{ key, id, source }, run] = [verified[0], this.start(...verified)];
-    try {
-      const ofSource = this.handlers.filter((handler) => handler.source === source);
-      const sources = ofSource.length > 0 ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
-      const { ran, late, missed, duplicate, response } = await run.finish();
-      const types = ran.length > 0 ? [] : ofSource.flatMap((handler) => handler.patterns);
-      return [200, { sekali: PROTOCOL, key, result: "done", ran, late, missed, duplicate, response, sources, types }];
-    } catch (error) {
-      const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
-      const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
-      if (result === failure) console.error("could not handle the event %s of %s:", id, source, error);
-      return [200, { sekali: PROTOCOL, key, result, ran: run.outcome.ran, error: writeError(error, run.running) }];
-    }
+    const [head, run] = [verified[0], this.start(...verified)];
+    const result = await this.resultOf(run, head);
+    const list = () => this.handlers.map(({ name, kind, source, patterns }) => ({ name, kind, source, types: patterns }));
+    const report = head.wants_handlers && { handlers: list(), strict: this.isStrict };
+    return [200, { sekali: PROTOCOL, key: head.key, ...result, beside: [...run.notes.beside], outside: [...run.notes.outside], ...report }];
   }
 
   /** Creates the library's tables if they are missing. */
@@ -128,32 +152,75 @@ export class Handlers<Tx extends object> {
     }
   }
 
+  /** Lists the calls of tasks that have not run yet, oldest first. Each runs when its event is sent again. */
+  async pendingCalls(): Promise<PendingCall[]> {
+    const calls = await this.begin((tx) => readCalls(tx));
+    return calls.map(({ id, task, source, event, createdAt }) => ({ id, task, source, event, createdAt }));
+  }
+
+  /** Gives up one pending call, or all of a task, and returns how many. */
+  async dropCalls(idOrTask: string): Promise<number> {
+    let dropped = 0;
+    for (const { id, task } of await this.pendingCalls()) {
+      if (idOrTask === id || idOrTask === task) dropped += await this.begin((tx) => finishCall(tx, id));
+    }
+    return dropped;
+  }
+
   /** @internal */
   start(head: Head, body: Uint8Array, outer?: Tx): Run<Tx> {
-    const matches = ({ source, types, kind }: Registered<Tx>) => source === head.source && types.test(head.type) && (kind === "latest" || !head.latest_only);
+    const isAsked = ({ kind, name }: Registered<Tx>) => (kind === "latest" || !head.latest_only) && (head.action !== "only" || name === head.handler);
+    const matches = (handler: Registered<Tx>) => handler.source === head.source && handler.types.test(head.type) && isAsked(handler);
     const matching = this.handlers.filter(matches).filter(({ name }, index, all) => all.findIndex((other) => other.name === name) === index);
-    const begin = outer ? savepoints(this.settings.database, outer) : this.begin;
-    return new Run(begin, this.settings.onceTable, matching, head, body);
+    const { database, onceTable } = this.settings;
+    const begin = outer ? savepoints(database, this.isStrict, outer) : this.begin;
+    return new Run({ begin, check: () => this.check(), onceTable, tasks: this.tasks }, matching, head, body);
+  }
+
+  private async check(): Promise<void> {
+    if (!this.isChecked) await checkHook(this.settings.database.hook);
+    this.isChecked = true;
+  }
+
+  /** Finishes a run, and returns the part of the answer that says how it went. */
+  private async resultOf(run: Run<Tx>, { id, source, action }: Head): Promise<object> {
+    try {
+      const outcome = await run.finish();
+      const ofSource = this.handlers.filter((handler) => handler.source === source);
+      const sources = ofSource.length > 0 ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
+      const types = outcome.ran.length > 0 ? [] : ofSource.flatMap((handler) => handler.patterns);
+      const pending = action === "inspect" || action === "only" ? run.pending.map((call) => call.task) : undefined;
+      return { result: "done", ...outcome, sources, types, pending };
+    } catch (error) {
+      const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
+      const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
+      if (result === failure) console.error("could not handle the event %s of %s:", id, source, error);
+      return { result, ran: run.outcome.ran, tasks: run.outcome.tasks, error: writeError(error, run.running) };
+    }
   }
 
   private add(kind: Registered<Tx>["kind"], source: string, types: Types, rest: Rest<LatestOptions<unknown>, Handler<Tx, never>>): void {
     const [options, handler] = rest.length === 1 ? [{} as LatestOptions<unknown>, rest[0]] : rest;
     const patterns = [types].flat();
-    const isFunction = typeof handler === "function" && !/Generator/.test(handler.constructor.name);
-    if (!isFunction || patterns.length === 0 || [source, ...patterns].some((text) => typeof text !== "string")) {
+    if (!isPlainFunction(handler) || patterns.length === 0 || [source, ...patterns].some((text) => typeof text !== "string")) {
       throw new TypeError(`write ${kind}(source, types, handler), or ${kind}(source, types, options, handler), with a function that returns`);
     }
+    if (kind === "after" && options.lock) throw new TypeError("an after handler runs without a transaction, so it cannot hold a `lock`");
     const run = handler as Registered<Tx>["run"];
     // A shorter name is a minifier's, and changes with every build.
     const name = options.name ?? (run.name.length > 2 ? run.name : `${kind} ${patterns.join(" ")}`);
     const escaped = patterns.map((type) => type.replace(/[\\^$.+?()[\]{}|]/g, "\\$&").replaceAll("*", ".*"));
     const added = { ...options, kind, name, source, patterns, types: new RegExp(`^(?:${escaped.join("|")})$`), run };
     // One function may be registered for further types.
-    const isSame = (other: Registered<Tx>) => (["kind", "run", "prepare", "group", "by"] as const).every((part) => other[part] === added[part]);
+    const isSame = (other: Registered<Tx>) => (["kind", "run", "when", "lock", "prepare", "group", "by"] as const).every((part) => other[part] === added[part]);
     const others = this.handlers.filter((other) => other.source === source);
     for (const other of others) if (!isSame(other)) checkPair(other, added);
     this.handlers.push({ ...added, name: others.find(isSame)?.name ?? name });
   }
+}
+
+function isPlainFunction(value: unknown): boolean {
+  return typeof value === "function" && !/Generator/.test(value.constructor.name);
 }
 
 /** Refuses two handlers of a source that could be mistaken for each other, or whose order would be unclear. */
@@ -165,40 +232,4 @@ function checkPair<Tx>(one: Registered<Tx>, other: Registered<Tx>): void {
     throw new Error(`${both} need a group. Give them the same one if they write the same thing. A handler that has run without one keeps its order with group: "${DEFAULT_GROUP}"`);
   }
   if (one.group === other.group && !one.by !== !other.by) throw new Error(`${both} share a group, so both need a \`by\`, or neither`);
-}
-
-/** Reads a body, and stops at the size limit. */
-async function collect(chunks: AsyncIterable<Uint8Array>): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  let size = 0;
-  for await (const chunk of chunks) {
-    size += chunk.length;
-    if (size > MAX_BODY_BYTES) break;
-    parts.push(chunk);
-  }
-  return Buffer.concat(parts);
-}
-
-/** Reads the body of a request of Node. A small one has arrived after one turn of the event loop, and needs no listeners. */
-async function readBody(request: IncomingMessage): Promise<Uint8Array> {
-  if (request.readableFlowing !== null) return collectEvents(request);
-  await new Promise((resolve) => setImmediate(resolve));
-  return (request.readableLength === Number(request.headers["content-length"]) && request.read()) || collectEvents(request);
-}
-
-/** Works like `collect` without an iterator, which is slow on Node's streams. A body that breaks off fails its verification. */
-function collectEvents(request: IncomingMessage): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  let size = 0;
-  return new Promise((resolve) => {
-    const end = () => resolve(Buffer.concat(parts.splice(0)));
-    if (!request.readable) return end();
-    request.on("end", end).on("close", end).on("error", end);
-    request.on("data", (chunk: Uint8Array) => {
-      size += chunk.length;
-      if (size > MAX_BODY_BYTES) request.destroy();
-      else parts.push(chunk);
-    });
-    request.resume();
-  });
 }

@@ -1,11 +1,19 @@
 import type { Pool, PoolConnection, ResultSetHeader, RowDataPacket } from "mysql2/promise";
-import type { Database } from "./database.js";
+import type { AdapterOptions, Database } from "./database.js";
+import { hookPool } from "./hooks.js";
 
 /** Runs handlers on a pool of `mysql2/promise`. They get a connection. */
-export function withMysql2(pool: Pool): Database<PoolConnection> {
+export function withMysql2(pool: Pool, { timeoutMs }: AdapterOptions = {}): Database<PoolConnection> {
   if (!("getConnection" in pool) || "promise" in pool) throw new TypeError('pass a pool of "mysql2/promise", since each event needs a connection of its own');
+  // The pool that takes callbacks. It is missing if the application has wrapped its pool.
+  const core: Pool["pool"] | undefined = pool.pool;
+  if (core) hookPool(core, "getConnection");
+  const probes = { statement: [() => pool.query("select 1"), () => pool.execute("select 1")], connection: [async () => (await pool.getConnection()).release()] };
   return {
     dialect: "mysql",
+    timeoutMs,
+    poolSize: core?.config.connectionLimit,
+    hook: core && { clients: [core], connection: (tx) => tx.connection, probes },
     async transaction(work) {
       const connection = await pool.getConnection();
       try {

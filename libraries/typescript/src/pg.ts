@@ -2,9 +2,10 @@ import { createHash } from "node:crypto";
 import type { Duplex } from "node:stream";
 import { setImmediate } from "node:timers";
 import type { Pool, PoolClient, QueryConfig } from "pg";
-import { type Database, ignore, numbered } from "./database.js";
+import { type AdapterOptions, type Database, ignore, numbered } from "./database.js";
+import { hookPool } from "./hooks.js";
 
-export interface PgOptions {
+export interface PgOptions extends AdapterOptions {
   /** Whether the library's own statements are prepared. That is faster, but a transaction pooler must support it. */
   prepare?: boolean;
 }
@@ -20,8 +21,9 @@ interface Sent {
  *
  * If the pool has `pipeline: true`, `begin` and `commit` travel with the library's first and last statement.
  */
-export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Database<PoolClient> {
+export function withPg(pool: Pool, { prepare = false, timeoutMs }: PgOptions = {}): Database<PoolClient> {
   if (!("totalCount" in pool)) throw new TypeError("pass a Pool, since each event needs a connection of its own");
+  hookPool(pool, "connect");
   const statements = new Map<string, QueryConfig>();
   const pipelined = new Map<PoolClient, Sent>();
   const send = async (client: PoolClient, sql: string, values: unknown[], isLast = false) => {
@@ -33,8 +35,12 @@ export function withPg(pool: Pool, { prepare = false }: PgOptions = {}): Databas
     // No handler may run before `begin` has succeeded.
     return (await Promise.all([result, sent?.begin]))[0];
   };
+  const probes = { statement: [() => pool.query("select 1")], connection: [async () => (await pool.connect()).release()] };
   return {
     dialect: "postgresql",
+    timeoutMs,
+    poolSize: pool.options?.max,
+    hook: { clients: [pool], connection: (client) => client, probes },
     async transaction(work) {
       // A client that loses its connection emits an error, which would end the process. Its next query fails anyway.
       const client = (await pool.connect()).on("error", ignore);

@@ -1,4 +1,7 @@
-import { type Database, type Dialect, ignore, numbered } from "./database.js";
+import { DEFAULT_TIMEOUT_MS } from "./begin.js";
+import { type AdapterOptions, type Database, type Dialect, numbered } from "./database.js";
+import { hookPrisma } from "./prisma-hook.js";
+import { type Interactive, nesting } from "./prisma-nesting.js";
 
 interface Raw {
   $executeRawUnsafe(sql: string, ...values: unknown[]): Promise<number>;
@@ -9,86 +12,61 @@ interface Client extends Raw {
   $connect(): Promise<void>;
 }
 
-interface Limits {
-  maxWait: number;
-  timeout: number;
+/** The parts of a driver adapter that the library reads. Only those for pg and Neon show them. */
+interface DriverAdapter {
+  config?: { max?: number };
+  options?: { schema?: string };
 }
 
-interface Interactive<Tx> {
-  $transaction<T>(work: (tx: Tx) => Promise<T>, options?: Limits): Promise<T>;
-}
+/** The methods that this version of Prisma hides in a transaction. It keeps `$transaction` if it nests them. */
+type Hidden<C> = "$connect" | "$disconnect" | "$extends" | "$on" | "$use" | (C extends { $transaction(work: (tx: infer Tx) => never): unknown } ? Exclude<"$transaction", keyof Tx> : "$transaction");
 
-/** A query that has not started. */
-interface Query {
-  requestTransaction(transaction: unknown): PromiseLike<unknown>;
-}
+/** The client of an interactive transaction. It fits `Prisma.TransactionClient`. */
+export type PrismaTransaction<C> = Omit<C, Hidden<C>> & Raw;
 
-/** Prisma has no public way to learn in which transaction a client's queries run. */
-interface Scope extends Interactive<Scope> {
-  _createPrismaPromise<T>(run: (transaction: unknown) => Promise<T>): PromiseLike<T>;
-}
-
-/** Has `$transaction` if this version of Prisma nests transactions. */
-type Nestable<C> = C extends { $transaction(work: (tx: infer Tx) => never): unknown } ? Pick<C, keyof Tx & "$transaction"> : unknown;
-
-/** The client of an interactive transaction. */
-export type PrismaTransaction<C> = Omit<C, "$connect" | "$disconnect" | "$extends" | "$on" | "$transaction" | "$use"> & Nestable<C> & Raw;
-
-export interface PrismaOptions {
-  /** How long a transaction may take (30 s). */
-  timeoutMs?: number;
+export interface PrismaOptions extends AdapterOptions {
   /** By default it is read from the client. */
   dialect?: Dialect;
 }
 
+/** The default of node-postgres. */
+const DEFAULT_POOL_SIZE = 10;
+
 /** Runs handlers in Prisma's interactive transactions. */
 export function withPrisma<C extends Client>(client: C, options: PrismaOptions = {}): Database<PrismaTransaction<C>> {
+  if (typeof client.$executeRawUnsafe !== "function") {
+    throw new TypeError("pass a PrismaClient of Prisma 7 or older. The client of Prisma 8 has another API, so install prisma@7 and @prisma/client@7");
+  }
   if (typeof client.$connect !== "function") throw new TypeError("pass the PrismaClient, not one of its transactions");
-  const { timeoutMs = 30_000, dialect = Reflect.get(client, "_activeProvider") as Dialect } = options;
+  const { timeoutMs = DEFAULT_TIMEOUT_MS, dialect = Reflect.get(client, "_activeProvider") as Dialect } = options;
   if (!["postgresql", "mysql", "sqlite"].includes(dialect)) throw new TypeError('set dialect to "postgresql", "mysql" or "sqlite"');
-  const spell = (sql: string) => (dialect === "postgresql" ? numbered(sql) : sql);
+  const adapter: DriverAdapter = Object(Object(Reflect.get(client, "_engineConfig")).adapter);
+  const spell = dialect === "postgresql" ? forPostgres(adapter.options?.schema) : (_: Raw, sql: string) => sql;
   // The library's own limit comes first. Prisma's would return a connection to the pool with autocommit off.
   const limits = { maxWait: timeoutMs, timeout: timeoutMs + 3_600_000 };
   return {
     dialect,
     timeoutMs,
+    poolSize: dialect === "postgresql" && adapter.config ? (adapter.config.max ?? DEFAULT_POOL_SIZE) : undefined,
+    hook: hookPrisma(client),
     transaction: (work) => (client as unknown as Interactive<PrismaTransaction<C>>).$transaction(work, limits),
-    execute: async (tx, sql, values) => tx.$executeRawUnsafe(spell(sql), ...values),
-    query: async (tx, sql, values) => (await tx.$queryRawUnsafe(spell(sql), ...values)) as unknown[],
+    execute: async (tx, sql, values) => tx.$executeRawUnsafe(await spell(tx, sql), ...values),
+    query: async (tx, sql, values) => (await tx.$queryRawUnsafe(await spell(tx, sql), ...values)) as unknown[],
     nesting,
   };
 }
 
-/** Runs `tx.$transaction([…])` in a savepoint. Prisma does that for a callback, but commits a list on another connection. */
-function nesting<Tx extends object>(tx: Tx, expectOpen: () => void): Tx {
-  // Savepoints cannot overlap, so lists take turns.
-  let last: Promise<unknown> = Promise.resolve();
-  const nest = (scope: Scope, work: Query[] | ((inner: Scope) => Promise<unknown>), options?: Limits): Promise<unknown> => {
-    if (typeof work === "function") return scope.$transaction((inner) => work(nesting(inner, expectOpen)), options);
-    const results = last.then(() => scope.$transaction((inner) => runAll(inner, work, expectOpen)));
-    last = results.catch(ignore);
-    return results;
+/**
+ * Returns the function that spells the library's statements for PostgreSQL.
+ *
+ * Prisma puts its models into the adapter's `schema`, but runs raw SQL with the search path. Receipts that are on that path stay in use.
+ */
+function forPostgres(schema: string | undefined): (tx: Raw, sql: string) => string | Promise<string> {
+  if (!schema) return (_, sql) => numbered(sql);
+  let isOnPath: boolean | undefined;
+  return async (tx, sql) => {
+    isOnPath ??= ((await tx.$queryRawUnsafe("select 1 where to_regclass('sekali_receipts') is not null")) as unknown[]).length > 0;
+    const qualify = (table: string): string => `"${schema.replaceAll('"', '""')}".${table}`;
+    return isOnPath ? numbered(sql) : numbered(sql).replace(/(?<=\b(?:into|from|update|exists|on) )sekali_(?:receipts|positions)\b/g, qualify);
   };
-  const get = (target: object, name: string | symbol): unknown => {
-    const value: unknown = Reflect.get(target, name);
-    if (name === "$transaction" && value) return nest.bind(null, target as Scope);
-    // The methods of an extension reach the client through `this.$parent`.
-    const leadsToClient = typeof value === "object" && value !== null && (name === "$parent" || "$parent" in value);
-    return leadsToClient ? new Proxy(value, { get }) : value;
-  };
-  return new Proxy<Tx>(tx, { get });
-}
-
-/** Runs queries in order, in the transaction of `scope`. That includes those that were built on the outer client. */
-async function runAll(scope: Scope, queries: Query[], expectOpen: () => void): Promise<unknown[]> {
-  if (!queries.every((query) => typeof query?.requestTransaction === "function")) {
-    throw new TypeError("$transaction takes a list of Prisma's queries; do not await them first");
-  }
-  const transaction = await scope._createPrismaPromise(async (transaction) => transaction);
-  const results: unknown[] = [];
-  for (const query of queries) {
-    expectOpen();
-    results.push(await query.requestTransaction(transaction));
-  }
-  return results;
 }

@@ -7,6 +7,8 @@ export const PROTOCOL = 1;
 export const MAX_BODY_BYTES = 64 << 20;
 const MAX_RESPONSE_BYTES = 64 << 10;
 const TOLERANCE_SECONDS = 300;
+/** A request with one of these has the next version, which older libraries refuse. */
+const ACTIONS: readonly unknown[] = ["inspect", "only", "rollback"];
 
 /** The request is not one that Sekali has just sent to these handlers. */
 export class Refused extends Error {}
@@ -31,7 +33,8 @@ export function verify(secrets: readonly string[], destination: string | undefin
   }
   const end = body.indexOf(0x0a);
   const head = parseJson(body.subarray(0, end)) as Head;
-  if (head.sekali !== PROTOCOL) throw new Refused("it has a newer form; upgrade sekali-app");
+  const isKnown = head.action === undefined ? head.sekali === PROTOCOL : head.sekali === PROTOCOL + 1 && ACTIONS.includes(head.action);
+  if (!isKnown) throw new Refused("it has a newer form; upgrade sekali-app");
   if (destination !== undefined && destination !== head.destination) {
     throw new Refused(`it is for the destination ${head.destination}, not for ${destination}`);
   }

@@ -1,109 +1,122 @@
-/** Runs the handlers of one event. */
+/** Runs the handlers of one event, in the steps of `docs/reference/app-protocol.md`. */
 
-import { createHash, randomUUID } from "node:crypto";
+import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Begin, isConflict, type Transaction } from "./database.js";
-import { type Event, type Head, Reject, readEvent, Wait } from "./event.js";
+import type { Begin } from "./begin.js";
+import { type Call, callId, finishCall, insertCall, readCalls, writeCall } from "./calls.js";
+import { isConflict, type Transaction } from "./database.js";
+import { type Event, type Head, Reject, readEvent, type Task, Wait } from "./event.js";
+import { type Plan, planFor, type Registered, sortedIds } from "./plan.js";
 import { type WrittenResponse, writeResponse } from "./protocol.js";
-import { advance, closeReceipt, openAndAdvance, openReceipt, readReceipt } from "./store.js";
+import { currentScope, type Notes, Scope } from "./scope.js";
+import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, openAndAdvance, openReceipt, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
-export const DEFAULT_GROUP = "default";
-
-export interface Registered<Tx> {
-  kind: "each" | "latest" | "after";
-  name: string;
-  source: string;
-  /** The types as they were written. */
-  patterns: readonly string[];
-  types: RegExp;
-  run(event: Event, tx?: Tx, prepared?: unknown): unknown;
-  prepare?(event: Event): unknown;
-  group?: string;
-  by?(event: Event): unknown;
-}
 
 /** What the handlers did with an event. The lists hold their names. */
 export interface Outcome {
   ran: string[];
   late: string[];
+  /** Handlers whose `when` was false. */
+  skipped: string[];
   /** Handlers that were added after the event had been handled. */
   missed: string[];
+  /** The task of each call that has run. */
+  tasks: string[];
   duplicate: boolean;
   response: WrittenResponse | null;
 }
 
-const nothing = (): Outcome => ({ ran: [], late: [], missed: [], duplicate: false, response: null });
+/** What a receipt holds. Older libraries read it too, so it gets no further field. */
+type Receipt = Pick<Outcome, "ran" | "late" | "response">;
 
-export function digest(...parts: string[]): string {
-  return createHash("sha256").update(parts.join("\n")).digest("hex");
+/** What a run needs of its `Handlers`. */
+export interface Setup<Tx extends object> {
+  begin: Begin<Tx>;
+  /** Throws if strict handlers must not run. */
+  check(): Promise<void>;
+  onceTable: string | undefined;
+  tasks: ReadonlyMap<string, Task>;
 }
 
-/** A named group is shared by all sources and destinations. The default group is not. */
-export function positionKey(head: Head, group: string, by: string | null): string {
-  const owner = group === DEFAULT_GROUP ? [head.destination, head.source] : ["", ""];
-  return digest(group, ...owner, ...(by === null ? ["entity", head.order.entity] : ["by", by]));
-}
+/** Ends the transaction of a request that only tries the handlers. */
+class RolledBack extends Error {}
 
-/** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
-async function wasForwarded<Tx extends object>(tx: Transaction<Tx>, table: string, onceKey: string): Promise<boolean> {
-  const mark = digest("once", onceKey);
-  const known = await tx.query(`select idempotency_key from ${table} where idempotency_key = ?`, [onceKey]);
-  if (known.length > 0) return (await readReceipt(tx, mark)) === undefined;
-  await tx.execute(`insert into ${table} (idempotency_key) values (?)`, [onceKey]);
-  await openReceipt(tx, mark, "", "{}");
-  return false;
-}
+const nothing = (): Outcome => ({ ran: [], late: [], skipped: [], missed: [], tasks: [], duplicate: false, response: null });
+const parseReceipt = (stored: string | undefined): Receipt => ({ ran: [], late: [], response: null, ...JSON.parse(stored || "{}") });
+const namesIn = ({ ran, late }: Receipt): string[] => [...ran, ...late];
 
 export class Run<Tx extends object> {
   outcome = nothing();
-  /** The handler that is to blame for an error. */
+  /** The handler or task that is to blame for an error. */
   running: string | null = null;
   hasReachedTables = false;
+  readonly notes: Notes = { beside: new Set(), outside: new Set() };
+  /** The event's calls that have not run yet. */
+  pending: Call[] = [];
   private readonly event: Event;
-  private readonly inside: Registered<Tx>[];
-  private readonly keys = new Map<Registered<Tx>, string>();
-  private readonly prepared = new Map<Registered<Tx>, unknown>();
+  /** What the ids of the event's calls start with. A resend for `latest` shares them with the first request. */
+  private readonly base: string;
+  /** The `each` and `latest` handlers that want the event. */
+  private inside: Plan<Tx>[] = [];
+  /** The tasks that the handlers have called in each try, with the handlers' names. */
+  private readonly calls = new Map<Transaction<object>, { handler: string; task: string }[]>();
 
   constructor(
-    private readonly begin: Begin<Tx>,
-    private readonly onceTable: string | undefined,
+    private readonly setup: Setup<Tx>,
     private readonly handlers: Registered<Tx>[],
     private readonly head: Head,
-    body: Uint8Array,
+    private readonly body: Uint8Array,
   ) {
-    this.event = readEvent(head, body);
-    this.inside = handlers.filter((handler) => handler.kind !== "after");
+    this.event = readEvent(head, body, (task, ...values) => this.call(task as Task, values));
+    this.base = (head.latest_only && head.first_key) || head.key;
   }
 
   async finish(): Promise<Outcome> {
-    const needsPreparing = this.inside.some((handler) => handler.prepare);
-    const stored = needsPreparing ? await this.begin((tx) => readReceipt(tx, this.head.key)) : undefined;
-    if (stored !== undefined) {
-      this.outcome = this.repeat(stored);
-    } else if (this.inside.length > 0) {
-      for (const handler of this.inside) await this.blame(handler, () => this.prepare(handler));
+    await this.setup.check();
+    const { action } = this.head;
+    const plans: Plan<Tx>[] = [];
+    for (const handler of this.handlers) plans.push(await planFor(handler, this.head, this.event));
+    const wanted = plans.filter((plan) => !plan.isSkipped);
+    this.inside = wanted.filter(({ handler }) => handler.kind !== "after");
+    if (await this.hasWork()) {
+      for (const plan of this.inside) await this.blame(plan.handler.name, () => this.prepare(plan));
       this.outcome = await this.commit();
     }
-    await this.runAfter();
+    this.outcome.skipped = plans.filter((plan) => plan.isSkipped).map(({ handler }) => handler.name);
+    if (action === "inspect" || action === "rollback") return this.outcome;
+    await this.followUp(action ? [] : wanted.filter(({ handler }) => handler.kind === "after"));
     return this.outcome;
   }
 
-  private async prepare(handler: Registered<Tx>): Promise<void> {
-    if (handler.kind === "latest") {
-      const by = await handler.by?.(this.event);
-      if (handler.by && (by === "" || !["string", "number", "bigint"].includes(typeof by))) throw new Error("`by` returned no key");
-      if (!handler.by && this.head.entity === null) throw new Error("the event has no entity to be ordered by; pass `by`, or set the source's map.entity_id");
-      this.keys.set(handler, positionKey(this.head, handler.group ?? DEFAULT_GROUP, handler.by ? String(by) : null));
-    }
-    this.prepared.set(handler, await handler.prepare?.(this.event));
+  /** Returns whether the transaction is needed. Looks for the receipt first, unless the transaction's own insert will do. */
+  private async hasWork(): Promise<boolean> {
+    const { action, key } = this.head;
+    const mayRun = action !== "inspect" && this.inside.length > 0;
+    if (mayRun && !this.inside.some(({ handler, failure }) => handler.prepare || failure)) return true;
+    const found = await this.setup.begin(async (tx) => this.repeat(tx, key, await readReceipt(tx, key)));
+    const hasWork = mayRun && (action === "only" ? found.missed.length > 0 : !found.duplicate);
+    if (!hasWork) this.outcome = found;
+    return hasWork;
+  }
+
+  private async prepare(plan: Plan<Tx>): Promise<void> {
+    if (plan.failure) throw plan.failure.error;
+    plan.prepared = await plan.handler.prepare?.(this.event);
   }
 
   private async commit(): Promise<Outcome> {
+    let outcome = nothing();
+    const work = async (tx: Transaction<Tx>): Promise<void> => {
+      outcome = await this.apply(tx);
+      if (this.head.action === "rollback") throw new RolledBack();
+    };
     for (let tries = 1; ; tries++) {
       try {
-        return await this.begin((tx) => this.apply(tx));
+        await this.setup.begin(work);
+        return outcome;
       } catch (error) {
+        if (error instanceof RolledBack) return outcome;
         if (tries === MAX_TRIES || !isConflict(error)) throw error;
       }
       this.running = null;
@@ -112,97 +125,156 @@ export class Run<Tx extends object> {
   }
 
   private async apply(tx: Transaction<Tx>): Promise<Outcome> {
-    const [{ key, first_key, once_key, latest_only, wants_response }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
-    // In sorted order, so that two events cannot wait for each other.
-    const positions = [...new Set(this.keys.values())].sort();
+    const [{ action, first_key, once_key, latest_only, order }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
+    // Before any read, since MySQL takes its snapshot at the first one.
+    for (const id of sortedIds(this.inside, "lock")) await lock(tx, id, token);
+    this.hasReachedTables ||= this.inside.some((plan) => plan.lock);
+    // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the earlier receipt.
+    const earlierKey = action === "only" ? this.head.key : latest_only ? null : first_key;
+    const key = action === "only" ? digest(this.head.key, "only", String(this.head.handler)) : this.head.key;
+    if (action === "only") {
+      const found = await this.repeat(tx, this.head.key, await claimReceipt(tx, this.head.key, token));
+      if (found.missed.length === 0) return found;
+    }
+    const positions = sortedIds(this.inside, "position");
     const late = new Set<string | undefined>();
     // The usual event saves a round trip.
-    const isUsual = tx.dialect === "postgresql" && !first_key && !this.inside.some((handler) => handler.by);
+    const isUsual = tx.dialect === "postgresql" && !first_key && !this.inside.some(({ handler }) => handler.by);
     const first = isUsual ? positions.shift() : undefined;
-    const { isNew, isNewest } = first ? await openAndAdvance(tx, key, first, token, this.head.order) : { isNew: await openReceipt(tx, key, token), isNewest: true };
-    if (!isNew) return this.repeat((await readReceipt(tx, key)) ?? "");
+    const { isNew, isNewest } = first ? await openAndAdvance(tx, key, first, token, order) : { isNew: await openReceipt(tx, key, token), isNewest: true };
+    if (!isNew) return this.repeat(tx, key, (await readReceipt(tx, key)) ?? "");
     if (!isNewest) late.add(first);
     if (first_key && latest_only && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
     // A forced replay may be the event's first run.
     if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
-    if (this.onceTable && once_key) outcome.duplicate = await wasForwarded(tx, this.onceTable, once_key);
+    if (this.setup.onceTable && once_key && action !== "only") outcome.duplicate = await wasForwarded(tx, this.setup.onceTable, once_key);
     this.hasReachedTables = true;
     for (const position of positions) {
       if (!(await this.advance(tx, position, token))) late.add(position);
     }
-    for (const handler of outcome.duplicate ? [] : this.inside) {
-      if (late.has(this.keys.get(handler))) {
-        outcome.late.push(handler.name);
-        continue;
-      }
-      await this.blame(handler, async () => {
-        const value = await handler.run(this.event, tx.forHandlers, this.prepared.get(handler));
-        if (value instanceof Response && value.status >= (wants_response ? 500 : 400)) {
-          throw new Error(`it returned the status ${value.status}; to fail, throw an error, Wait or Reject`);
-        }
-        if (wants_response && value !== undefined && value !== null) outcome.response = await writeResponse(value);
-      });
-      outcome.ran.push(handler.name);
+    this.calls.set(tx, []);
+    for (const plan of outcome.duplicate ? [] : this.inside) {
+      const isLate = plan.position !== undefined && late.has(plan.position);
+      if (!isLate) await this.blame(plan.handler.name, () => this.runHandler(tx, plan, outcome));
+      (isLate ? outcome.late : outcome.ran).push(plan.handler.name);
     }
-    await tx.guard.close();
-    // In ASCII, so that the column's character set does not matter.
-    const asAscii = (unit: string) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
-    const stored = JSON.stringify({ ran: outcome.ran, late: outcome.late, response: outcome.response }).replace(/[^ -~]/g, asAscii);
-    const problem = "the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint";
-    if (await closeReceipt(tx, key, token, stored).catch((cause) => Promise.reject(new Error(problem, { cause })))) return outcome;
-    if (tx.dialect === "mysql") throw new Error(problem);
-    // Every retry would store those writes again.
-    throw new Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint");
+    if (!(await tx.guard.close())) throw new Error("a query that the handlers did not await is still running");
+    if (tx.guard.failure) throw tx.guard.failure;
+    await this.close(tx, { key, earlierKey, token }, outcome);
+    return outcome;
   }
 
   private async advance(tx: Transaction<Tx>, key: string, token: string): Promise<boolean> {
     const { order, version } = this.head;
     // A position remembers one entity. Times need not agree with versions, so each entity gets a position too.
-    const isOwnKey = version !== null && this.inside.some((handler) => handler.by && this.keys.get(handler) === key);
+    const isOwnKey = version !== null && this.inside.some(({ handler, position }) => handler.by && position === key);
     return (!isOwnKey || (await advance(tx, digest(key, order.entity), token, order))) && advance(tx, key, token, order);
   }
 
-  private repeat(stored: string): Outcome {
+  private async runHandler(tx: Transaction<Tx>, { handler, prepared }: Plan<Tx>, outcome: Outcome): Promise<void> {
+    const { wants_response } = this.head;
+    const scope = new Scope(tx, handler.name, this.notes);
+    const value = await scope.run(() => handler.run(this.event, tx.forHandlers, prepared)).catch((error) => Promise.reject(tx.guard.failure ?? error));
+    if (tx.guard.failure) throw tx.guard.failure;
+    if (value instanceof Response && value.status >= (wants_response ? 500 : 400)) {
+      throw new Error(`it returned the status ${value.status}; to fail, throw an error, Wait or Reject`);
+    }
+    if (wants_response && value !== undefined && value !== null) outcome.response = await writeResponse(value);
+  }
+
+  /** Implements `event.after`. */
+  private call(task: Task, values: unknown[]): void {
+    const scope = currentScope();
+    const calls = scope && this.calls.get(scope.transaction);
+    if (!scope || !calls || scope.transaction.guard.hasEnded) throw new Error("event.after works only while an each or latest handler of this event runs");
+    const [{ transaction, handler }, { source, id: event }] = [scope, this.head];
+    const [name] = [...this.setup.tasks].find(([, known]) => known === task) ?? [];
+    if (name === undefined) throw transaction.guard.refuse("event.after takes a function that webhooks.task(name, fn) has returned");
+    try {
+      const written = writeCall({ task: name, arguments: values, number: calls.length, source, event });
+      const id = callId(this.base, handler, name, calls.filter((call) => call.handler === handler && call.task === name).length);
+      calls.push({ handler, task: name });
+      transaction.guard.inPlace(async () => insertCall(transaction, id, written));
+    } catch (error) {
+      transaction.guard.failure ??= error;
+      throw error;
+    }
+  }
+
+  /** Writes the outcome to the receipts. Throws if a handler has ended the transaction. */
+  private async close(tx: Transaction<Tx>, { key, earlierKey, token }: { key: string; earlierKey: string | null; token: string }, { ran, late, response }: Outcome): Promise<void> {
+    const write = async (): Promise<boolean> => {
+      if (this.calls.get(tx)?.length) this.pending = await readCalls(tx, this.base);
+      const isLast = !earlierKey && this.head.action !== "rollback";
+      return closeReceipt(tx, key, token, asciiJson({ ran, late, response }), isLast);
+    };
+    const problem = "the transaction ended before the commit, so nothing is stored. A handler may have caught a database error without a savepoint";
+    if (!(await write().catch((cause) => Promise.reject(new Error(problem, { cause }))))) {
+      if (tx.dialect === "mysql") throw new Error(problem);
+      // Every retry would store those writes again.
+      throw new Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint");
+    }
+    if (!earlierKey) return;
+    const earlier = parseReceipt(await claimReceipt(tx, earlierKey, token));
+    const known = namesIn(earlier);
+    const added = (names: string[]): string[] => names.filter((name) => !known.includes(name));
+    if (known.length > 0) await closeReceipt(tx, earlierKey, token, asciiJson({ ...earlier, ran: [...earlier.ran, ...added(ran)], late: [...earlier.late, ...added(late)] }));
+  }
+
+  /** Returns the outcome that a receipt has stored, and finds the calls that are left. Their handlers may be gone. */
+  private async repeat(tx: Transaction<Tx>, key: string, stored: string | undefined): Promise<Outcome> {
     this.hasReachedTables = true;
     if (stored === "") {
       throw new Error(
-        `an earlier attempt committed only a part of its work, by a commit or a schema change in a handler. Undo that part, then delete the row ${this.head.key} from sekali_receipts`,
+        `an earlier attempt committed only a part of its work, by a commit or a schema change in a handler. Undo that part, then delete the row ${key} from sekali_receipts`,
       );
     }
-    const outcome: Outcome = { ...nothing(), ...JSON.parse(stored), duplicate: true };
-    const known = [...outcome.ran, ...outcome.late];
-    outcome.missed = this.inside.map((handler) => handler.name).filter((name) => known.length > 0 && !known.includes(name));
-    return outcome;
+    this.pending = await readCalls(tx, this.base);
+    if (stored === undefined) return nothing();
+    const receipt = parseReceipt(stored);
+    const known = namesIn(receipt);
+    const missed = this.inside.map(({ handler }) => handler.name).filter((name) => known.length > 0 && !known.includes(name));
+    return { ...nothing(), ...receipt, missed, duplicate: true };
   }
 
-  /** Runs each that has no mark yet. One that fails does not hold up the others. */
-  private async runAfter(): Promise<void> {
-    const errors: [string, unknown][] = [];
-    for (const { name, run } of this.handlers.filter((handler) => handler.kind === "after")) {
-      const mark = digest(this.head.key, name);
-      const isDone = (await this.begin((tx) => readReceipt(tx, mark))) !== undefined;
-      this.hasReachedTables = true;
-      if (!isDone) {
-        try {
-          await run(this.event);
-        } catch (error) {
-          errors.push([name, error]);
-          continue;
-        }
-        await this.begin(async (tx) => {
-          for (const key of [this.head.key, this.head.first_key]) if (key) await openReceipt(tx, digest(key, name), "", "{}");
-        });
-      }
-      this.outcome.ran.push(name);
-    }
-    if (errors[0]) {
-      this.running = errors[0][0];
-      throw errors[0][1];
+  /** Runs the pending calls, and each `after` handler that has no mark yet. One that fails does not hold up the others. */
+  private async followUp(after: Plan<Tx>[]): Promise<void> {
+    let first: [name: string, error: unknown] | undefined;
+    const attempt = (name: string, work: () => Promise<void>): Promise<void> =>
+      work().catch((error) => {
+        first ??= [name, error];
+      });
+    for (const call of this.pending) await attempt(call.task, () => this.runTask(call));
+    for (const plan of after) await attempt(plan.handler.name, () => this.runAfter(plan));
+    if (first) {
+      this.running = first[0];
+      throw first[1];
     }
   }
 
-  private async blame(handler: Registered<Tx>, work: () => Promise<void>): Promise<void> {
-    this.running = handler.name;
+  private async runTask({ id, task, arguments: values }: Call): Promise<void> {
+    const run = this.setup.tasks.get(task) as Task<unknown[]> | undefined;
+    if (!run) throw new Error(`no task is named ${task}; register it again, or drop its calls with \`sekali-app tasks\``);
+    await run(readEvent({ ...this.head, key: id }, this.body, this.event.after), ...values);
+    await this.setup.begin((tx) => finishCall(tx, id));
+    this.pending = this.pending.filter((call) => call.id !== id);
+    this.outcome.tasks.push(task);
+  }
+
+  private async runAfter({ handler: { name, run }, failure }: Plan<Tx>): Promise<void> {
+    const { key, first_key } = this.head;
+    if ((await this.setup.begin((tx) => readReceipt(tx, digest(key, name)))) === undefined) {
+      if (failure) throw failure.error;
+      await run(this.event);
+      await this.setup.begin(async (tx) => {
+        for (const one of [key, first_key]) if (one) await openReceipt(tx, digest(one, name), "", "{}");
+      });
+    }
+    this.outcome.ran.push(name);
+  }
+
+  private async blame(name: string, work: () => Promise<void>): Promise<void> {
+    this.running = name;
     await work();
     this.running = null;
   }

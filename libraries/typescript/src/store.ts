@@ -1,14 +1,27 @@
 /** The library's two tables and their statements. Every decision is made by a write, because a read on MySQL may see an old snapshot. */
 
+import { createHash } from "node:crypto";
 import type { Dialect, Transaction } from "./database.js";
 import type { Head } from "./event.js";
 
-type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
+export type Tx = Pick<Transaction<object>, "dialect" | "execute" | "query">;
 
 const INTO_RECEIPTS = "into sekali_receipts (id, token, created_at, outcome) values (?, ?, ?, ?)";
 const INSERT_POSITION = "insert into sekali_positions (id, token, entity, entity_order, time_order)";
 
+/** The token of a call that has not run yet. */
+export const PENDING = "pending";
+
 const nowSeconds = (): number => Math.floor(Date.now() / 1000);
+
+export function digest(...parts: string[]): string {
+  return createHash("sha256").update(parts.join("\n")).digest("hex");
+}
+
+/** Writes JSON in ASCII, so that the column's character set does not matter. */
+export function asciiJson(value: unknown): string {
+  return JSON.stringify(value).replace(/[^ -~]/g, (unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`);
+}
 
 /** Ends an insert into `sekali_positions`, on PostgreSQL and SQLite. */
 function orMove(collation: string): string {
@@ -46,14 +59,36 @@ export async function openAndAdvance(tx: Tx, key: string, id: string, token: str
   return { isNew: written.length > 0, isNewest: written.length > 1 };
 }
 
-/** Stores the outcome, as the transaction's last statement. Returns false if the receipt is gone, because its transaction was rolled back. */
-export async function closeReceipt(tx: Tx, id: string, token: string, outcome: string): Promise<boolean> {
-  return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token], true)) === 1;
+/** Stores the outcome. Returns false if the receipt is gone, because its transaction was rolled back. */
+export async function closeReceipt(tx: Tx, id: string, token: string, outcome: string, isLast = false): Promise<boolean> {
+  return (await tx.execute("update sekali_receipts set outcome = ? where id = ? and token = ?", [outcome, id, token], isLast)) === 1;
 }
 
 export async function readReceipt(tx: Tx, id: string): Promise<string | undefined> {
   const [row] = await tx.query("select outcome from sekali_receipts where id = ?", [id]);
   return row ? String(Object.values(row)[0]) : undefined;
+}
+
+/** Gives a receipt this transaction's token, which locks it, and reads it. */
+export async function claimReceipt(tx: Tx, id: string, token: string): Promise<string | undefined> {
+  const count = await tx.execute("update sekali_receipts set token = ? where id = ?", [token, id]);
+  return count === 1 ? readReceipt(tx, id) : undefined;
+}
+
+/** Returns whether an earlier handler has stored the key. A mark tells the keys that the library adds. */
+export async function wasForwarded(tx: Tx, table: string, onceKey: string): Promise<boolean> {
+  const mark = digest("once", onceKey);
+  const known = await tx.query(`select idempotency_key from ${table} where idempotency_key = ?`, [onceKey]);
+  if (known.length > 0) return (await readReceipt(tx, mark)) === undefined;
+  await tx.execute(`insert into ${table} (idempotency_key) values (?)`, [onceKey]);
+  await openReceipt(tx, mark, "", "{}");
+  return false;
+}
+
+/** Holds a lock until the transaction ends. The row changes, so a waiter with an older snapshot has to start again. */
+export async function lock(tx: Tx, id: string, token: string): Promise<void> {
+  const orUpdate = tx.dialect === "mysql" ? "on duplicate key update" : "on conflict (id) do update set";
+  await tx.execute(`${INSERT_POSITION} values (?, ?, '', '', '') ${orUpdate} token = ?`, [id, token, token]);
 }
 
 /** Moves a position to this event and locks it. Returns false if a newer event has it. */
@@ -67,6 +102,6 @@ export async function advance(tx: Tx, id: string, token: string, { entity, posit
 }
 
 export function pruneSome(tx: Tx, beforeSeconds: number): Promise<number> {
-  const old = "select id from sekali_receipts where created_at < ? limit 1000";
+  const old = `select id from sekali_receipts where created_at < ? and token <> '${PENDING}' limit 1000`;
   return tx.execute(`delete from sekali_receipts where id in (select id from (${old}) as old_ones)`, [beforeSeconds]);
 }

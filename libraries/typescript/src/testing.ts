@@ -2,7 +2,8 @@
 
 import type { Head } from "./event.js";
 import type { Handlers } from "./handlers.js";
-import { digest, type Outcome } from "./run.js";
+import type { Outcome } from "./run.js";
+import { digest } from "./store.js";
 
 export interface DeliverOptions<Tx> {
   /** By default, events with the same type and payload have the same id. */

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { parseJson, readEvent } from "./node_modules/sekali-app/dist/event.js";
 import { verify } from "./node_modules/sekali-app/dist/protocol.js";
-import { positionKey } from "./node_modules/sekali-app/dist/run.js";
+import { positionKey } from "./node_modules/sekali-app/dist/plan.js";
 
 const { secret, destination, requests, positions } = JSON.parse(readFileSync("vectors.json", "utf8"));
 const read = ({ signature, body, now }) => verify(["fake-older-secret", secret], destination, signature, Buffer.from(body, "base64"), now);
