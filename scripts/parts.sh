@@ -21,7 +21,7 @@ part_of() {
     unit::*on_postgres*) part=postgres ;;
     unit::*) part=sqlite ;;
 
-    it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::*) part=libraries ;;
+    it::handlers::conformance::* | it::handlers::under_kills::* | it::handlers::storm::* | it::handlers::one_handler::*) part=libraries ;;
     it::handlers::libraries::* | it::handlers::starters::* | it::handlers::examples::* | it::handlers::released::*) part=libraries ;;
     *::poolers::*) part=poolers ;;
     *browser*) part=browser ;;

@@ -1,7 +1,7 @@
 //! Decides whether everything is all right. Alerts, the console, the gauge, `doctor` and `status` all ask here, so they agree.
 //!
 //! Everything comes from the database, so each node gives the same answer. To add a condition, add a [`ProblemKind`],
-//! find it in `receiver`, `queues` or `sources`, and list it in `docs/reference/monitoring.md`.
+//! find it in `receiver`, `queues`, `sources` or `handlers`, and list it in `docs/reference/monitoring.md`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use sekali_engine::store::{PausedDestinations, PausedRow, ReadRefusedSources, St
 use tokio::sync::watch;
 
 use crate::fields::ReadVanishedFields;
+use crate::handlers::{Application, HandlerOverview, ReadMemories};
 use crate::nodes::{NodeReport, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
@@ -24,6 +25,7 @@ use crate::reports::{
 };
 use crate::traffic::Traffic;
 
+mod handlers;
 mod problem;
 mod queues;
 mod receiver;
@@ -43,6 +45,8 @@ pub struct HealthSettings {
     pub sources: Vec<WatchedSource>,
     /// The ids of the configured destinations.
     pub destinations: Vec<String>,
+    /// The destinations and forwards that call handlers.
+    pub applications: Vec<Application>,
     /// How long an event or message may wait.
     pub backlog: Duration,
     /// How long before its expiry a secret is a problem.
@@ -51,6 +55,13 @@ pub struct HealthSettings {
     pub silence: Duration,
     /// The report of the calling process, if that is a node. It is known even if the node cannot store it.
     pub own_node: Option<watch::Receiver<NodeReport>>,
+}
+
+impl HealthSettings {
+    /// Returns whether a source is configured or built in.
+    pub(crate) fn has_source(&self, id: &str) -> bool {
+        id == ALERTS || self.sources.iter().any(|source| source.id == id)
+    }
 }
 
 /// What the rules need to know about a source.
@@ -110,6 +121,8 @@ pub struct Health {
     pub paused: Vec<PausedRow>,
     /// The last comparison with the provider's log, by source.
     pub completeness: BTreeMap<String, Completeness>,
+    /// The handlers of each application.
+    pub handlers: Vec<HandlerOverview>,
 }
 
 impl Health {
@@ -140,6 +153,7 @@ impl Health {
             completeness: read_completeness(store, &with_api).await?,
             stalls: read_stalls(store).await?,
             nodes: Nodes::default(),
+            handlers: Vec::new(),
             // Roles from an earlier release lack the newer tables, and must still get the other problems.
             outages: if_granted(store.read(ReadOutages).await)?.unwrap_or_default(),
         };
@@ -179,6 +193,9 @@ impl Health {
             refused,
             is_alerted,
         );
+        if !settings.applications.is_empty() {
+            health.judge_handlers(settings, if_granted(store.read(ReadMemories).await)?);
+        }
         Ok(health)
     }
 

@@ -4,8 +4,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali_engine::sources::outbox::{Destination, Message};
+use sekali_engine::sources::outbox::{Answer, Destination, Message};
 use sekali_model::clock::Clock;
+use sekali_model::handled::HandlerReport;
 use serde::{Deserialize, Serialize};
 
 use crate::health::ALERTS;
@@ -25,6 +26,9 @@ pub struct TestDelivery {
     pub problem: Option<String>,
     /// The duration of the attempt, in milliseconds.
     pub took_ms: u64,
+    /// What the library said, if the destination is an application's handlers.
+    #[serde(skip)]
+    pub report: Option<HandlerReport>,
 }
 
 /// The destination has no publisher to test.
@@ -36,13 +40,24 @@ impl TestDelivery {
     /// Sends a test message to a destination, and returns the result.
     pub async fn send(destination: &Destination) -> Result<Self, NotTestable> {
         let publisher = destination.outlet.as_ref().ok_or(NotTestable)?;
-        let (began, message) = (Instant::now(), message());
-        let answer = publisher.send(&message).await;
+        let (began, message) = (Instant::now(), message(ALERTS));
+        let (answer, report) = match publisher.as_handlers() {
+            Some(handlers) => {
+                let reply = handlers.test(message).await;
+                let answer = Answer {
+                    http_status: None,
+                    failure: reply.failure().cloned(),
+                };
+                (answer, Some(reply.report))
+            }
+            None => (publisher.send(&message).await, None),
+        };
         Ok(Self {
             taken: answer.failure.is_none(),
             http_status: answer.http_status,
             problem: answer.failure.map(|failure| failure.message),
             took_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
+            report,
         })
     }
 
@@ -63,13 +78,14 @@ impl TestDelivery {
     }
 }
 
-fn message() -> Message {
+/// Creates a message of the type `sekali.test`.
+pub(crate) fn message(source: &str) -> Message {
     let id = format!("test_{:016x}", fastrand::u64(..));
     let json = HeaderValue::from_static("application/json");
     let body =
         serde_json::json!({ "id": id, "type": EVENT_TYPE, "text": "test message from Sekali" });
     Message {
-        source: ALERTS.to_owned(),
+        source: source.to_owned(),
         scope: String::new(),
         event_id: id.clone(),
         event_type: EVENT_TYPE.to_owned(),

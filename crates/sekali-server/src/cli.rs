@@ -209,7 +209,7 @@ enum Command {
     /// Inspect, reset and erase entities (the objects that events are about)
     #[command(subcommand)]
     Entities(entities::Entities),
-    /// List, pause, resume and test destinations
+    /// List, pause, resume and test destinations, and dismiss problems of their handlers
     #[command(subcommand)]
     Destinations(destinations::Destinations),
     /// List, retry and discard undelivered messages to destinations

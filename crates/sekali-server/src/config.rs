@@ -26,6 +26,7 @@ use serde::Deserialize;
 mod accept;
 mod admin;
 mod alerts;
+mod applications;
 mod destination;
 mod edition;
 mod env_file;

@@ -1,4 +1,4 @@
-//! This process as a node: its report, its heartbeat, and its record of outages.
+//! This process as a node: its report, its heartbeat, and its records of outages and handlers.
 //!
 //! It outlives reloads. What it cannot write during an outage stays in memory until the database is back.
 
@@ -11,9 +11,11 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
+use sekali_model::handled::Handled;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_model::timings;
+use sekali_ops::handlers::HandlerLog;
 use sekali_ops::nodes::{Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat};
 use sekali_ops::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
 use tokio::sync::watch;
@@ -37,6 +39,7 @@ pub(crate) struct Node {
     has_traffic: AtomicBool,
     active_at: Mutex<Instant>,
     unrecorded: Mutex<Unrecorded>,
+    handlers: HandlerLog,
 }
 
 /// The outages that the database does not know yet.
@@ -107,6 +110,7 @@ impl Node {
             has_traffic: AtomicBool::new(false),
             active_at: Mutex::new(Instant::now()),
             unrecorded: Mutex::default(),
+            handlers: HandlerLog::default(),
         }
     }
 
@@ -156,6 +160,27 @@ impl Node {
 
     /// Keeps reporting, until the future is dropped.
     pub(crate) async fn run(&self, store: &Store) {
+        tokio::join!(
+            self.keep_reporting(store),
+            self.keep_recording_handlers(store)
+        );
+    }
+
+    /// This has its own loop, so that a failure here is not taken for one that refuses deliveries.
+    async fn keep_recording_handlers(&self, store: &Store) {
+        loop {
+            tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
+            if let Err(error) = self.handlers.record(store).await {
+                tracing::warn!(
+                    event = "node.report_failed",
+                    error = chain(&error),
+                    "could not record what handlers have done"
+                );
+            }
+        }
+    }
+
+    async fn keep_reporting(&self, store: &Store) {
         let (mut sent, mut sent_at) = (self.report.borrow().clone(), Instant::now());
         loop {
             tokio::time::sleep(TICK).await;
@@ -197,7 +222,8 @@ impl Node {
         let left = async {
             self.record_outages(store, true).await?;
             let id = self.report.borrow().id.clone();
-            if_granted(store.report(Leave(id)).await).map(drop)
+            if_granted(store.report(Leave(id)).await)?;
+            self.handlers.record(store).await
         };
         if let Err(error) = within_timeout(left).await {
             tracing::warn!(
@@ -292,6 +318,10 @@ impl Observer for Node {
 
     fn handed_on(&self, _: DeliveryAttempt<'_>) {
         self.note_traffic();
+    }
+
+    fn handled(&self, handled: Handled<'_>) {
+        self.handlers.observe(handled);
     }
 
     fn admission_failed(&self, error: &dyn std::error::Error) {

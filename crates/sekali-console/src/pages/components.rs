@@ -139,8 +139,10 @@ pub(super) fn status(code: &str) -> Markup {
         "processed" | "accepted" | "running" | "done" | "reachable" | "delivered" | "ok"
         | "handlers_ran" => "good",
         "dead_letter" | "unavailable" | "unreachable" | "silent" | "stalled" | "handler_failed"
-        | "not_delivered" | "cannot_store" | "not_reporting" => "bad",
-        "failed" | "paused" | "needs_attention" | "handler_will_retry" => "odd",
+        | "missing" | "unknown_source" | "not_delivered" | "cannot_store" | "not_reporting" => {
+            "bad"
+        }
+        "failed" | "paused" | "needs_attention" | "handler_will_retry" | "gets_no_events" => "odd",
         _ if code.starts_with("rejected_") => "odd",
         _ => "quiet",
     };

@@ -10,6 +10,7 @@ use sekali_engine::store::PausedRow;
 use sekali_model::reason::Status;
 use sekali_ops::display::format::{duration, or_dash};
 use sekali_ops::display::redact::redact_errors;
+use sekali_ops::handlers::ApplicationId;
 use sekali_ops::health::{Health, unreachable_since};
 use sekali_ops::reports::{
     DestinationAttempts, QueueDepth, ReadDestinationAttempts, RetryBounds, Retryable,
@@ -26,6 +27,7 @@ use crate::input::read;
 use crate::problem::Problem;
 use crate::state::Admin;
 
+mod handlers;
 mod messages;
 
 #[derive(Default, Deserialize)]
@@ -151,6 +153,7 @@ pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts
         Ok(html! {
             h1 { "Destinations" }
             div data-refresh="5" { (table("Configured destinations", &head, &rows)) }
+            div #handlers { @for overview in &health.handlers { (handlers::tables(overview)) } }
         })
     })
     .await
@@ -189,6 +192,7 @@ pub(super) async fn show(
                     (summary.backlog(which.period).large("Most messages at once", |_, _| None))
                 }
             }
+            @for overview in health.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(&id)) { (handlers::tables(overview)) }
             (messages)
         })
     })

@@ -124,6 +124,9 @@ pub(super) fn problem_page(problem: &HealthProblem) -> String {
         Kind::EventBacklog | Kind::FieldMissing | Kind::WrongEnvironment => {
             url("/events", [source])
         }
+        Kind::HandlerMissing | Kind::HandlerSourceUnknown | Kind::HandlerWritesBeside => {
+            "/destinations#handlers".to_owned()
+        }
         Kind::InconsistentDuplicate => "/variants".to_owned(),
         Kind::SecretEnded | Kind::SecretEnding => "/sources".to_owned(),
         Kind::SourceSilent | Kind::Stalled | Kind::EventsMissing | Kind::ReconcileFailed => {

@@ -23,7 +23,7 @@ pub struct Attempt {
     /// The reason for that status.
     pub(crate) reason: Option<Reason>,
     /// A human-readable explanation.
-    pub(crate) message: Option<String>,
+    pub message: Option<String>,
     /// The decision of each effect, as a JSON array.
     pub(crate) decisions: String,
 }

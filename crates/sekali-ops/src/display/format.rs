@@ -64,6 +64,16 @@ pub fn duration(ms: i64) -> String {
     }
 }
 
+/// Quotes a word for a command that people paste into a shell, if it needs that.
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/@".contains(&byte);
+    if !word.is_empty() && word.bytes().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Formats a count with its noun, which gets an "s" unless there is one.
 pub fn counted(count: impl ToString, noun: &str) -> String {
     let count = count.to_string();

@@ -26,6 +26,9 @@ pub enum ProblemKind {
     EventFailing,
     DestinationUnavailable,
     MessageFailing,
+    HandlerMissing,
+    HandlerSourceUnknown,
+    HandlerWritesBeside,
     ConfigNotLoaded,
     SourceSilent,
     EventsMissing,
@@ -51,6 +54,9 @@ impl ProblemKind {
                 | Self::DestinationUnavailable
                 | Self::MessageDeadLetter
                 | Self::MessageBacklog
+                | Self::HandlerMissing
+                | Self::HandlerSourceUnknown
+                | Self::HandlerWritesBeside
         )
     }
 }
@@ -63,7 +69,7 @@ pub struct HealthProblem {
     pub kind: ProblemKind,
     /// The affected source or destination, or `sekali` for the receiver itself.
     pub subject: String,
-    /// The number of affected events, messages, deliveries, nodes or fields.
+    /// The number of affected events, messages, deliveries, nodes, fields or handlers.
     pub count: i64,
     /// When it began, or when the latest item was affected, in milliseconds UTC. For a secret, when it expires.
     pub at: i64,

@@ -10,6 +10,8 @@ use sekali_engine::store::origins::may_order_rows;
 use sekali_engine::store::{Grants, ReadGrants};
 use sekali_model::warning::{Warning, WarningCode};
 
+use crate::handlers::MayRemember;
+
 /// Warns of a missing grant, and of lists whose rows would outlive their parent.
 ///
 /// A table that cannot be read is left out, since a migration or the setup SQL may still create it.
@@ -34,6 +36,13 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             .into_iter()
             .flat_map(missing_grants),
     );
+    if sources.iter().any(|source| source.feeds_app())
+        && matches!(store.write(MayRemember).await, Ok(false))
+    {
+        let message = "this role may not use webhook_applications, so `status` does not notice a missing handler; run the grants in \
+            docs/run/database-roles.md again";
+        warnings.push(Warning::new(WarningCode::UnwatchedHandlers, message));
+    }
     for (id, effect) in effects() {
         if let Some(list) = effect.list()
             && let Ok(parent) = store.read(ReadParent(list.clone())).await

@@ -1,4 +1,4 @@
-//! `sekali destinations`: lists, pauses, resumes and tests destinations.
+//! `sekali destinations`: lists, pauses, resumes and tests destinations, and dismisses the problems of their handlers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +10,9 @@ use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::Forwarder;
 use sekali_engine::store::PausedDestinations;
 use sekali_model::clock::Clock;
+use sekali_model::error::chain;
 use sekali_ops::actions;
+use sekali_ops::handlers::{ApplicationId, DismissHandlers, record_listing};
 use sekali_ops::reports::ReadDepth;
 use sekali_ops::test_delivery::TestDelivery;
 use serde::Serialize;
@@ -20,7 +22,7 @@ use super::{ConfigArgs, DONE, FAILED, audit};
 use crate::config::Config;
 use crate::run;
 
-/// How long `test` waits for the database, which it needs only for the audit log.
+/// How long `test` waits for the database, which it needs only to record the test.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
@@ -33,6 +35,11 @@ pub(crate) enum Destinations {
     Resume(Resume),
     /// Send a test message of type sekali.test to a destination
     Test(TestDestinationArgs),
+    /// Take a problem of an application's handlers out of the verdict, because it is intended
+    ///
+    /// This is for a handler that you removed, one that may write beside its transaction, and a source that has handlers but
+    /// is not configured here. `sekali status` prints the command.
+    Dismiss(DismissArgs),
 }
 
 impl Destinations {
@@ -42,6 +49,7 @@ impl Destinations {
             Self::Pause(args) => args.run().await,
             Self::Resume(args) => args.run().await,
             Self::Test(args) => args.run().await,
+            Self::Dismiss(args) => args.run().await,
         }
     }
 }
@@ -209,10 +217,73 @@ impl TestDestinationArgs {
             .ok_or_else(|| not_configured(&self.id))?;
         let delivery = TestDelivery::send(destination).await?;
         output::line(&delivery.sentence(&self.id));
+        if let Some(handlers) = delivery
+            .report
+            .as_ref()
+            .and_then(|report| report.handlers.as_ref())
+        {
+            let names = BTreeSet::from_iter(handlers.iter().map(|one| &*one.name));
+            let names = (!names.is_empty()).then(|| Vec::from_iter(names).join(", "));
+            output::line(&format!(
+                "its handlers: {}",
+                names.as_deref().unwrap_or("none")
+            ));
+        }
         match tokio::time::timeout(AUDIT_TIMEOUT, run::open_store(&config)).await {
-            Ok(Ok(store)) => audit::record(&store, "destination.test", &self.id).await,
+            Ok(Ok(store)) => {
+                audit::record(&store, "destination.test", &self.id).await;
+                if let Some(report) = &delivery.report
+                    && let Err(error) =
+                        record_listing(&store, &ApplicationId::of_destination(&self.id), report)
+                            .await
+                {
+                    output::note(&format!("note: {}", chain(&error)));
+                }
+            }
             _ => audit::note_missing("the database could not be opened"),
         }
         Ok(if delivery.taken { DONE } else { FAILED })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DismissArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Destination id, or `forward` for the forwards of sources
+    id: String,
+    /// The handlers or sources that the problem names
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<String>,
+    /// The reason, for the audit log
+    #[arg(long, value_name = "TEXT")]
+    because: Option<String>,
+}
+
+impl DismissArgs {
+    async fn run(self) -> anyhow::Result<u8> {
+        let config = self.config.load()?;
+        let settings = config.health();
+        if !settings
+            .applications
+            .iter()
+            .any(|one| one.id.destination == self.id)
+        {
+            let (what, name) = ("destination with handlers", self.id);
+            return Err(Error::NotFound { what, name }.into());
+        }
+        let store = run::open_store(&config).await?;
+        let subject = format!("{} of {}", self.names.join(", "), self.id);
+        let change = DismissHandlers {
+            settings,
+            destination: self.id,
+            names: self.names,
+        };
+        let actor = audit::actor().with_reason(self.because);
+        actor
+            .commit(&store, "destination.dismiss", &subject, change)
+            .await?;
+        output::line(&format!("dismissed {subject}"));
+        Ok(DONE)
     }
 }

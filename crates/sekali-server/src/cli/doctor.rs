@@ -1,7 +1,7 @@
 //! `sekali doctor`: checks the receiver's environment and suggests a fix for each problem.
 //!
 //! While `check` validates the configuration, `doctor` probes what it refers to. It tests the database's clock and a
-//! write, free disk space, connections to destinations and Redis, and whether Sekali answers at the public URL.
+//! write, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the public URL.
 
 use std::convert::identity;
 use std::net::ToSocketAddrs as _;
@@ -29,6 +29,8 @@ use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, s
 use super::{ConfigArgs, DONE, FAILED, output};
 use crate::config::{Config, LockConfig};
 use crate::run;
+
+mod handlers;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The tolerated difference between this process's clock and the database's.
@@ -131,6 +133,11 @@ async fn run_checks(
         .for_each(&mut report);
     match run::open_store(&config).await {
         Ok(store) => {
+            // The verdict below then has the handlers of today.
+            handlers::probe(&store, &sources, &config)
+                .await
+                .into_iter()
+                .for_each(&mut report);
             check_database(&store, &config)
                 .await
                 .into_iter()
@@ -273,7 +280,10 @@ async fn check_database(store: &Store, config: &Config) -> Vec<DoctorFinding> {
         });
     }
     match Health::read_all(store, &config.health()).await {
-        Ok(health) => findings.extend(verdict_findings(&health)),
+        Ok(health) => {
+            findings.extend(verdict_findings(&health));
+            findings.extend(health.handlers.iter().flat_map(handlers::findings));
+        }
         Err(error) => findings.push(failed(
             chain(&error),
             "no event is applied while the queue cannot be read; see docs/run/database-roles.md",

@@ -50,6 +50,7 @@ impl Config {
         HealthSettings {
             sources: self.source.iter().map(Into::into).collect(),
             destinations: self.destination.iter().map(|to| to.id.clone()).collect(),
+            applications: self.applications(),
             backlog: alerts.backlog.into(),
             secret_ends: alerts.secret_ends.into(),
             silence: alerts.silence.into(),

@@ -235,6 +235,20 @@ impl Config {
         Ok(tokens)
     }
 
+    /// Builds one destination, and reads only its secrets.
+    pub(super) fn build_destination(
+        &self,
+        id: &str,
+        forwarder: &Arc<dyn Forwarder>,
+    ) -> Result<Option<Destination>> {
+        let written = self.destination.iter().find(|to| to.id == id);
+        let build = |to: &DestinationConfig| {
+            to.build(self, forwarder)
+                .map_err(|invalid| self.placed(to.error(invalid)))
+        };
+        written.map(build).transpose()
+    }
+
     /// Validates and builds the destinations, and reads their secrets.
     pub(crate) fn destinations(
         &self,

@@ -8,6 +8,7 @@ mod conformance;
 mod examples;
 mod libraries;
 pub(crate) mod model;
+mod one_handler;
 pub(crate) mod operations;
 mod order;
 mod released;
@@ -15,6 +16,7 @@ mod stack;
 mod starters;
 mod storm;
 mod under_kills;
+mod watched;
 
 const SECRET: &str = "fake-app-secret-for-tests";
 

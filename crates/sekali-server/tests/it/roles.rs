@@ -2,9 +2,13 @@
 
 use sekali_testkit::mysql::{self, Flavor};
 use sekali_testkit::postgres;
+use serde_json::json;
 
 use crate::erase;
 use crate::facts::overtaken;
+use crate::handlers::model::{Model, Route};
+use crate::handlers::operations::{SOURCE, event};
+use crate::handlers::post;
 use crate::support::{Connection, ORDERS, Server, Start, assert_has, eventually, hook, order};
 
 mod database;
@@ -349,6 +353,52 @@ fn a_detail_names_a_missing_grant_and_is_left_out_without_its_own_on_postgres() 
     revoke("update (status_detail) on webhook_inbox");
     assert_has(&apply("b"), "dead_letter effect_failed\n");
     assert_has(&server.start.succeeds(&["check"]), "[missing_column_grant]");
+}
+
+/// The receiver remembers handlers, and still calls them if it may not.
+fn watches_handlers(db: &RoleDatabase) {
+    let model = Model::start();
+    let start = Start::new(&model.config(Route::Message, SOURCE))
+        .store("url = \"env:DATABASE_URL\"\nallow_unsafe_durability = true")
+        .env("DATABASE_URL", &db.receiver);
+    let config = start
+        .read("sekali.toml")
+        .replace("setup = \"schema.sql\"\n", "");
+    let server = start.file("sekali.toml", config).serve();
+    model.answer(
+        "a",
+        json!({ "result": "done", "ran": ["pay"], "beside": ["pay"] }),
+    );
+    post(&server, "shop", &event("a", 1));
+    eventually("status names the handler", || {
+        ran(&server.start, &["status"])
+            .1
+            .contains("transaction: pay")
+    });
+    server
+        .start
+        .succeeds(&["destinations", "dismiss", "app", "pay"]);
+    db.owned(&format!(
+        "revoke all on webhook_applications from {}",
+        db.receiver_name()
+    ));
+    post(&server, "shop", &event("b", 2));
+    eventually("the handlers get the event", || model.counted() == ["b"]);
+    assert_has(&server.start.succeeds(&["check"]), "[unwatched_handlers]");
+    assert_has(
+        &server.start.succeeds(&["status"]),
+        "All is well\nnote: the database role may not read webhook_applications",
+    );
+}
+
+#[test]
+fn handlers_are_watched_with_the_grants_and_run_without_them_on_postgres() {
+    watches_handlers(&RoleDatabase::postgres());
+}
+
+#[test]
+fn handlers_are_watched_with_the_grants_and_run_without_them_on_mariadb() {
+    watches_handlers(&RoleDatabase::mysql(Flavor::MariaDb));
 }
 
 /// Revokes the grants that 0.1.1 lacks.

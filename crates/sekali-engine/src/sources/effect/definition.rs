@@ -120,6 +120,12 @@ impl EffectDefinition {
         self.table.as_deref()
     }
 
+    /// Returns the destination that it names.
+    #[doc(hidden)]
+    pub fn destination(&self) -> Option<&str> {
+        self.to.as_deref()
+    }
+
     /// Returns the columns that it maps, besides the key.
     #[doc(hidden)]
     pub fn columns(&self) -> &BTreeMap<String, ColumnDefinition> {

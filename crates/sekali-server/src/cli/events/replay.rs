@@ -1,4 +1,6 @@
 //! `sekali events replay`: requeues one event, or starts a rate-limited background replay of all matching events.
+//!
+//! With `--handler`, the command calls the application itself.
 
 use anyhow::bail;
 use clap::Args;
@@ -16,6 +18,8 @@ use crate::cli::{ConfigArgs, DONE, audit, output};
 use crate::config::Config;
 use crate::run;
 
+mod handler;
+
 #[derive(Debug, Args)]
 pub(crate) struct Replay {
     #[command(flatten)]
@@ -29,11 +33,24 @@ pub(crate) struct Replay {
     /// Deliver the events to this destination again instead of applying them
     #[arg(long, value_name = "DESTINATION")]
     to: Option<String>,
+    /// Run only this handler of an application, for the events that its other handlers have had. With `--to forward`, it
+    /// reaches the forwards of sources
+    #[arg(long, value_name = "NAME", requires = "to", conflicts_with_all = ["event", "force"])]
+    handler: Option<String>,
+    /// An earlier name of that handler. Events that it has had count as done
+    #[arg(long, value_name = "OLD_NAME", requires = "handler")]
+    renamed_from: Vec<String>,
+    /// A handler that is gone, and whose work that handler does not repeat
+    #[arg(long, value_name = "OLD_NAME", requires = "handler")]
+    removed: Vec<String>,
+    /// Run the handler. Without this, the command shows for how many events it would run
+    #[arg(long, requires = "handler", conflicts_with = "dry_run")]
+    yes: bool,
     /// Also apply finished and overtaken events. Effects that are not idempotent, such as counters, are repeated
     #[arg(long, conflicts_with = "to")]
     force: bool,
     /// Reason to record with the replay
-    #[arg(long, value_name = "REASON", required_unless_present_any = ["event", "dry_run"])]
+    #[arg(long, value_name = "REASON", required_unless_present_any = ["event", "dry_run", "handler"])]
     because: Option<String>,
     /// Maximum number of events per second
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(i64).range(1..=100_000))]
@@ -70,6 +87,9 @@ impl Replay {
             ));
             return Ok(DONE);
         }
+        if let Some((to, handler)) = self.to.as_deref().zip(self.handler.as_deref()) {
+            return self.run_handler(&config, &store, &actor, to, handler).await;
+        }
         if let Some(to) = &self.to {
             check_destination(&config, to)?;
         }
@@ -94,11 +114,7 @@ impl Replay {
             started_by: actor.person.name.clone(),
             reason: self.because.clone().unwrap_or_default(),
         };
-        let mut subject = serde_json::to_value(&replay.filter)?;
-        subject["destination"] = self.to.clone().into();
-        subject["force"] = self.force.into();
-        // The jq filter itself may hold private values.
-        subject["filtered_by_body"] = replay.payload_filter.is_some().into();
+        let subject = self.audit_subject()?;
         let id = actor
             .commit(&store, "replay.start", &subject.to_string(), replay)
             .await?;
@@ -112,6 +128,15 @@ impl Replay {
             "the replay {id} of {count} events has started; run `sekali replays list` to see its progress"
         ));
         Ok(DONE)
+    }
+
+    fn audit_subject(&self) -> anyhow::Result<serde_json::Value> {
+        let mut subject = serde_json::to_value(self.chosen.filter.to_filter()?)?;
+        subject["destination"] = self.to.clone().into();
+        subject["force"] = self.force.into();
+        // The jq filter itself may hold private values.
+        subject["filtered_by_body"] = self.chosen.payload.is_some().into();
+        Ok(subject)
     }
 }
 

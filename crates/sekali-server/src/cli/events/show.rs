@@ -1,8 +1,11 @@
 //! `sekali events show`: prints an event with its deliveries, attempts, messages, variants and entity.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
+use sekali_engine::sources::app::missed_in;
 use sekali_engine::store::VariantRow;
-use sekali_ops::display::format::{columns_note, decision_text, signature};
+use sekali_ops::display::format::{columns_note, decision_text, shell_word, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::EventHistory;
 
@@ -60,6 +63,7 @@ fn print_history(history: &EventHistory) {
     if !history.messages.is_empty() {
         output::line("\nOutgoing messages");
         messages::print_messages(&history.messages);
+        print_missed(history);
     }
     if !history.sends.is_empty() {
         output::line("\nSend attempts");
@@ -70,6 +74,21 @@ fn print_history(history: &EventHistory) {
     }
     if let Some(entity) = &history.entity {
         entities::print_entity(entity);
+    }
+}
+
+/// Says how to run the handlers that were added after the event was handled.
+fn print_missed(history: &EventHistory) {
+    let missed = history.messages.iter().flat_map(|message| {
+        missed_in(message.message.as_deref().unwrap_or_default())
+            .map(|name| (&message.destination, name))
+    });
+    for (to, name) in BTreeSet::from_iter(missed) {
+        output::line(&format!(
+            "To run {name} alone for the events that lack it: sekali events replay --to {} --handler {}",
+            shell_word(to),
+            shell_word(name)
+        ));
     }
 }
 

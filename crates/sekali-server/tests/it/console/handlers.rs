@@ -1,5 +1,7 @@
 //! An event's row and page say what its handlers did.
 
+use serde_json::json;
+
 use super::Console;
 use crate::handlers::model::{Model, Route};
 use crate::handlers::operations::{SOURCE, event};
@@ -100,5 +102,41 @@ fn an_event_without_a_handler_has_a_detail_code_on_both_routes() {
                 .pointer(place)
                 .is_some_and(|code| code == "no_handler")
         });
+    }
+}
+
+#[test]
+fn the_destinations_list_their_handlers_and_the_types_without_one() {
+    let model = Model::start();
+    let handlers = json!([{ "name": "<b>pay", "kind": "each", "source": "shop", "types": ["paid", "<i>refundet"] }]);
+    model.answer(
+        "a",
+        json!({ "result": "done", "ran": ["<b>pay"], "handlers": handlers }),
+    );
+    model.answer("b", json!({ "result": "done", "types": ["<i>refundet"] }));
+    let console = Console::start(&model.config(Route::Message, SOURCE));
+    let cookie = console.log_in(&console.token("viewer", "viewer"));
+    post(&console.server, "shop", &event("a", 1));
+    post(
+        &console.server,
+        "shop",
+        &json!({ "id": "b", "type": "<i>refunded", "entity": "order", "version": 2 }),
+    );
+    for path in ["/destinations", "/destinations/app"] {
+        let page = || console.page(path, &cookie).text();
+        eventually("both events are known", || {
+            page().contains("&lt;b&gt;pay") && page().contains("which may be a typo<")
+        });
+        let html = page();
+        let row = html
+            .split("<tr")
+            .find(|row| row.contains("<strong>&lt;b&gt;pay"));
+        assert_has(row.unwrap(), "<time");
+        assert_has(
+            row.unwrap(),
+            "&lt;i&gt;refundet <span class=\"about\">(never matched)",
+        );
+        assert_has(&html, ">&lt;i&gt;refunded</a>");
+        assert!(!html.contains("<b>") && !html.contains("<i>"), "{html}");
     }
 }

@@ -101,25 +101,17 @@ impl Model {
 
     /// Returns a config file with one source that has these keys and tables. A message's destination comes last.
     pub(crate) fn config(&self, route: Route, source: &str) -> String {
-        // The space keeps `Start` from taking it for the store's URL.
-        let target = format!(
-            " url = 'http://127.0.0.1:{}/'\nsecret = 'env:ORDERS_SECRET'\n",
-            self.server.port()
-        );
-        let (mode, rest) = match route {
-            Route::Message => (
-                "",
-                "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'",
-            ),
-            Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
-        };
-        format!("edition = 2\n[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
+        config_at(self.port(), route, source)
     }
 
     /// Answers an event in this way from now on.
     pub(crate) fn script(&self, id: &str, result: &str, message: &str) {
-        let answer =
-            json!({ "result": result, "error": { "handler": "count", "message": message } });
+        let error = json!({ "handler": "count", "message": message });
+        self.answer(id, json!({ "result": result, "error": error }));
+    }
+
+    /// Gives an event this answer from now on.
+    pub(crate) fn answer(&self, id: &str, answer: Value) {
         self.state
             .lock()
             .unwrap()
@@ -158,6 +150,20 @@ impl Model {
     pub(super) fn heads(&self) -> Vec<Value> {
         self.state.lock().unwrap().heads.clone()
     }
+}
+
+/// Returns the config file of [`Model::config`] for an application at any port.
+pub(super) fn config_at(port: u16, route: Route, source: &str) -> String {
+    // The space keeps `Start` from taking it for the store's URL.
+    let target = format!(" url = 'http://127.0.0.1:{port}/'\nsecret = 'env:ORDERS_SECRET'\n");
+    let (mode, rest) = match route {
+        Route::Message => (
+            "",
+            "[[source.effect]]\nkind = 'message'\nto = 'app'\n[[destination]]\nid = 'app'\nkind = 'app'",
+        ),
+        Route::Forward => ("mode = 'sync'", "[source.forward]\nformat = 'app'"),
+    };
+    format!("edition = 2\n[[source]]\nid = 'shop'\n{mode}\n{source}\n{rest}\n{target}")
 }
 
 /// Waits until no event and no message is pending.

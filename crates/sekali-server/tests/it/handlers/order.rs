@@ -120,7 +120,7 @@ pub(super) fn send_as_stripe(sekali: &Server, event: &Value) {
 }
 
 /// Returns the events of one entity for each order of arrival. The right last one has the id `last`.
-fn tied_stories() -> Vec<Vec<Value>> {
+pub(super) fn tied_stories() -> Vec<Vec<Value>> {
     let chain = [
         ("z", ("0", "1"), AT),
         ("y", ("1", "2"), AT),

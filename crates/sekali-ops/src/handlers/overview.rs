@@ -1,0 +1,156 @@
+//! Lists an application's handlers for `doctor` and the console. Pure.
+
+use std::collections::BTreeMap;
+
+use sekali_model::handled::HandlerKind;
+use sekali_model::pattern::matches_pattern;
+
+use super::{Application, ApplicationId, Memory};
+use crate::health::HealthSettings;
+
+/// The handlers of one application, and the events that none of them takes.
+#[derive(Clone, Debug)]
+pub struct HandlerOverview {
+    /// The application.
+    pub id: ApplicationId,
+    /// When it last listed its handlers, in milliseconds UTC. Otherwise only those that its answers named are known.
+    pub listed_at: Option<i64>,
+    /// Its handlers, by source and name.
+    pub handlers: Vec<HandlerLine>,
+    /// The types of its events that no handler has ever matched.
+    pub unmatched: Vec<UnmatchedType>,
+}
+
+/// One handler.
+#[derive(Clone, Debug, Default)]
+pub struct HandlerLine {
+    /// Its source.
+    pub source: String,
+    /// Its name.
+    pub name: String,
+    /// Its kind, if it is listed.
+    pub kind: Option<HandlerKind>,
+    /// The types that it names. If it is not listed, those that it has had.
+    pub types: Vec<String>,
+    /// Those of its types that no event has matched.
+    pub unused_types: Vec<String>,
+    /// When it last ran, in milliseconds UTC.
+    pub ran_at: Option<i64>,
+    /// Whether it can run.
+    pub state: HandlerState,
+}
+
+/// Whether a handler can run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HandlerState {
+    /// It gets events.
+    #[default]
+    Active,
+    /// It no longer takes a type that it has run for.
+    Missing,
+    /// Its source is not configured.
+    UnknownSource,
+    /// Its source sends events to no application.
+    NotSent,
+}
+
+/// A type of events that has had no handler.
+#[derive(Clone, Debug)]
+pub struct UnmatchedType {
+    /// The events' source.
+    pub source: String,
+    /// The type, which the sender chose.
+    pub event_type: String,
+    /// When the last one was sent, in milliseconds UTC.
+    pub seen_at: i64,
+    /// A handler's type that may be a typo of it.
+    pub similar: Option<String>,
+}
+
+impl HandlerOverview {
+    pub(crate) fn new(
+        application: &Application,
+        memory: &Memory,
+        settings: &HealthSettings,
+    ) -> Self {
+        let is_sent = |source: &str| settings.applications.iter().any(|one| one.gets(source));
+        let missing = memory.missing();
+        let mut handlers = lines(application, memory);
+        // One process may be several destinations. Each shows only its own share of the handlers.
+        handlers.retain(|line| application.gets(&line.source) || !is_sent(&line.source));
+        for line in &mut handlers {
+            let source = memory.sources.get(&line.source);
+            let is_used = |pattern: &str| {
+                let mut seen = source.into_iter().flat_map(|source| source.types.keys());
+                seen.any(|event_type| matches_pattern(pattern, event_type))
+            };
+            line.unused_types = line
+                .types
+                .iter()
+                .filter(|one| !is_used(one))
+                .cloned()
+                .collect();
+            line.ran_at = source.and_then(|source| source.ran_at(&line.name));
+            line.state = if !settings.has_source(&line.source) {
+                HandlerState::UnknownSource
+            } else if !is_sent(&line.source) {
+                HandlerState::NotSent
+            } else if missing
+                .iter()
+                .any(|one| one.source == line.source && one.handler == line.name)
+            {
+                HandlerState::Missing
+            } else {
+                HandlerState::Active
+            };
+        }
+        Self {
+            id: application.id.clone(),
+            listed_at: memory.listing.as_ref().map(|listing| listing.at),
+            handlers,
+            unmatched: unmatched(application, memory),
+        }
+    }
+}
+
+/// Returns the names and types of the listed handlers, and of those that only answers have named.
+fn lines(application: &Application, memory: &Memory) -> Vec<HandlerLine> {
+    let mut lines: BTreeMap<(&str, &str), HandlerLine> = BTreeMap::new();
+    for handler in memory.listing.iter().flat_map(|listing| &listing.handlers) {
+        let line = lines.entry((&handler.source, &handler.name)).or_default();
+        line.kind = Some(handler.kind);
+        line.types.extend_from_slice(&handler.types);
+    }
+    for (id, source) in memory.sources.iter().filter(|(id, _)| application.gets(id)) {
+        for (event_type, of_type) in &source.types {
+            for name in of_type.handlers.keys() {
+                let line = lines.entry((id, name)).or_default();
+                if line.kind.is_none() {
+                    line.types.push(event_type.clone());
+                }
+            }
+        }
+    }
+    let named = |((source, name), line): ((&str, &str), HandlerLine)| HandlerLine {
+        source: source.to_owned(),
+        name: name.to_owned(),
+        ..line
+    };
+    lines.into_iter().map(named).collect()
+}
+
+fn unmatched(application: &Application, memory: &Memory) -> Vec<UnmatchedType> {
+    let mut found = Vec::new();
+    for (id, source) in memory.sources.iter().filter(|(id, _)| application.gets(id)) {
+        let types = source.types.iter();
+        let types =
+            types.filter(|(_, of_type)| !of_type.has_matched && of_type.handlers.is_empty());
+        found.extend(types.map(|(event_type, of_type)| UnmatchedType {
+            source: id.clone(),
+            event_type: event_type.clone(),
+            seen_at: of_type.seen_at,
+            similar: of_type.similar.clone(),
+        }));
+    }
+    found
+}

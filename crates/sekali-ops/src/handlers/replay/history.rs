@@ -1,0 +1,78 @@
+//! Adds the run of a single handler to an event's history.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::sources::app::{missed_in, summarize};
+use sekali_engine::store::attempts::insert_attempts;
+use sekali_engine::store::operator_attempt;
+use sekali_model::error::storable;
+use sekali_model::handled::HandlerReport;
+use sekali_model::reason::{Reason, Status};
+
+/// Writes a note, and corrects the messages that name the handler as not run.
+pub(super) struct NoteRun {
+    pub(super) seq: i64,
+    pub(super) status: Status,
+    pub(super) destination: String,
+    pub(super) handler: String,
+    pub(super) is_late: bool,
+    /// What the receipt said before the run.
+    pub(super) receipt: HandlerReport,
+    /// Who asked for it, and why.
+    pub(super) by: String,
+}
+
+impl NoteRun {
+    /// Returns the summary that a replay would get from now on.
+    fn summary(&self) -> String {
+        let mut receipt = self.receipt.clone();
+        receipt.missed.retain(|name| *name != self.handler);
+        let names = if self.is_late {
+            &mut receipt.late
+        } else {
+            &mut receipt.ran
+        };
+        names.push(self.handler.clone());
+        // The type only matters if no handler matched.
+        summarize(&receipt, "").1
+    }
+}
+
+impl Transaction for NoteRun {
+    type Output = ();
+    const STEP: &'static str = "note that a handler has run";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const SUMMARIES: &str = "select seq, error_message from webhook_outbox \
+            where inbox_seq = ? and destination = ? and processing_status = 'processed' and error_message is not null";
+        const CORRECT: &str = "update webhook_outbox set error_message = ? where seq = ? and error_message is not null";
+        let of_event = [self.seq.into(), Value::Text(&self.destination)];
+        let summaries = conn.query(SUMMARIES, &of_event, |row| {
+            Ok((row.get::<i64>("seq")?, row.get::<String>("error_message")?))
+        });
+        for (seq, summary) in summaries.await.step(Self::STEP)? {
+            if missed_in(&summary).any(|name| name == self.handler) {
+                conn.execute(CORRECT, &[Value::Text(&self.summary()), seq.into()])
+                    .await
+                    .step(Self::STEP)?;
+            }
+        }
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let Self {
+            handler,
+            destination,
+            by,
+            ..
+        } = self;
+        let result = if self.is_late {
+            "skipped it as late"
+        } else {
+            "ran"
+        };
+        let text =
+            format!("sent to the handler {handler} of {destination} alone, which {result}; {by}");
+        let mut note = operator_attempt(self.seq, now, self.status, Reason::Replayed);
+        note.message = Some(storable(&text));
+        insert_attempts(conn, &[note]).await
+    }
+}

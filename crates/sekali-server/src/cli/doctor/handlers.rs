@@ -1,0 +1,122 @@
+//! Asks each application for its handlers, and lists them. Nothing here is an error, since `doctor` may run before the application does.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail};
+use sekali_db::Store;
+use sekali_engine::sources::source::Sources;
+use sekali_ops::display::format::time;
+use sekali_ops::handlers::{
+    Application, HandlerLine, HandlerOverview, HandlerState, record_listing,
+};
+
+use super::{DoctorFinding, PROBE_TIMEOUT, passed, warned};
+use crate::config::Config;
+
+/// Records the handlers that each application lists, and warns of those that do not answer.
+pub(super) async fn probe(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    for application in config.applications() {
+        let id = application.id.clone();
+        if let Err(error) = probe_one(store, sources, config, application).await {
+            findings.push(warned(
+                format!("{id}: could not ask for its handlers: {error:#}"),
+                "start the application, or correct its url or secret",
+            ));
+        }
+    }
+    findings
+}
+
+async fn probe_one(
+    store: &Store,
+    sources: &Sources,
+    config: &Config,
+    application: Application,
+) -> anyhow::Result<()> {
+    let client = config.app_client(application, sources)?;
+    let reply = tokio::time::timeout(PROBE_TIMEOUT, client.probe()).await;
+    let reply = reply
+        .ok()
+        .with_context(|| format!("no answer within {PROBE_TIMEOUT:?}"))?;
+    record_listing(store, &client.application.id, &reply.report).await?;
+    match reply.failure() {
+        Some(failure) => bail!("{}", failure.message),
+        None => Ok(()),
+    }
+}
+
+/// Lists an application's handlers, and the types that have none.
+pub(super) fn findings(overview: &HandlerOverview) -> Vec<DoctorFinding> {
+    let id = &overview.id;
+    let mut findings = Vec::new();
+    if overview.listed_at.is_none() {
+        findings.push(passed(format!(
+            "{id} has not listed its handlers, so only those that its answers named are known; a library of 0.1.2 never lists them"
+        )));
+    } else if overview.handlers.is_empty() {
+        findings.push(warned(
+            format!("{id} has no handlers"),
+            "import the module that registers them",
+        ));
+    }
+    for line in &overview.handlers {
+        let text = format!("{id}: {}", describe(line));
+        findings.push(match line.state {
+            HandlerState::Active => passed(text),
+            HandlerState::Missing => warned(text, "it no longer takes a type that it has run for"),
+            HandlerState::UnknownSource => warned(text, "the config file has no source with that id"),
+            HandlerState::NotSent => warned(
+                text,
+                "its source sends no events to an application; add an effect with kind = \"message\"",
+            ),
+        });
+    }
+    let mut by_source = BTreeMap::<&str, Vec<&str>>::new();
+    for unmatched in &overview.unmatched {
+        let (source, event_type) = (&unmatched.source, &unmatched.event_type);
+        match &unmatched.similar {
+            Some(similar) => findings.push(warned(
+                format!("{id}: no handler has ever matched {event_type} of {source}"),
+                &format!("a handler names {similar}, which may be a typo of it"),
+            )),
+            None => by_source.entry(source).or_default().push(event_type),
+        }
+    }
+    findings.extend(by_source.into_iter().map(|(source, types)| {
+        passed(format!(
+            "{id}: no handler has ever matched these types of {source}: {}",
+            types.join(", ")
+        ))
+    }));
+    findings
+}
+
+fn describe(line: &HandlerLine) -> String {
+    let HandlerLine {
+        source,
+        name,
+        types,
+        unused_types,
+        ..
+    } = line;
+    let kind = line
+        .kind
+        .map_or_else(String::new, |kind| format!("{kind} "));
+    let last_run = line.ran_at.map_or_else(
+        || "has never run".to_owned(),
+        |at| format!("last ran at {}", time(at)),
+    );
+    let text = format!(
+        "handler {name} ({kind}{} of {source}) {last_run}",
+        types.join(", ")
+    );
+    if unused_types.is_empty() {
+        text
+    } else {
+        format!(
+            "{text}; no event has ever matched {}",
+            unused_types.join(", ")
+        )
+    }
+}

@@ -1,0 +1,231 @@
+//! `sekali events replay --handler`: runs one handler for the events that were handled without it.
+
+use anyhow::bail;
+use sekali_db::Store;
+use sekali_db::error::Error;
+use sekali_engine::apply::recall::Unsendable;
+use sekali_engine::store::PausedDestinations;
+use sekali_ops::actor::Actor;
+use sekali_ops::display::format::{counted, shell_word};
+use sekali_ops::handlers::Application;
+use sekali_ops::handlers::replay::{
+    EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally,
+};
+
+use super::{Replay, check_destination};
+use crate::cli::{DONE, FAILED, output};
+use crate::config::Config;
+
+/// The most failed events that are listed.
+const MAX_LISTED: usize = 20;
+
+impl Replay {
+    pub(super) async fn run_handler(
+        &self,
+        config: &Config,
+        store: &Store,
+        actor: &Actor,
+        to: &str,
+        handler: &str,
+    ) -> anyhow::Result<u8> {
+        let (former, sources) = (self.former_names()?, config.sources()?);
+        let clients = self
+            .applications(config, to)?
+            .into_iter()
+            .map(|application| config.app_client(application, &sources))
+            .collect::<anyhow::Result<_>>()?;
+        if store
+            .read(PausedDestinations)
+            .await?
+            .iter()
+            .any(|row| row.id == to)
+        {
+            let problem = format!(
+                "{to} is paused; first run `sekali destinations resume {}`",
+                shell_word(to)
+            );
+            return Err(Error::Conflict { problem }.into());
+        }
+        let mut replay = HandlerReplay::connect(
+            store,
+            &sources,
+            clients,
+            handler,
+            self.per_second.try_into()?,
+        )
+        .await?;
+        let seqs = self.chosen.scan(store).await?.seqs().await?;
+        let progress =
+            |done| output::progress(&format!("inspected {done} of {} events", seqs.len()));
+        let plan = replay.plan(&seqs, &former, progress).await;
+        output::progress("");
+        let plan = plan?;
+        print_plan(&plan, handler);
+        check_gone(&plan, handler)?;
+        let (count, is_whole) = (plan.count(), plan.failures.is_empty());
+        if count == 0 || self.dry_run {
+            return Ok(if is_whole { DONE } else { FAILED });
+        }
+        if !self.yes {
+            bail!("nothing has run; to run {handler}, repeat the command with --yes");
+        }
+        let mut subject = self.audit_subject()?;
+        subject["handler"] = handler.into();
+        subject["renamed_from"] = former.renamed_from.into();
+        subject["removed"] = former.removed.into();
+        actor
+            .record(store, "replay.handler", &subject.to_string())
+            .await?;
+        let progress = |done| output::progress(&format!("sent {done} of {count} events"));
+        let tally = replay.run(plan, actor, progress).await;
+        output::progress("");
+        print_tally(&tally, handler);
+        match tally.stopped {
+            Some(error) => Err(anyhow::Error::new(error)
+                .context("the replay has stopped; repeat the command to finish it")),
+            None if !tally.failures.is_empty() => {
+                bail!("some events are not finished; remove the cause, and repeat the command")
+            }
+            None => Ok(if is_whole { DONE } else { FAILED }),
+        }
+    }
+
+    fn former_names(&self) -> anyhow::Result<FormerNames> {
+        if let Some(name) = self
+            .renamed_from
+            .iter()
+            .find(|name| self.removed.contains(name))
+        {
+            bail!(
+                "{name} cannot be both renamed and removed; give it only one of --renamed-from and --removed"
+            );
+        }
+        Ok(FormerNames {
+            renamed_from: self.renamed_from.clone(),
+            removed: self.removed.clone(),
+        })
+    }
+
+    /// Returns the applications that `--to` and `--source` name.
+    fn applications(&self, config: &Config, to: &str) -> anyhow::Result<Vec<Application>> {
+        let mut applications = config.applications();
+        applications.retain(|one| one.id.destination == to && !one.sources.is_empty());
+        if applications.is_empty() {
+            check_destination(config, to)?;
+            bail!("--handler needs a destination with kind = \"app\", and {to} is of another kind");
+        }
+        if let Some(source) = &self.chosen.filter.source {
+            applications.retain(|one| one.gets(source));
+            if applications.is_empty() {
+                bail!("the source {source} sends no events to {to}");
+            }
+        }
+        // A forward takes every event of its source, and a destination with its name perhaps only some.
+        applications.sort_by_key(|one| one.id.forward_of.is_none());
+        Ok(applications)
+    }
+}
+
+fn print_plan(plan: &Plan, handler: &str) {
+    output::line(&format!(
+        "events that lack {handler}: {}",
+        plan.count() - plan.with_pending_calls
+    ));
+    if plan.with_pending_calls > 0 {
+        output::line(&format!(
+            "events that have had it, and whose calls of tasks are pending: {}",
+            plan.with_pending_calls
+        ));
+    }
+    for (why, count) in &plan.left_out {
+        output::line(&format!("  {count} left out: {}", explain(*why)));
+    }
+    if !plan.failures.is_empty() {
+        output::line(&format!(
+            "  {} left out: the application failed to inspect them",
+            plan.failures.len()
+        ));
+        print_failures(&plan.failures);
+    }
+}
+
+fn explain(why: LeftOut) -> &'static str {
+    match why {
+        LeftOut::Done => "the handler has had them",
+        LeftOut::DoneUnderFormerName => "the handler has had them under an earlier name",
+        LeftOut::Skipped => "the handler's `when` is false",
+        LeftOut::NoReceipt => {
+            "they have no receipt; a replay without --handler runs all of their handlers"
+        }
+        LeftOut::NoNames => "their receipts name no handler, so it is unknown what has run",
+        LeftOut::NotMatched => {
+            "a process without the handler has answered; repeat the command after the deploy"
+        }
+        LeftOut::Unsendable(Unsendable::NotRouted) => {
+            "the configuration does not send them to this application"
+        }
+        LeftOut::Unsendable(Unsendable::NotApplied) => {
+            "they are pending, dead letters or dismissed"
+        }
+        LeftOut::Unsendable(Unsendable::BodyGone) => "their bodies were erased or pruned",
+        LeftOut::Unsendable(Unsendable::Damaged) => {
+            "their stored data is damaged; restore it from a backup"
+        }
+        LeftOut::Unsendable(Unsendable::Contradicted) => {
+            "they contradict their signatures, and may be forged"
+        }
+    }
+}
+
+/// Fails if the handler may be one that has run under another name, and would pay everybody again.
+fn check_gone(plan: &Plan, handler: &str) -> Result<(), Error> {
+    let question = |(name, count): (&String, &usize)| {
+        let (events, word) = (counted(count, "event"), shell_word(name));
+        format!(
+            "{name} is gone, and has had {events} among these. If {handler} is its new name, add `--renamed-from {word}`. \
+             If it did other work, add `--removed {word}`"
+        )
+    };
+    let questions: Vec<_> = plan.gone.iter().map(question).collect();
+    if questions.is_empty() {
+        return Ok(());
+    }
+    Err(Error::Conflict {
+        problem: format!("nothing has run. {}", questions.join(". ")),
+    })
+}
+
+fn print_tally(tally: &Tally, handler: &str) {
+    print_failures(&tally.failures);
+    let Tally {
+        ran,
+        late,
+        calls_finished,
+        ..
+    } = tally;
+    let mut line = format!(
+        "{handler}: {ran} ran, {late} late, {} failed or waiting",
+        tally.failures.len()
+    );
+    if *calls_finished > 0 {
+        line += &format!(
+            "; finished the pending calls of {}",
+            counted(calls_finished, "event")
+        );
+    }
+    output::line(&line);
+}
+
+fn print_failures(failures: &[EventFailure]) {
+    for EventFailure {
+        seq,
+        event_id,
+        problem,
+    } in failures.iter().take(MAX_LISTED)
+    {
+        output::line(&format!("{event_id} (#{seq}): {problem}"));
+    }
+    if failures.len() > MAX_LISTED {
+        output::line(&format!("and {} more", failures.len() - MAX_LISTED));
+    }
+}
