@@ -1,5 +1,6 @@
 //! One list of cases for every library, database layer and database. `libraries/conformance` has the application.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use sekali_testkit::proxy::{Fault, Proxy};
@@ -12,6 +13,9 @@ use crate::support::{
     Application, Connection, Kind, Language, Server, Start, TestStore, assert_has, at_once,
     eventually, now,
 };
+
+mod commands;
+mod tasks;
 
 macro_rules! stacks {
     ($($name:ident: $language:ident $stack:literal $($store:ident)*;)*) => {
@@ -58,6 +62,7 @@ fn conforms(stack: Stack, database: &TestStore) {
     let app = App::start(stack, &database.url);
     let sekali = receiver(&config(app.port)).serve();
     let mut setup = Setup {
+        stack,
         database,
         app,
         sekali,
@@ -83,6 +88,11 @@ fn conforms(stack: Stack, database: &TestStore) {
     setup.a_switch_from_once();
     setup.a_restore();
     setup.forged_and_altered_requests();
+    setup.a_skipped_event();
+    setup.a_call_in_a_failed_savepoint();
+    setup.a_failing_task();
+    setup.a_write_beside(false);
+    let _strict = setup.app.set("strict");
     setup.a_kill("inside");
     setup.a_kill("after");
     // SQLite has one writer, and one node.
@@ -90,7 +100,17 @@ fn conforms(stack: Stack, database: &TestStore) {
         setup.a_deadlock("cross");
         setup.a_deadlock("cross and catch");
         setup.two_nodes();
+        setup.a_lock_across_sources();
     }
+    setup.a_write_beside(true);
+    setup.a_rollback_request();
+    setup.a_commit_in_one_handler_alone();
+    let bonus = setup.app.set("with-bonus");
+    setup.a_kill_under_a_lock();
+    setup.crossed_locks();
+    setup.a_kill_in_one_handler_alone();
+    drop(bonus);
+    setup.a_kill_in_a_task_whose_handler_is_removed();
 }
 
 pub(super) fn receiver(config: &str) -> Start {
@@ -143,6 +163,7 @@ fn attempt(sekali: &Server, id: &str, text: &str) -> String {
 }
 
 struct Setup<'s> {
+    stack: Stack,
     database: &'s TestStore,
     app: App,
     sekali: Server,
@@ -440,6 +461,7 @@ impl Setup<'_> {
                 AT,
             );
             (event["type"], event["state"]) = ("state.updated".into(), step.to_string().into());
+            event["mails"] = json!(["changed"]);
             send_as_stripe(&sekali, &event);
         };
         change(1);
@@ -450,6 +472,9 @@ impl Setup<'_> {
         let pending = "select count(*) from webhook_outbox where processing_status <> 'processed'";
         eventually("all are handled", || sekali.count(pending, &[]) == 0);
         assert_eq!(self.state("tied"), "3");
+        // Its two requests may meet, and then both run the one call.
+        let keys = HashSet::<String>::from_iter(self.app.mailed("evt_tied_3"));
+        assert_eq!(keys.len(), 1, "{keys:?}");
     }
 
     fn a_stall_past_the_successor(&self) {

@@ -33,18 +33,39 @@ fn with_pytest() {
     );
 }
 
+const VITEST: [&str; 4] = [
+    "node_modules/vitest/vitest.mjs",
+    "run",
+    "--no-cache",
+    "--testTimeout=60000",
+];
+
 #[test]
 fn with_vitest() {
-    passes(
-        Language::Node,
-        "typescript",
-        &[
-            "node_modules/vitest/vitest.mjs",
-            "run",
-            "--no-cache",
-            "--testTimeout=60000",
-        ],
-    );
+    passes(Language::Node, "typescript", &VITEST);
+}
+
+fn the_own_client_is_the_transaction(kind: Kind) {
+    let (folder, database) = (copy("typescript"), TestStore::on(kind));
+    run(Language::Node
+        .interpreter(folder.path(), &database.url)
+        .args(VITEST)
+        .arg("strict.test.ts"));
+}
+
+#[test]
+fn the_own_client_is_the_transaction_on_postgres() {
+    the_own_client_is_the_transaction(Kind::Postgres);
+}
+
+#[test]
+fn the_own_client_is_the_transaction_on_mariadb() {
+    the_own_client_is_the_transaction(Kind::MARIADB);
+}
+
+#[test]
+fn the_own_client_is_the_transaction_on_mysql() {
+    the_own_client_is_the_transaction(Kind::MYSQL);
 }
 
 #[test]

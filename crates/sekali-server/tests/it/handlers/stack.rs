@@ -59,11 +59,19 @@ pub(super) struct App {
 
 impl App {
     pub(super) fn start(stack: Stack, database_url: &str) -> Self {
+        Self::start_with(stack, database_url, &[])
+    }
+
+    /// Starts it with some of the files that choose its handlers.
+    pub(super) fn start_with(stack: Stack, database_url: &str, files: &[&str]) -> Self {
         let folder = TempDir::new().unwrap();
         run(Command::new("cp")
             .arg("-r")
             .arg(format!("{ROOT}/libraries/conformance/."))
             .arg(folder.path()));
+        for name in files {
+            File::create(folder.path().join(name)).unwrap();
+        }
         let mut app = Self {
             stack,
             database_url: database_url.to_owned(),
@@ -156,6 +164,14 @@ impl App {
             .lines()
             .filter(|line| *line == id)
             .count()
+    }
+
+    /// Lists the text and the key of each call that the task has finished for an event.
+    pub(super) fn mailed(&self, id: &str) -> Vec<String> {
+        read(&self.file("mailed"))
+            .lines()
+            .filter_map(|line| Some(line.strip_prefix(id)?.strip_prefix(' ')?.to_owned()))
+            .collect()
     }
 }
 

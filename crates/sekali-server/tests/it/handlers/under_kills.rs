@@ -2,15 +2,19 @@
 //!
 //! `SEKALI_HANDLER_EVENTS` sets the number of events.
 
+use std::collections::HashSet;
 use std::sync::RwLock;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::SECRET;
+use super::conformance::receiver;
 use super::stack::{App, SCHEMA, Stack, config};
-use crate::support::{Connection, Database, Kind, Language, PATIENCE, Start, asked, within};
+use super::{SECRET, post};
+use crate::support::{
+    Connection, Database, Kind, Language, PATIENCE, Start, TestStore, asked, eventually, within,
+};
 
 const ENTITIES: usize = 50;
 const SENDERS: usize = 4;
@@ -32,13 +36,16 @@ languages! {
 }
 
 /// Even numbers are payments of that amount, and odd ones are states that rise with their time.
+///
+/// The payments of every other entity are saved under its lock, and call a task.
 fn event(number: usize) -> String {
     let at = jiff::Timestamp::from_second(1_700_000_000 + number as i64).unwrap();
     let (kind, entity) = (
-        ["pay", "state.changed"][number % 2],
+        ["pay", "state.changed", "save", "state.changed"][number % 4],
         format!("e{:02}", number / 2 % ENTITIES),
     );
-    json!({ "id": format!("evt-{number}"), "type": kind, "entity": entity, "at": at, "amount": number + 1, "state": number.to_string() }).to_string()
+    let mails = Vec::from_iter((kind == "save").then_some("receipt"));
+    json!({ "id": format!("evt-{number}"), "type": kind, "entity": entity, "at": at, "amount": number + 1, "state": number.to_string(), "owner": entity, "mails": mails }).to_string()
 }
 
 fn deliver(address: &str, body: &str) -> bool {
@@ -74,7 +81,7 @@ fn stays_right(stack: Stack, kind: Kind) {
         .file("schema.sql", schema)
         .env("SEKALI_APP_SECRET", SECRET);
     let mut sekali = start.serve();
-    let mut app = App::start(stack, &url);
+    let mut app = App::start_with(stack, &url, &["strict"]);
     let text = sekali
         .start
         .read("sekali.toml")
@@ -141,14 +148,61 @@ fn stays_right(stack: Stack, kind: Kind) {
     let found = database.lines("select concat(amount, ' ', state) from balances b join states s on s.id = b.id order by b.id");
     assert_eq!(found, Vec::from_iter(expected));
     assert_eq!(handled(&database), len);
-    let notified = std::fs::read_to_string(app.file("notified")).unwrap();
-    assert_eq!(
-        std::collections::HashSet::<&str>::from_iter(notified.lines()).len(),
-        len / 2
-    );
+    // A call that ran again has the same key, and so the same line.
+    let lines = ["notified", "mailed"]
+        .map(|name| std::fs::read_to_string(app.file(name)).unwrap())
+        .concat();
+    assert_eq!(HashSet::<&str>::from_iter(lines.lines()).len(), len / 2);
     let repeated = database
         .count("select count(*) from webhook_outbox where error_message like 'handled before%'");
     println!(
         "{stack:?} on {kind:?}: {len} events are right after {kills} kills; {repeated} reached their receipt again"
+    );
+}
+
+/// The application has a pool of five, and its handlers use only its own client.
+#[test]
+fn a_backlog_leaves_the_application_its_pages_on_postgres() {
+    const PURCHASES: usize = 1000;
+    let database = TestStore::on(Kind::Postgres);
+    let users = Vec::from_iter((0..ENTITIES).map(|user| format!("('u{user}', 0)"))).join(", ");
+    database.run(&format!("{SCHEMA} insert into balances values {users}"));
+    let mut app = App::start_with(Stack(Language::Node, "prisma"), &database.url, &["strict"]);
+    app.kill();
+    let sekali = receiver(&(config(app.port) + "concurrency = 64")).serve();
+    for number in 0..PURCHASES {
+        let user = format!("u{}", number % ENTITIES);
+        let event = json!({ "id": format!("evt-{number}"), "type": "save", "entity": user, "at": "2026-01-01T00:00:00Z", "amount": 100, "owner": user, "mails": [] });
+        post(&sekali, "shop", &event);
+    }
+    let page = |app: &App| assert_eq!(Connection::open(&app.address()).get("/page").status, 200);
+
+    // Events that stay in their handlers would take every connection.
+    let held =
+        Vec::from_iter((0..PURCHASES).map(|number| app.set(&format!("hold-inside-evt-{number}"))));
+    app.restart();
+    sekali
+        .start
+        .succeeds(&["messages", "redrive", "--all", "--to", "app"]);
+    let has_begun = |number: &usize| app.file(&format!("at-inside-evt-{number}")).exists();
+    eventually("a handler has begun", || {
+        (0..PURCHASES).any(|number| has_begun(&number))
+    });
+    let first = (0..PURCHASES).find(has_begun).unwrap();
+    std::fs::remove_file(app.file(&format!("hold-inside-evt-{first}"))).unwrap();
+    eventually("two more have begun", || {
+        (0..PURCHASES).filter(has_begun).count() >= 3
+    });
+    (0..20).for_each(|_| page(&app));
+    drop(held);
+
+    let delivered = "select count(*) from webhook_outbox where processing_status = 'processed'";
+    within(PATIENCE * 8, "all are delivered", || {
+        page(&app);
+        sekali.count(delivered, &[]) == PURCHASES as i64
+    });
+    assert_eq!(
+        database.query("select distinct amount from balances"),
+        (100 * PURCHASES / ENTITIES).to_string()
     );
 }
