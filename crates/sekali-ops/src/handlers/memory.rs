@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use sekali_engine::sources::app::similar_pattern;
 use sekali_model::handled::{Handled, HandlerReport, Registration};
 use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::timings;
 use serde::{Deserialize, Serialize};
 
 use crate::traffic::HOUR_MS;
@@ -16,6 +17,11 @@ use crate::traffic::HOUR_MS;
 const MAX_TYPES: usize = 250;
 /// A handler may write beside its transaction for only some events. So it counts as mended if it runs this much later without.
 const BESIDE_LASTS_MS: i64 = HOUR_MS;
+
+/// A handler that has come and gone for this long is missing, since a rolling deploy would be over.
+const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
+/// It has stopped doing so after this long without a loss.
+const STEADY_AFTER_MS: i64 = 60_000;
 
 /// What is known about one application. All times are in milliseconds UTC.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -77,6 +83,60 @@ pub(super) struct Sighting {
     /// When it was last known to take the type.
     matched_at: i64,
     ran_at: Option<i64>,
+    losses: Option<Losses>,
+}
+
+/// The first and the last time at which a handler was lost, without a steady time between them.
+///
+/// If only one of two processes has the handler, it runs every moment, and still misses half of the events.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Losses {
+    first_at: i64,
+    last_at: i64,
+}
+
+impl Losses {
+    fn join(self, other: Self) -> Self {
+        let (earlier, later) = if self.last_at <= other.last_at {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        if later.first_at - earlier.last_at > STEADY_AFTER_MS {
+            return later;
+        }
+        Self {
+            first_at: earlier.first_at.min(later.first_at),
+            ..later
+        }
+    }
+
+    fn outlast_a_deploy(self) -> bool {
+        self.last_at - self.first_at >= LONGEST_DEPLOY_MS
+    }
+}
+
+impl Sighting {
+    fn matched(matched_at: i64) -> Self {
+        Self {
+            matched_at,
+            ..Self::default()
+        }
+    }
+
+    fn add_losses(&mut self, losses: Option<Losses>) {
+        self.losses = self.losses.into_iter().chain(losses).reduce(Losses::join);
+    }
+
+    /// `checked_at` is when all handlers of the type were last shown.
+    fn is_missing(self, checked_at: i64, now_ms: i64) -> bool {
+        let is_gone = self.matched_at < checked_at
+            && now_ms - self.matched_at >= timings::HANDLER_MISSING_AFTER.ms();
+        is_gone
+            || self.losses.is_some_and(|losses| {
+                losses.outlast_a_deploy() && now_ms - losses.last_at <= STEADY_AFTER_MS
+            })
+    }
 }
 
 /// A handler that has run for a type, and no longer takes it.
@@ -157,8 +217,8 @@ impl Memory {
         }
     }
 
-    /// Lists the handlers that the latest evidence about a type lacks.
-    pub(crate) fn missing(&self) -> Vec<Missing<'_>> {
+    /// Lists the handlers that have run for a type, and that its events now miss.
+    pub(crate) fn missing(&self, now_ms: i64) -> Vec<Missing<'_>> {
         let mut missing = Vec::new();
         for (source, memory) in &self.sources {
             for (event_type, of_type) in &memory.types {
@@ -170,7 +230,7 @@ impl Memory {
                         matched_at: seen.matched_at,
                         ran_at: seen
                             .ran_at
-                            .filter(|_| seen.matched_at < of_type.checked_at)?,
+                            .filter(|_| seen.is_missing(of_type.checked_at, now_ms))?,
                     })
                 }));
             }
@@ -231,7 +291,9 @@ impl Memory {
             .flat_map(|source| source.types.values_mut())
         {
             let is_kept = |handler: &String, seen: &mut Sighting| {
-                handler != name || seen.matched_at >= of_type.checked_at
+                handler != name
+                    || seen.matched_at >= of_type.checked_at
+                        && !seen.losses.is_some_and(Losses::outlast_a_deploy)
             };
             of_type.handlers.retain(is_kept);
         }
@@ -269,13 +331,7 @@ impl SourceMemory {
                 .iter()
                 .filter(|one| one.matches(id, event_type))
             {
-                of_type.sight(
-                    &handler.name,
-                    Sighting {
-                        matched_at: listing.at,
-                        ran_at: None,
-                    },
-                );
+                of_type.sight(&handler.name, Sighting::matched(listing.at));
             }
             let is_of_interest = |_: &String, seen: &mut Sighting| {
                 seen.ran_at.is_some() || seen.matched_at >= of_type.checked_at
@@ -307,10 +363,7 @@ impl SourceMemory {
 impl TypeMemory {
     fn observe(&mut self, handled: Handled<'_>, now_ms: i64) {
         let report = handled.report;
-        let matched = Sighting {
-            matched_at: now_ms,
-            ran_at: None,
-        };
+        let matched = Sighting::matched(now_ms);
         for name in report.skipped.iter().chain(&report.missed) {
             self.sight(name, matched);
         }
@@ -330,6 +383,7 @@ impl TypeMemory {
             }
             if handled.is_for_all {
                 self.checked_at = now_ms;
+                self.note_losses();
             }
         }
         self.seen_at = now_ms;
@@ -341,6 +395,18 @@ impl TypeMemory {
         let own = self.handlers.entry(handler.to_owned()).or_default();
         own.matched_at = own.matched_at.max(seen.matched_at);
         own.ran_at = own.ran_at.max(seen.ran_at);
+        own.add_losses(seen.losses);
+    }
+
+    /// Notes each handler that is absent. A loss has the time of the last match, so a long absence counts once.
+    fn note_losses(&mut self) {
+        for seen in self.handlers.values_mut() {
+            let at = seen.matched_at;
+            seen.add_losses((at < self.checked_at).then_some(Losses {
+                first_at: at,
+                last_at: at,
+            }));
+        }
     }
 
     fn merge(&mut self, other: Self) {
@@ -352,6 +418,7 @@ impl TypeMemory {
         for (handler, seen) in other.handlers {
             self.sight(&handler, seen);
         }
+        self.note_losses();
     }
 }
 
@@ -360,6 +427,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+
+    const LATER: i64 = HOUR_MS;
 
     /// Merges answers about one type, each from a node of its own. The result must not depend on which node writes first.
     fn after(answers: &[Value]) -> Memory {
@@ -383,7 +452,10 @@ mod tests {
             .into_iter()
             .rev()
             .for_each(|node| backwards.merge(node));
-        assert_eq!(forwards.missing().len(), backwards.missing().len());
+        assert_eq!(
+            forwards.missing(LATER).len(),
+            backwards.missing(LATER).len()
+        );
         assert_eq!(forwards.beside().len(), backwards.beside().len());
         forwards
     }
@@ -412,9 +484,24 @@ mod tests {
             (json!({ "ran": ["keep"], "skipped": ["pay"] }), false),
         ] {
             let memory = after(&[ran.clone(), next.clone()]);
-            let has_pay = memory.missing().iter().any(|one| one.handler == "pay");
+            let has_pay = memory.missing(LATER).iter().any(|one| one.handler == "pay");
             assert_eq!(has_pay, is_missing, "{next}");
         }
+    }
+
+    #[test]
+    fn a_handler_that_only_some_processes_have_is_missing_once_a_deploy_would_be_over() {
+        let is_missing = |mixed_for_ms: i64, then_ms: i64| {
+            let mut memory = Memory::default();
+            for at in (1..mixed_for_ms).step_by(5000) {
+                memory.merge(after(&[json!({ "at": at })]));
+                memory.merge(after(&[json!({ "ran": ["pay"], "at": at + 1 })]));
+            }
+            !memory.missing(mixed_for_ms + then_ms).is_empty()
+        };
+        assert!(!is_missing(LONGEST_DEPLOY_MS / 2, 0));
+        assert!(is_missing(2 * LONGEST_DEPLOY_MS, 0));
+        assert!(!is_missing(2 * LONGEST_DEPLOY_MS, STEADY_AFTER_MS));
     }
 
     #[test]
@@ -427,7 +514,7 @@ mod tests {
             (ran.clone(), 0),
         ] {
             let memory = after(&[ran.clone(), none.clone(), last.clone()]);
-            assert_eq!(memory.missing().len(), missing, "{last}");
+            assert_eq!(memory.missing(LATER).len(), missing, "{last}");
         }
     }
 
@@ -478,6 +565,6 @@ mod tests {
             memory.observe(handled, 10);
         }
         assert_eq!(memory.sources["shop"].types.len(), MAX_TYPES);
-        assert_eq!(memory.missing().len(), 1);
+        assert_eq!(memory.missing(LATER).len(), 1);
     }
 }

@@ -72,9 +72,10 @@ impl HandlerOverview {
         application: &Application,
         memory: &Memory,
         settings: &HealthSettings,
+        now_ms: i64,
     ) -> Self {
         let is_sent = |source: &str| settings.applications.iter().any(|one| one.gets(source));
-        let missing = memory.missing();
+        let missing = memory.missing(now_ms);
         let mut handlers = lines(application, memory);
         // One process may be several destinations. Each shows only its own share of the handlers.
         handlers.retain(|line| application.gets(&line.source) || !is_sent(&line.source));

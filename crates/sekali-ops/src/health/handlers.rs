@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sekali_model::timings;
-
 use super::{Health, HealthProblem, HealthSettings, ProblemKind};
 use crate::display::format::{shell_word, time};
 use crate::handlers::{Application, ApplicationId, HandlerOverview, Memory};
@@ -33,8 +31,12 @@ impl Health {
         let (mut subjects, nothing) = (BTreeMap::<&str, Vec<_>>::new(), Memory::default());
         for application in &settings.applications {
             let memory = memories.get(&application.id).unwrap_or(&nothing);
-            self.handlers
-                .push(HandlerOverview::new(application, memory, settings));
+            self.handlers.push(HandlerOverview::new(
+                application,
+                memory,
+                settings,
+                self.traffic.now_ms,
+            ));
             let subject = subjects.entry(&application.id.destination).or_default();
             subject.push((application, memory));
         }
@@ -51,10 +53,8 @@ impl Subject<'_> {
     fn missing(&self, now_ms: i64) -> Option<HealthProblem> {
         let mut missing = Vec::new();
         for (application, memory) in &self.applications {
-            missing.extend(memory.missing().into_iter().filter(|one| {
-                application.gets(one.source)
-                    && now_ms - one.matched_at >= timings::HANDLER_MISSING_AFTER.ms()
-            }));
+            let found = memory.missing(now_ms).into_iter();
+            missing.extend(found.filter(|one| application.gets(one.source)));
         }
         let runs = missing.iter().take(MAX_NAMED_TYPES).map(|one| {
             format!(
