@@ -9,25 +9,18 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
-use sekali_engine::sources::app::{FORWARD, Reply};
-use sekali_engine::sources::outbox::{Destination, Handlers};
+use sekali_engine::sources::app::FORWARD;
 use sekali_model::clock::Clock;
 use sekali_model::handled::{Handled, HandlerReport};
 
-use crate::test_delivery;
-
 mod memory;
 mod overview;
-pub mod replay;
 mod store;
 
 pub(crate) use memory::Memory;
 pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 pub use store::DismissHandlers;
-pub(crate) use store::{MayRemember, ReadMemories};
-
-/// The source of the message that only asks for the list of handlers. Unlike the source of alerts, it has no handlers.
-const PROBE_SOURCE: &str = "sekali.probe";
+pub(crate) use store::ReadMemories;
 
 /// Identifies an application: a destination with `kind = "app"`, or one source's forward with `format = "app"`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,25 +71,6 @@ impl Application {
     /// Returns whether a source sends it events.
     pub fn gets(&self, source: &str) -> bool {
         self.sources.iter().any(|id| id == source)
-    }
-}
-
-/// An application, and what a command needs to call it.
-pub struct AppClient {
-    /// The application.
-    pub application: Application,
-    /// Sends the requests.
-    pub handlers: Handlers,
-    /// Its destination, unless it is a forward.
-    pub destination: Option<Destination>,
-}
-
-impl AppClient {
-    /// Asks the application for its handlers, and runs none of them.
-    pub async fn probe(&self) -> Reply {
-        self.handlers
-            .test(test_delivery::message(PROBE_SOURCE))
-            .await
     }
 }
 

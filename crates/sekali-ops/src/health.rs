@@ -58,9 +58,10 @@ pub struct HealthSettings {
 }
 
 impl HealthSettings {
-    /// Returns whether a source is configured or built in.
-    pub(crate) fn has_source(&self, id: &str) -> bool {
-        id == ALERTS || self.sources.iter().any(|source| source.id == id)
+    /// Lists the ids of the configured sources, and that of the built-in one.
+    pub fn source_ids(&self) -> Vec<String> {
+        let configured = self.sources.iter().map(|source| source.id.clone());
+        configured.chain([ALERTS.to_owned()]).collect()
     }
 }
 

@@ -13,6 +13,7 @@ pub mod corrections;
 pub mod display;
 pub mod erasure;
 pub mod fields;
+pub mod handler_replay;
 pub mod handlers;
 pub mod health;
 pub mod idempotency;

@@ -1,17 +1,21 @@
-//! Tests a destination with a message that belongs to no event and bypasses the queue.
+//! Tests a destination, or asks an application for its handlers, with a message that belongs to no event and bypasses the queue.
 
 use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali_engine::sources::outbox::{Answer, Destination, Message};
+use sekali_engine::sources::app::Reply;
+use sekali_engine::sources::outbox::{Answer, Destination, Handlers, Message};
 use sekali_model::clock::Clock;
 use sekali_model::handled::HandlerReport;
 use serde::{Deserialize, Serialize};
 
+use crate::handlers::Application;
 use crate::health::ALERTS;
 
 const EVENT_TYPE: &str = "sekali.test";
+/// The source of the message that only asks for the list of handlers. Unlike the source of alerts, it has no handlers.
+const PROBE_SOURCE: &str = "sekali.probe";
 
 /// The result of a test delivery.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -78,8 +82,25 @@ impl TestDelivery {
     }
 }
 
+/// An application, and what a command needs to call it.
+pub struct AppClient {
+    /// The application.
+    pub application: Application,
+    /// Sends the requests.
+    pub handlers: Handlers,
+    /// Its destination, unless it is a forward.
+    pub destination: Option<Destination>,
+}
+
+impl AppClient {
+    /// Asks the application for its handlers, and runs none of them.
+    pub async fn probe(&self) -> Reply {
+        self.handlers.test(message(PROBE_SOURCE)).await
+    }
+}
+
 /// Creates a message of the type `sekali.test`.
-pub(crate) fn message(source: &str) -> Message {
+fn message(source: &str) -> Message {
     let id = format!("test_{:016x}", fastrand::u64(..));
     let json = HeaderValue::from_static("application/json");
     let body =

@@ -6,7 +6,6 @@ use sekali_model::handled::HandlerKind;
 use sekali_model::pattern::matches_pattern;
 
 use super::{Application, ApplicationId, Memory};
-use crate::health::HealthSettings;
 
 /// The handlers of one application, and the events that none of them takes.
 #[derive(Clone, Debug)]
@@ -68,13 +67,15 @@ pub struct UnmatchedType {
 }
 
 impl HandlerOverview {
+    /// Describes one of `all` applications. `sources` has the ids of the sources that exist.
     pub(crate) fn new(
         application: &Application,
         memory: &Memory,
-        settings: &HealthSettings,
+        all: &[Application],
+        sources: &[String],
         now_ms: i64,
     ) -> Self {
-        let is_sent = |source: &str| settings.applications.iter().any(|one| one.gets(source));
+        let is_sent = |source: &str| all.iter().any(|one| one.gets(source));
         let missing = memory.missing(now_ms);
         let mut handlers = lines(application, memory);
         // One process may be several destinations. Each shows only its own share of the handlers.
@@ -92,7 +93,7 @@ impl HandlerOverview {
                 .cloned()
                 .collect();
             line.ran_at = source.and_then(|source| source.ran_at(&line.name));
-            line.state = if !settings.has_source(&line.source) {
+            line.state = if !sources.contains(&line.source) {
                 HandlerState::UnknownSource
             } else if !is_sent(&line.source) {
                 HandlerState::NotSent

@@ -7,9 +7,6 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
 use super::{ApplicationId, Memory};
-use crate::health::HealthSettings;
-
-const TABLE: &str = "webhook_applications";
 
 /// An unreadable row is learned again.
 fn parse(json: &str) -> Memory {
@@ -36,18 +33,6 @@ impl Transaction for ReadMemories {
     }
 }
 
-/// Returns whether the role may record what handlers do.
-pub(crate) struct MayRemember;
-
-impl Transaction for MayRemember {
-    type Output = bool;
-    const STEP: &'static str = "check the role's grants";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        conn.may("insert", TABLE).await.step(Self::STEP)
-    }
-}
-
 /// Merges memories into the stored ones.
 pub(super) struct RecordMemories(pub(super) BTreeMap<ApplicationId, Memory>);
 
@@ -67,10 +52,10 @@ impl Transaction for RecordMemories {
 
 /// Takes handlers and unknown sources out of the verdict. Fails unless each name has a problem.
 pub struct DismissHandlers {
-    /// The configured sources and applications.
-    pub settings: HealthSettings,
-    /// The destination's id. `forward` also stands for all forwards.
-    pub destination: String,
+    /// The applications that have the problems.
+    pub applications: Vec<ApplicationId>,
+    /// The ids of the sources that exist.
+    pub sources: Vec<String>,
     /// The names of handlers or sources.
     pub names: Vec<String>,
 }
@@ -81,11 +66,10 @@ impl Transaction for DismissHandlers {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let mut open: Vec<&str> = self.names.iter().map(String::as_str).collect();
-        let ids = self.settings.applications.iter().map(|one| &one.id);
-        for id in ids.filter(|id| id.destination == self.destination) {
+        for id in &self.applications {
             let mut memory = lock(conn, id).await?;
             for name in &self.names {
-                if memory.dismiss(name, |source| self.settings.has_source(source)) {
+                if memory.dismiss(name, |source| self.sources.iter().any(|id| id == source)) {
                     open.retain(|other| other != name);
                 }
             }
@@ -96,8 +80,7 @@ impl Transaction for DismissHandlers {
         }
         Err(Error::Conflict {
             problem: format!(
-                "{} has no problem with {}, so nothing was dismissed; `sekali status` names the problems",
-                self.destination,
+                "there is no problem with {}, so nothing was dismissed; `sekali status` names the problems",
                 open.join(", ")
             ),
         })
@@ -105,7 +88,7 @@ impl Transaction for DismissHandlers {
 }
 
 static TOUCH: Insert = Insert::new(
-    TABLE,
+    "webhook_applications",
     &[
         ("destination", Kind::Key),
         ("source", Kind::Key),

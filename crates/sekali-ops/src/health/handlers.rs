@@ -29,12 +29,14 @@ impl Health {
             return;
         };
         let (mut subjects, nothing) = (BTreeMap::<&str, Vec<_>>::new(), Memory::default());
+        let sources = settings.source_ids();
         for application in &settings.applications {
             let memory = memories.get(&application.id).unwrap_or(&nothing);
             self.handlers.push(HandlerOverview::new(
                 application,
                 memory,
-                settings,
+                &settings.applications,
+                &sources,
                 self.traffic.now_ms,
             ));
             let subject = subjects.entry(&application.id.destination).or_default();
@@ -43,7 +45,7 @@ impl Health {
         for (id, applications) in subjects {
             let subject = Subject { id, applications };
             self.problems.extend(subject.missing(self.traffic.now_ms));
-            self.problems.extend(subject.unknown_sources(settings));
+            self.problems.extend(subject.unknown_sources(&sources));
             self.problems.extend(subject.beside());
         }
     }
@@ -80,11 +82,13 @@ impl Subject<'_> {
         })
     }
 
-    fn unknown_sources(&self, settings: &HealthSettings) -> Option<HealthProblem> {
+    fn unknown_sources(&self, sources: &[String]) -> Option<HealthProblem> {
         let memories = self.applications.iter().map(|(_, memory)| memory);
         self.problem(
             ProblemKind::HandlerSourceUnknown,
-            memories.flat_map(|memory| memory.unknown_sources(|id| settings.has_source(id))),
+            memories.flat_map(|memory| {
+                memory.unknown_sources(|id| sources.iter().any(|known| known == id))
+            }),
             "the application has handlers for sources that do not exist",
             "those handlers never run; give them the id of a source in the config file",
         )

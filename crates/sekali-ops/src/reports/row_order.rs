@@ -10,8 +10,6 @@ use sekali_engine::store::origins::may_order_rows;
 use sekali_engine::store::{Grants, ReadGrants};
 use sekali_model::warning::{Warning, WarningCode};
 
-use crate::handlers::MayRemember;
-
 /// Warns of a missing grant, and of lists whose rows would outlive their parent.
 ///
 /// A table that cannot be read is left out, since a migration or the setup SQL may still create it.
@@ -37,7 +35,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             .flat_map(missing_grants),
     );
     if sources.iter().any(|source| source.feeds_app())
-        && matches!(store.write(MayRemember).await, Ok(false))
+        && matches!(store.write(MayWatchHandlers).await, Ok(false))
     {
         let message = "this role may not use webhook_applications, so `status` does not notice a missing handler; run the grants in \
             docs/run/database-roles.md again";
@@ -57,6 +55,19 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
         }
     }
     warnings
+}
+
+struct MayWatchHandlers;
+
+impl Transaction for MayWatchHandlers {
+    type Output = bool;
+    const STEP: &'static str = ReadGrants::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        conn.may("insert", "webhook_applications")
+            .await
+            .step(Self::STEP)
+    }
 }
 
 fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {

@@ -263,20 +263,19 @@ pub(crate) struct DismissArgs {
 impl DismissArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        let settings = config.health();
-        if !settings
-            .applications
-            .iter()
-            .any(|one| one.id.destination == self.id)
-        {
+        let applications = config.applications().into_iter().map(|one| one.id);
+        let applications: Vec<_> = applications
+            .filter(|id| id.destination == self.id)
+            .collect();
+        if applications.is_empty() {
             let (what, name) = ("destination with handlers", self.id);
             return Err(Error::NotFound { what, name }.into());
         }
         let store = run::open_store(&config).await?;
         let subject = format!("{} of {}", self.names.join(", "), self.id);
         let change = DismissHandlers {
-            settings,
-            destination: self.id,
+            applications,
+            sources: config.health().source_ids(),
             names: self.names,
         };
         let actor = audit::actor().with_reason(self.because);

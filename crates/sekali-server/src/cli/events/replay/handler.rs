@@ -7,10 +7,8 @@ use sekali_engine::apply::recall::Unsendable;
 use sekali_engine::store::PausedDestinations;
 use sekali_ops::actor::Actor;
 use sekali_ops::display::format::{counted, shell_word};
+use sekali_ops::handler_replay::{EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally};
 use sekali_ops::handlers::Application;
-use sekali_ops::handlers::replay::{
-    EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally,
-};
 
 use super::{Replay, check_destination};
 use crate::cli::{DONE, FAILED, output};

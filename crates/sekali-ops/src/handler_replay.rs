@@ -16,8 +16,9 @@ use sekali_model::handled::{Handled, HandlerKind, HandlerReport, Registration};
 use sekali_model::reason::Reason;
 use tokio::time::{Interval, MissedTickBehavior};
 
-use super::{AppClient, HandlerLog, record_listing};
 use crate::actor::Actor;
+use crate::handlers::{HandlerLog, record_listing};
+use crate::test_delivery::AppClient;
 
 mod history;
 mod verdict;
