@@ -34,9 +34,9 @@ class Attempt:
             raise Wait("its order has changed, but its handlers have not run yet")
         was_forwarded = await self._was_forwarded()
         outcome = await self._run_handlers(was_forwarded)
-        await self._close_receipt(outcome)
+        await self._close_receipt(key, outcome)
         if is_forced:
-            await self._add_to_first_receipt(outcome.ran)
+            await self._add_to_receipt(first_key, outcome)
         return outcome
 
     async def run_missed(self) -> Outcome:
@@ -46,9 +46,13 @@ class Attempt:
         earlier = Outcome() if stored is None else self.plan.repeat(self.event.key, stored)
         if not earlier.missed:
             return earlier
+        # If the handler commits a part of its work, this receipt stays empty, and stops the next try.
+        own_key = digest(self.event.key, "only", self.head["handler"])
+        if not await store.open_receipt(self.tx, own_key, self.token):
+            return self.plan.repeat(own_key, await store.read_receipt(self.tx, own_key) or "")
         outcome = await self._run_handlers(was_forwarded=False)
-        ran, late = earlier.ran + outcome.ran, earlier.late + outcome.late
-        await self._close_receipt(Outcome(ran, late, response=earlier.response))
+        await self._close_receipt(own_key, outcome)
+        await self._add_to_receipt(self.event.key, outcome)
         return outcome
 
     async def _take_receipt(self) -> bool:
@@ -122,11 +126,11 @@ class Attempt:
             raise ValueError(f"it returned the status {value.status}; to fail, raise an error, Wait or Reject")
         return write_response(value) if wants_response and value is not None else None
 
-    async def _close_receipt(self, outcome: Outcome) -> None:
+    async def _close_receipt(self, key: str, outcome: Outcome) -> None:
         problem = "the transaction ended before the commit, so nothing is stored. "
         problem += "A handler may have caught a database error without a savepoint"
         try:
-            has_receipt = await store.close_receipt(self.tx, self.event.key, self.token, write_outcome(outcome))
+            has_receipt = await store.close_receipt(self.tx, key, self.token, write_outcome(outcome))
         except Exception as error:
             raise RuntimeError(f"{problem}: {error}") from error
         if has_receipt:
@@ -136,12 +140,11 @@ class Attempt:
         # Every retry would store those writes again.
         raise Reject("a handler has rolled back, so its later writes may be stored. Check them, and use a savepoint")
 
-    async def _add_to_first_receipt(self, names: list[str]) -> None:
-        """Keeps `events replay --handler` from running a handler again that a forced replay has run."""
-        key = self.head["first_key"]
-        if not await store.lock_receipt(self.tx, key, self.token):
-            return
+    async def _add_to_receipt(self, key: str, later: Outcome) -> None:
+        """Adds the handlers of a later run to the event's receipt, so that `events replay --handler` spares them."""
+        await store.lock_receipt(self.tx, key, self.token)
         first = read_outcome(await store.read_receipt(self.tx, key) or "{}")
         if known := first.ran + first.late:
-            first.ran += [name for name in names if name not in known]
+            first.ran += [name for name in later.ran if name not in known]
+            first.late += [name for name in later.late if name not in known]
             await store.close_receipt(self.tx, key, self.token, write_outcome(first))

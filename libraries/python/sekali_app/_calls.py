@@ -43,6 +43,10 @@ class CallWriter:
         self._tx, self._tasks, self._event, self._base = tx, tasks, event, base
         self._counts: Counter[tuple[str, str]] = Counter()
 
+    @property
+    def has_calls(self) -> bool:
+        return bool(self._counts)
+
     def add(self, handler: str, task: object, arguments: Sequence[object]) -> None:
         name = name_of(task)
         if name not in self._tasks or self._tasks[name] != task:

@@ -86,7 +86,8 @@ class Run:
             outcome = await (attempt.run_missed() if self.request.action == "only" else attempt.run_all())
             if self.request.action == "rollback":
                 raise _RollBack(outcome)
-            self.pending = await pending_calls(tx, self.request.base)
+            if attempt.calls.has_calls or outcome.duplicate or self.request.action:
+                self.pending = await pending_calls(tx, self.request.base)
             return outcome
 
         try:

@@ -45,7 +45,7 @@ def test_only_runs_a_missed_handler_once(webhooks, sql):
         assert pick(send(webhooks, "unhandled", **fields), "result", "duplicate", "ran") == ("done", False, [])
     assert receipt(sql) == {"ran": ["pay", "<lambda>"], "late": [], "response": None}
     assert calls == ["prepare", 1]
-    assert sql("select count(*) from ledger union all select count(*) from sekali_receipts") == [1, 1]
+    assert sql("select count(*) from ledger union all select count(*) from sekali_receipts") == [1, 2]
 
 
 def test_only_keeps_the_order_and_reports_a_failing_condition(webhooks, sql):

@@ -45,7 +45,9 @@ if (command === "schema" && ["postgresql", "mysql", "sqlite"].includes(subject) 
 } else if (command === "tasks" && subject && !options) {
   console.log((await (await load(subject)).pendingCalls()).map(describe).join("\n") || "no call is pending");
 } else if (command === "tasks" && subject && flags.length === 2 && flags[0] === "--drop") {
-  console.log(`calls dropped: ${await (await load(subject)).dropCalls(String(flags[1]))}`);
+  const dropped = await (await load(subject)).dropCalls(String(flags[1]));
+  console.log(dropped > 0 ? `calls dropped: ${dropped}` : "no pending call has that id or task");
+  process.exitCode = dropped > 0 ? 0 : 1;
 } else {
   console.error(USAGE);
   process.exitCode = command === "--help" ? 0 : 2;

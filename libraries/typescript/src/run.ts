@@ -12,6 +12,8 @@ import { currentScope, type Notes, Scope } from "./scope.js";
 import { advance, asciiJson, claimReceipt, closeReceipt, digest, lock, openAndAdvance, openReceipt, readReceipt, wasForwarded } from "./store.js";
 
 const MAX_TRIES = 8;
+/** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait for its lock. */
+const LOCK_MS = 10_000;
 
 /** What the handlers did with an event. The lists hold their names. */
 export interface Outcome {
@@ -106,9 +108,15 @@ export class Run<Tx extends object> {
   }
 
   private async commit(): Promise<Outcome> {
-    let outcome = nothing();
+    const deadline = Date.now() + LOCK_MS;
+    let [outcome, isLocking, failures] = [nothing(), false, 0];
     const work = async (tx: Transaction<Tx>): Promise<void> => {
-      outcome = await this.apply(tx);
+      const token = randomUUID().replaceAll("-", "");
+      isLocking = true;
+      // Before any read, since MySQL takes its snapshot at the first one.
+      await this.takeLocks(tx, token);
+      isLocking = false;
+      outcome = await this.apply(tx, token);
       if (this.head.action === "rollback") throw new RolledBack();
     };
     for (let tries = 1; ; tries++) {
@@ -117,18 +125,27 @@ export class Run<Tx extends object> {
         return outcome;
       } catch (error) {
         if (error instanceof RolledBack) return outcome;
-        if (tries === MAX_TRIES || !isConflict(error)) throw error;
+        if (!isLocking || Date.now() > deadline) failures++;
+        if (failures === MAX_TRIES || !isConflict(error)) throw error;
       }
       this.running = null;
-      await sleep(Math.random() * 5 * 2 ** tries);
+      await sleep(Math.random() * 5 * 2 ** Math.min(tries, MAX_TRIES - 1));
     }
   }
 
-  private async apply(tx: Transaction<Tx>): Promise<Outcome> {
-    const [{ action, first_key, once_key, latest_only, order }, token, outcome] = [this.head, randomUUID().replaceAll("-", ""), nothing()];
-    // Before any read, since MySQL takes its snapshot at the first one.
-    for (const id of sortedIds(this.inside, "lock")) await lock(tx, id, token);
-    this.hasReachedTables ||= this.inside.some((plan) => plan.lock);
+  private async takeLocks(tx: Transaction<Tx>, token: string): Promise<void> {
+    for (const id of sortedIds(this.inside, "lock")) {
+      // A busy key, even up to the time limit, is a matter of this event. It must not pause the destination.
+      this.hasReachedTables = true;
+      await lock(tx, id, token).catch((error) => {
+        this.hasReachedTables = isConflict(error);
+        throw error;
+      });
+    }
+  }
+
+  private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {
+    const [{ action, first_key, once_key, latest_only, order }, outcome] = [this.head, nothing()];
     // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the earlier receipt.
     const earlierKey = action === "only" ? this.head.key : latest_only ? null : first_key;
     const key = action === "only" ? digest(this.head.key, "only", String(this.head.handler)) : this.head.key;

@@ -10,6 +10,8 @@ final class Report
     /** The handler or task that is to blame for an error. */
     public ?string $running = null;
     public bool $hasReachedTables = false;
+    /** False if the handlers have just run, and have called no task. */
+    public bool $mayHaveCalls = true;
     /** @var array<'beside'|'outside'|'pending', list<string>> Fields of the answer. */
     public array $lists = [];
 

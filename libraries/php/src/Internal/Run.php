@@ -12,6 +12,8 @@ use Throwable;
 final class Run
 {
     private const MAX_TRIES = 8;
+    /** How long an event keeps trying for its locks. At REPEATABLE READ, each commit fails all that wait. */
+    private const LOCK_SECONDS = 10;
 
     public Outcome $outcome;
     public readonly Report $report;
@@ -99,7 +101,7 @@ final class Run
     private function commit(Plan $plan): Outcome
     {
         $prepared = $this->prepare($plan);
-        $tries = 0;
+        [$tries, $failures, $deadline] = [0, 0, time() + self::LOCK_SECONDS];
         while (true) {
             $this->report->running = null;
             $work = new Transaction($this->store, $this->settings, $plan, $this->head, $this->event, $this->report);
@@ -108,11 +110,12 @@ final class Run
             } catch (Rehearsed $rehearsed) {
                 return $rehearsed->outcome;
             } catch (Throwable $error) {
-                if (++$tries === self::MAX_TRIES || !Store::isConflict($error)) {
+                $failures += (int) ($work->hasLocks || $plan->locks === [] || time() > $deadline);
+                if ($failures === self::MAX_TRIES || !Store::isConflict($error)) {
                     throw $error;
                 }
             }
-            usleep(random_int(0, 5000 << $tries));
+            usleep(random_int(0, 5000 << min(++$tries, self::MAX_TRIES - 1)));
         }
     }
 
@@ -133,7 +136,7 @@ final class Run
 
     private function runCalls(): void
     {
-        $calls = $this->calls->pendingOf($this->head);
+        $calls = $this->report->mayHaveCalls ? $this->calls->pendingOf($this->head) : [];
         $this->report->hasReachedTables = true;
         foreach ($calls as ['id' => $id, 'task' => $name, 'arguments' => $arguments]) {
             try {

@@ -14,6 +14,7 @@ use Sekali\App\Wait;
 /** The work in an event's transaction: its locks, receipt, positions, handlers and calls. Each try has its own. */
 final class Transaction
 {
+    public bool $hasLocks = false;
     private readonly Receipts $receipts;
     private readonly Positions $positions;
     private readonly string $token;
@@ -39,6 +40,7 @@ final class Transaction
     public function apply(array $prepared): Outcome
     {
         $this->lock();
+        $this->hasLocks = true;
         $outcome = $this->head->action === Action::Only ? $this->runMissed($prepared) : $this->runOnce($prepared);
         $this->report->hasReachedTables = true;
         return $this->head->action === Action::Rollback ? throw new Rehearsed($outcome) : $outcome;
@@ -106,7 +108,13 @@ final class Transaction
         if ($known === [] || in_array($this->head->handler, $known, true)) {
             return $stored;
         }
+        // If the handler commits a part of its work, this receipt stays empty, and stops the next try.
+        $ownKey = hash('sha256', "{$this->event->key}\nonly\n{$this->head->handler}");
+        if (!$this->receipts->open($ownKey, $this->token)) {
+            return $this->receipts->read($ownKey) ?? throw new PartlyCommitted($ownKey);
+        }
         $this->runHandlers($prepared);
+        $this->receipts->close($ownKey, $this->token, $this->outcome);
         $this->receipts->extend($this->event->key, $this->token, $stored, $this->outcome);
         return $this->outcome;
     }
@@ -133,7 +141,7 @@ final class Transaction
     /** @param array<string, list<mixed>> $prepared */
     private function runHandlers(array $prepared): void
     {
-        $this->report->hasReachedTables = true;
+        [$this->report->hasReachedTables, $this->report->mayHaveCalls] = [true, $this->head->action !== null];
         $late = array_filter(self::sorted($this->plan->positions), fn (string $id): bool => !$this->advance($id));
         foreach ($this->outcome->duplicate ? [] : $this->plan->inside as $handler) {
             if (in_array($this->plan->positions[$handler->name] ?? null, $late, true)) {
@@ -193,5 +201,6 @@ final class Transaction
         $id = Calls::makeId($this->head, $handler, $task, count(array_keys($this->calls, [$handler, $task], true)));
         (new Calls($this->store))->add($id, $json, $this->event->key, $this->token);
         $this->calls[] = [$handler, $task];
+        $this->report->mayHaveCalls = true;
     }
 }
