@@ -1,4 +1,4 @@
-import { execFileSync } from "node:child_process";
+import { execFileSync, spawnSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
@@ -85,4 +85,35 @@ test.each(Object.entries(WAYS))("%s commits only with the event", async (_, writ
   isReady = true;
   await deliver(webhooks, "shop", "paid", {});
   expect(await prisma.entry.count()).toBe(2);
+});
+
+test("the adapters compile under strict, and tx keeps its type", () => {
+  const source = `
+    import { drizzle } from "drizzle-orm/node-postgres";
+    import { pgTable, text, withReplicas } from "drizzle-orm/pg-core";
+    import { Handlers } from "sekali-app";
+    import { withDrizzle } from "sekali-app/drizzle";
+    import { withPrisma } from "sekali-app/prisma";
+    import type { Prisma, PrismaClient } from "./client/index.js";
+
+    declare const prisma: PrismaClient;
+    declare function save(tx: Prisma.TransactionClient): Promise<void>;
+    const webhooks = new Handlers({ secret: "fake", database: withPrisma(prisma) });
+    const mail = webhooks.task("mail", (_event, to: string) => to);
+    webhooks.each("shop", "*", (_event, tx) => save(tx));
+    // @ts-expect-error
+    webhooks.each("shop", "*", (event) => event.after(mail, 1));
+
+    const users = pgTable("users", { id: text() });
+    const db = drizzle("", { schema: { users } });
+    for (const database of [withDrizzle(db), withDrizzle(withReplicas(db, [db]))]) {
+      new Handlers({ secret: "fake", database }).each("shop", "*", async (_event, tx) => {
+        // @ts-expect-error
+        (await tx.query.users.findFirst())?.name;
+        return (await tx.query.users.findFirst())?.id;
+      });
+    }`;
+  writeFileSync("types.mts", source);
+  const flags = ["--noEmit", "--strict", "--skipLibCheck", "--module", "esnext", "--moduleResolution", "bundler", "--target", "es2022", "--types", "node"];
+  expect(spawnSync("node_modules/.bin/tsc", [...flags, "types.mts"], { encoding: "utf8" })).toMatchObject({ stdout: "", status: 0 });
 });
