@@ -11,6 +11,9 @@ typed=(bench/peers/{express-{orders,queue,handlers}.mjs,common.d.mts} examples/{
 typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoload.php}})
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/storm libraries/{conformance,python/tests,typescript/tests,php/tests})
+# What `sekali init --app` writes, and the projects in which it is checked.
+templates=crates/sekali-server/src/cli/init/app
+projects=crates/sekali-server/tests/it/handlers/projects
 
 tools=$PWD/target/lint
 
@@ -54,7 +57,7 @@ install_mago() {
 
 # Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
 php_has_changed() {
-    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} scripts/lint/mago.toml)
+    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} "$templates" "$projects" scripts/lint/mago.toml)
     ! git diff --quiet "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
 }
 
@@ -71,6 +74,38 @@ check() {
     "$@" "${files[@]}" || status=1
 }
 
+# assemble FRAMEWORK NAME LAYER…: stacks the layers on the framework's project, as `init` does.
+assemble() {
+    local framework=$1 folder=$copy/apps/$1/$2 layer
+    shift 2
+    mkdir -p "$folder"
+    for layer in "$projects/$framework" "${@/#/$templates/$framework/}"; do
+        if [ -d "$layer" ]; then cp -r "$layer/." "$folder"; fi
+    done
+}
+
+# Each application has modules of the same names, so Python and PHP check one at a time.
+check_applications() {
+    local app
+    for app in apps/nextjs/*; do
+        cat "$app"/prisma/*.prisma >"$app/all.prisma"
+        sed -i 's|"../generated"|"generated"|' "$app/all.prisma"
+        CHECKPOINT_DISABLE=1 PRISMA_SCHEMA_ENGINE_BINARY=/bin/true prisma generate --schema "$app/all.prisma" >/dev/null
+        tsc --project "$app" || status=1
+    done
+    printf '[mypy]\nplugins = mypy_django_plugin.main\n[mypy.plugins.django-stubs]\ndjango_settings_module = settings\n' >django.ini
+    for app in apps/{django,fastapi}/*; do
+        local config=
+        if [[ $app == */django/* ]]; then config=$copy/django.ini; fi
+        MYPYPATH=$copy/libraries/python PYTHONPATH=$copy/libraries/python:. env -C "$app" \
+            mypy --strict --config-file "$config" --cache-dir "$tools/mypy-$(basename "${app%/*}")" . || status=1
+    done
+    [ -x "$mago" ] || return 0
+    for app in apps/{laravel,php}/*; do
+        MAGO_LOG=warn check php "$(list "$app" | grep -vE '/(bootstrap/|config/[^s])')" "$mago" analyze --minimum-fail-level warning --reporting-format emacs
+    done
+}
+
 list() { find "$@" \( -name node_modules -o -name __pycache__ \) -prune -o -type f -print; }
 
 install_tools
@@ -78,7 +113,7 @@ build_typescript
 [ "${1:-}" != install ] || exit 0
 need phpcs php-codesniffer
 need phpmd phpmd
-need_packages php-laravel-framework php-nyholm-psr7
+need_packages php-laravel-framework php-nyholm-psr7 phpunit
 if php_has_changed; then install_mago; fi
 mago=$PWD/target/mago/bin/mago
 
@@ -91,7 +126,15 @@ trap 'rm -rf "$copy"' EXIT
 tar -cf - -T - <<<"$all_files" | tar -xf - -C "$copy"
 cp scripts/lint/{ruff.toml,phpmd.xml,mago.toml} "$copy"
 cp libraries/typescript/package.json "$copy/libraries/typescript"
+for framework in django fastapi express nextjs laravel php; do
+    assemble "$framework" skeleton base skeleton
+    assemble "$framework" stripe base stripe
+    assemble "$framework" midtrans base shop midtrans
+    assemble "$framework" xendit base shop xendit
+done
 cd "$copy"
+typed_files+=$'\n'$(list apps/express)
+all_files+=$'\n'$(list apps)
 echo '{ "type": "commonjs" }' >package.json # what Node assumes for .js, but Biome does not
 PATH=$tools/node_modules/.bin:$tools/python/bin:$PATH
 
@@ -105,5 +148,6 @@ check php "$all_files" phpcs --standard=Generic --sniffs=Generic.PHP.Syntax,Gene
 if [ -x "$mago" ]; then
     MAGO_LOG=warn check php "$typed_files" "$mago" analyze --minimum-fail-level warning --reporting-format emacs
 fi
+check_applications
 phpmd . text phpmd.xml || status=1
 exit "$status"

@@ -87,10 +87,10 @@ declare -A packages_of=(
     [mariadb]="mariadb-server $scenarios $examples $php_frameworks php-mysql nginx"
     # MariaDB's client also talks to MySQL.
     [mysql]="mysql-server mariadb-server $scenarios $examples $php_frameworks php-mysql"
-    [libraries]="postgresql util-linux $examples $php_frameworks php-sqlite3 php-pgsql"
+    [libraries]="postgresql util-linux $examples $php_frameworks phpunit php-sqlite3 php-pgsql"
     [poolers]="postgresql pgbouncer util-linux php-cli"
     [brokers]="redis-server nats-server rabbitmq-server util-linux python-clients curl jq"
     [browser]="chromium chromium-driver python-clients"
     [packages]="python3-venv npm dpkg-dev"
-    [scripts]="shellcheck script-tools php-codesniffer phpmd $php_frameworks"
+    [scripts]="shellcheck script-tools php-codesniffer phpmd phpunit $php_frameworks"
 )

@@ -66,7 +66,7 @@ pub(crate) struct Init {
     /// Source to add the effects to [default: the only one, or the one with --preset]
     #[arg(long, value_name = "ID", requires = "add")]
     source: Option<String>,
-    /// Send the events to handlers in your own application. Prints the handlers' file, and a new secret
+    /// Send the events to handlers in your own application. Writes them beside the config file, and prints a new secret
     #[arg(long, value_name = "FRAMEWORK", requires = "payload", conflicts_with_all = ["sample", "object", "key"])]
     app: Option<Framework>,
     /// Also create a Dockerfile and a compose file
@@ -122,8 +122,8 @@ impl Init {
             if !generated.summary.is_empty() {
                 output::note(generated.summary.trim_end());
             }
-            if let Some(handlers) = &generated.handlers {
-                output::note(&format!("{handlers}\n{}", generated.next_steps));
+            if let Some(project) = &generated.project {
+                output::note(&format!("{}\n{}", project.listing(), generated.next_steps));
             }
             if let Some(sql) = generated.schema {
                 output::note(&format!("save this as {}:\n{sql}", schema.display()));
@@ -135,8 +135,8 @@ impl Init {
         files.extend(self.deployment(&path, setup.map(Path::new))?);
         files.extend(generated.schema.map(|sql| (schema, sql)));
         write_all(&files)?;
-        if let Some(handlers) = &generated.handlers {
-            output::line(handlers.trim_end());
+        if let Some(project) = &generated.project {
+            generated.summary += &project.write(&path);
         }
         let test = match &generated.plan {
             Some(plan) => trial::next_step(&self, &path, plan).await,
@@ -282,15 +282,16 @@ fn write_all(files: &[(PathBuf, String)]) -> anyhow::Result<()> {
         );
     }
     for (path, text) in files {
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .open(path)
-            .with_context(|| format!("could not create {}", path.display()))?;
-        file.write_all(text.as_bytes())
-            .with_context(|| format!("could not write {}", path.display()))?;
-        output::note(&format!("{} was written", path.display()));
+        create(path, text).with_context(|| format!("could not create {}", path.display()))?;
     }
+    Ok(())
+}
+
+/// Creates a file that must not exist, and says so.
+fn create(path: &Path, text: &str) -> std::io::Result<()> {
+    let mut file = OpenOptions::new().write(true).create_new(true).open(path)?;
+    file.write_all(text.as_bytes())?;
+    output::note(&format!("{} was written", path.display()));
     Ok(())
 }
 

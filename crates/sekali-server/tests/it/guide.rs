@@ -125,7 +125,9 @@ impl Page {
             let sql_file = first
                 .strip_prefix("-- ")
                 .filter(|name| name.ends_with(".sql"));
-            let name = first.strip_prefix("# ").or(sql_file);
+            // A comment that ends with a full stop is a sentence, and names no file.
+            let name = first.strip_prefix("# ").filter(|name| !name.ends_with('.'));
+            let name = name.or(sql_file);
             match (language, name) {
                 ("sh", _) => {
                     let done = format!("block {number} is done");
@@ -240,23 +242,34 @@ fn handlers_in_django() {
 #[test]
 #[ignore = "./soak storms runs it"]
 fn handlers_in_django_pass_a_whole_storm() {
-    const CHECKOUT: &str = r#"
-```sh
-sekali storm http://127.0.0.1:8686/hooks/stripe --source stripe --database sqlite:db.sqlite3 --scenario checkout \
-  --check "select credits from billing_customer" --destroy db.sqlite3 \
-  --reset "delete from billing_customer; insert into billing_customer values (1, 'cus_Example1', 0)"
-```
-
-```text
-ok    calm        the events leave credits = 100
-```
-"#;
-    let text = handlers_walkthrough().replace(" --only duplicates", "") + CHECKOUT;
-    with_python("127.0.0.1:8000").play(&text);
+    with_python("127.0.0.1:8000").play(&handlers_walkthrough().replace(" --only duplicates", ""));
 }
 
 fn handlers_walkthrough() -> String {
     manual("use/handler") + section(&manual("reference/handlers"), "Test a handler")
+}
+
+#[test]
+fn the_code_of_the_guides_is_what_init_writes() {
+    let written = |path| read(&format!("crates/sekali-server/src/cli/init/app/{path}"));
+    let shop = written("nextjs/midtrans/lib/webhooks.ts") + &written("nextjs/shop/lib/orders.ts");
+    for (page, language, files) in [
+        (
+            "use/handler",
+            "python",
+            written("django/stripe/webhooks.py"),
+        ),
+        ("use/payments", "ts", shop),
+    ] {
+        let page = manual(page);
+        let shown: Vec<_> = blocks(&page)
+            .filter(|(of_block, text)| *of_block == language && !text.starts_with("# add to "))
+            .collect();
+        assert!(!shown.is_empty());
+        for (_, text) in shown {
+            assert!(files.contains(&text), "init does not write:\n{text}");
+        }
+    }
 }
 
 #[test]

@@ -8,7 +8,7 @@ use sekali_engine::sources::source::SourceDefinition;
 use sekali_model::edition::Edition;
 use sekali_verify::{Preset, Revision};
 
-use super::app::{self, Framework};
+use super::app::{self, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
 use super::plan::InitPlan;
 use super::{Init, deploy, file, trial};
@@ -150,9 +150,8 @@ impl Draft {
             self.index,
             existing.unwrap_or(app::DESTINATION),
         )?;
-        let (handlers, steps) = if existing.is_some() {
-            let steps = "  # add these handlers to those that you have, and deploy them first; the application's secret stays\n";
-            (framework.further_handlers(&id), steps.to_owned())
+        let target = if existing.is_some() {
+            Target::Existing
         } else {
             self.text = edit::append(&self.text, &framework.destination(false));
             if self
@@ -162,13 +161,17 @@ impl Draft {
             {
                 summary += &deploy::loopback_warning(&self.text);
             }
-            (framework.handlers(&id), framework.steps(false)?)
+            Target::New {
+                in_container: false,
+            }
         };
+        let project = Project::new(framework, init.preset.as_deref(), &id, target)?;
         self.save()?;
-        output::line(handlers.trim_end());
-        self.note(&format!(
-            "was changed\n\n{summary}{}",
-            self.next_steps(init, &steps)
+        self.note("was changed");
+        let left = project.write(self.config.path());
+        output::note(&format!(
+            "\n{summary}{left}{}",
+            self.next_steps(init, &project.steps())
         ));
         Ok(())
     }

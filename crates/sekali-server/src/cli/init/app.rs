@@ -1,17 +1,20 @@
-//! `sekali init --app`: the destination, the first handlers and the steps for one framework.
-//!
-//! The handlers' files are in `app/`. In them, `SOURCE`, `EACH` and `LATEST` stand for the source and for event types.
+//! `sekali init --app`: the destination, the effect and the steps for one framework. [`files`] has the application's code.
+
+use std::path::Path;
 
 use anyhow::Context as _;
 use clap::ValueEnum;
 use sekali_engine::sources::source::Source;
 use sekali_ops::tokens::new_secret;
 
+use self::files::{AppFile, Application};
 use super::deploy::HOST;
 use super::edit::{self, UNUSUAL};
 use super::quoted;
 use super::repeats::Repeats;
 use crate::config::{Config, DEFAULT_FILE};
+
+mod files;
 
 /// The id of the destination that `init` writes.
 pub(super) const DESTINATION: &str = "app";
@@ -31,11 +34,16 @@ pub(super) enum Framework {
 }
 
 struct Starter {
+    /// The folder in `app/` with its files.
+    folder: &'static str,
+    /// The file in which the user's project keeps its handlers.
     handlers: &'static str,
+    /// Whether an application's tables come as SQL, for lack of an ORM.
+    has_sql: bool,
     /// Where the framework's development server answers.
     url: &'static str,
     install: &'static str,
-    /// The steps after the library is installed, one on each line.
+    /// The steps that add the library's route and tables, one on each line.
     steps: &'static str,
 }
 
@@ -47,52 +55,102 @@ impl Framework {
     fn starter(self) -> Starter {
         match self {
             Self::Django => Starter {
-                handlers: include_str!("app/django.py"),
+                folder: "django",
+                handlers: "webhooks.py",
+                has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
                 install: PIP,
-                steps: "# save the handlers as webhooks.py, beside manage.py\n\
-                    # settings.py: add \"sekali_app.django\" to INSTALLED_APPS\n\
+                steps: "# settings.py: add \"sekali_app.django\" to INSTALLED_APPS\n\
                     # urls.py: from webhooks import webhooks, and add path(\"sekali\", webhooks.view)\n\
                     python manage.py migrate",
             },
             Self::Fastapi => Starter {
-                handlers: include_str!("app/fastapi.py"),
+                folder: "fastapi",
+                handlers: "webhooks.py",
+                has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
                 install: PIP,
-                steps: "# save the handlers as webhooks.py, and give them your application's sessionmaker\n\
+                steps: "# set DATABASE_URL, or give webhooks.py your application's sessionmaker\n\
                     # main.py: from webhooks import webhooks, and app.add_route(\"/sekali\", webhooks.asgi, methods=[\"POST\"])\n\
                     sekali-app migrate webhooks:webhooks     # with Alembic: sekali_app.sqlalchemy.add_tables(metadata)",
             },
             Self::Express => Starter {
-                handlers: include_str!("app/express.mjs"),
+                folder: "express",
+                handlers: "webhooks.mjs",
+                has_sql: true,
                 url: "http://127.0.0.1:3000/sekali",
                 install: NPM,
-                steps: "# save the handlers as webhooks.mjs, and give them your application's pool\n\
+                steps: "# set DATABASE_URL, or let pool.mjs export your application's pool\n\
                     # your server: import { webhooks } from \"./webhooks.mjs\", and app.post(\"/sekali\", webhooks.express)\n\
                     npx sekali-app migrate webhooks.mjs",
             },
             Self::Nextjs => Starter {
-                handlers: include_str!("app/nextjs.ts"),
+                folder: "nextjs",
+                handlers: "lib/webhooks.ts",
+                has_sql: false,
                 url: "http://127.0.0.1:3000/api/sekali",
                 install: NPM,
-                steps: "# save the handlers as app/api/sekali/route.ts, and exempt that path from any login middleware\n\
+                steps: "npm install prisma@7 @prisma/client@7     # Prisma 8 has another client API\n\
+                    # let lib/prisma.ts export your PrismaClient as `prisma`, and exempt /api/sekali from any login middleware\n\
                     npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     # or mysql, or sqlite\n\
                     npx prisma migrate dev --name sekali && npx prisma generate",
             },
             Self::Laravel => Starter {
-                handlers: include_str!("app/laravel.php"),
+                folder: "laravel",
+                handlers: "routes/sekali.php",
+                has_sql: false,
                 url: "http://127.0.0.1:8000/sekali",
                 install: COMPOSER,
-                steps: "# save the handlers as routes/sekali.php, and put SEKALI_APP_SECRET into .env too\n\
+                steps: "# put SEKALI_APP_SECRET into .env too\n\
                     php artisan migrate",
             },
             Self::Php => Starter {
-                handlers: include_str!("app/php.php"),
+                folder: "php",
+                handlers: "sekali.php",
+                has_sql: true,
                 url: "http://127.0.0.1:8000/sekali.php",
                 install: COMPOSER,
-                steps: "# save the handlers as sekali.php, beside vendor/, and give them your application's PDO\n\
+                steps: "# set DATABASE_DSN, or let database.php return your application's PDO\n\
                     vendor/bin/sekali-app migrate sekali.php",
             },
+        }
+    }
+
+    /// Lists the steps that create an application's own tables, and run its test.
+    fn application_steps(self, application: Application) -> String {
+        let Application {
+            provider,
+            name,
+            test_class,
+        } = application;
+        match self {
+            Self::Django => format!(
+                "# settings.py: add \"{name}\" to INSTALLED_APPS\n\
+                python manage.py makemigrations {name} && python manage.py migrate\n\
+                python manage.py test {name}"
+            ),
+            Self::Fastapi => format!(
+                "python -c 'import {name}.models as m, webhooks; m.Base.metadata.create_all(webhooks.engine)'     # or with Alembic\n\
+                python -m pytest {name}"
+            ),
+            Self::Express => format!(
+                "psql \"$DATABASE_URL\" -f {name}.sql\n\
+                node --test {provider}.test.mjs"
+            ),
+            Self::Nextjs => format!(
+                "cat prisma/{name}.prisma >> prisma/schema.prisma && rm prisma/{name}.prisma\n\
+                npx prisma migrate dev --name {name} && npx prisma generate\n\
+                npm install --save-dev vitest\n\
+                npx vitest run {provider}.test.ts     # export DATABASE_URL for it"
+            ),
+            Self::Laravel => format!(
+                "php artisan migrate     # the tables for {name}\n\
+                vendor/bin/phpunit tests/Feature/{test_class}.php"
+            ),
+            Self::Php => format!(
+                "# run {name}.sql in your database\n\
+                php tests/{provider}.php"
+            ),
         }
     }
 
@@ -113,38 +171,97 @@ impl Framework {
         )
     }
 
-    /// Returns only the handlers, for a file that has those of another source. Their names differ from the first ones.
-    pub(super) fn further_handlers(self, source: &str) -> String {
-        let suffix = source.replace(['-', '.'], "_");
-        let paragraphs = self.starter().handlers.split_inclusive("\n\n");
-        let mut handlers: String = paragraphs.filter(|text| text.contains("SOURCE")).collect();
-        for name in ["count", "keep_state", "keepState", "notify"] {
-            handlers = handlers.replace(name, &format!("{name}_SUFFIX"));
-        }
-        for_source(&handlers.replace("SUFFIX", &suffix), source)
-    }
-
-    pub(super) fn handlers(self, source: &str) -> String {
-        for_source(self.starter().handlers, source)
-    }
-
-    /// Lists what to do in the application, with a new secret.
-    pub(super) fn steps(self, in_container: bool) -> anyhow::Result<String> {
+    /// Lists how to install the library and give it a new secret.
+    fn first_steps(self) -> anyhow::Result<String> {
         let Starter { install, steps, .. } = self.starter();
-        let listening = if in_container {
-            format!(
-                " on 0.0.0.0, which the container can reach, and let it accept the host name {HOST}"
-            )
-        } else {
-            ", at the url in the config file".to_owned()
-        };
-        let lines = format!(
-            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}\n# start your application{listening}\nsekali destinations test app     # is the url right, and the secret?",
+        Ok(format!(
+            "export SEKALI_APP_SECRET={}     # for Sekali and for your application\n{install}     # SEKALI is your clone of Sekali\n{steps}",
             // The prefix marks the console's tokens.
             new_secret()?.trim_start_matches("sek_")
-        );
-        Ok(lines.lines().map(|line| format!("  {line}\n")).collect())
+        ))
     }
+}
+
+/// Where the handlers of a new source go.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    /// An application that Sekali does not call yet.
+    New { in_container: bool },
+    /// An application that has the library, and handlers for another source.
+    Existing,
+}
+
+/// The files for the user's project, and what is left to do there.
+pub(super) struct Project {
+    framework: Framework,
+    files: Vec<AppFile>,
+    steps: Vec<String>,
+}
+
+impl Project {
+    pub(super) fn new(
+        framework: Framework,
+        preset: Option<&str>,
+        source: &str,
+        target: Target,
+    ) -> anyhow::Result<Self> {
+        let application = Application::of(preset);
+        let (first, last) = match target {
+            Target::New { in_container } => {
+                (Some(framework.first_steps()?), start_steps(in_container))
+            }
+            Target::Existing => (
+                None,
+                "# deploy the handlers first; the application's secret stays".to_owned(),
+            ),
+        };
+        let own = application.map(|application| framework.application_steps(application));
+        let has_handlers = matches!(target, Target::Existing);
+        Ok(Self {
+            framework,
+            files: files::list(framework, application, source, has_handlers),
+            steps: first.into_iter().chain(own).chain([last]).collect(),
+        })
+    }
+
+    /// Returns the steps as indented lines.
+    pub(super) fn steps(&self) -> String {
+        let lines = self.steps.iter().flat_map(|steps| steps.lines());
+        lines.map(|line| format!("  {line}\n")).collect()
+    }
+
+    /// Returns every file's path and text.
+    pub(super) fn listing(&self) -> String {
+        Vec::from_iter(self.files.iter().map(AppFile::listing)).join("\n")
+    }
+
+    /// Creates the files beside the config file, and prints those that the user has to merge. Returns a note about the latter.
+    pub(super) fn write(&self, config: &Path) -> String {
+        let folder = config.parent().unwrap_or(Path::new(""));
+        let left: String = self
+            .files
+            .iter()
+            .filter_map(|file| file.write(self.framework, folder))
+            .map(|step| format!("  {step}\n"))
+            .collect();
+        if left.is_empty() {
+            return left;
+        }
+        format!("left to you:\n{left}\n")
+    }
+}
+
+fn start_steps(in_container: bool) -> String {
+    let listening = if in_container {
+        format!(
+            " on 0.0.0.0, which the container can reach, and let it accept the host name {HOST}"
+        )
+    } else {
+        ", at the url in the config file".to_owned()
+    };
+    format!(
+        "# start your application{listening}\nsekali destinations test app     # is the url right, and the secret?"
+    )
 }
 
 /// Adds the effect that sends the events of the source at `index` to the handlers. Returns what the user has to know of it.
@@ -172,15 +289,4 @@ pub(super) fn add_effect(
     }
     *text = edit::add_effects(text, index, false, &effect).context(UNUSUAL)?;
     Ok(repeats.as_ref().map(Repeats::summary).unwrap_or_default())
-}
-
-fn for_source(handlers: &str, source: &str) -> String {
-    let (each, latest) = match source {
-        "stripe" => ("checkout.session.completed", "customer.subscription.*"),
-        _ => ("*", "a-type-of-your-choice.*"),
-    };
-    handlers
-        .replace("EACH", each)
-        .replace("LATEST", latest)
-        .replace("SOURCE", source)
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use sekali_verify::{Preset, Scheme};
 
-use super::app;
+use super::app::{self, Project, Target};
 use super::plan::InitPlan;
 use super::{Init, quoted};
 use crate::config::Config;
@@ -14,8 +14,8 @@ pub(super) struct GeneratedConfig {
     pub(super) config: String,
     /// The `create table` statement, if the table does not exist yet.
     pub(super) schema: Option<String>,
-    /// The file with the application's handlers, if events go to one.
-    pub(super) handlers: Option<String>,
+    /// The application's files, if events go to one.
+    pub(super) project: Option<Project>,
     /// What events will do to the table.
     pub(super) summary: String,
     pub(super) next_steps: String,
@@ -29,7 +29,7 @@ impl GeneratedConfig {
         Self {
             config: text.to_owned(),
             schema: None,
-            handlers: None,
+            project: None,
             summary: String::new(),
             plan: None,
             next_steps:
@@ -88,10 +88,14 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         Some(_) => app::add_effect(&mut config, 0, app::DESTINATION)?,
         None => String::new(),
     };
-    let app_steps = init
+    let target = Target::New {
+        in_container: init.docker,
+    };
+    let project = init
         .app
-        .map(|framework| framework.steps(init.docker))
+        .map(|framework| Project::new(framework, init.preset.as_deref(), id, target))
         .transpose()?;
+    let app_steps = project.as_ref().map(Project::steps);
     Ok(GeneratedConfig {
         config,
         summary: plan
@@ -101,7 +105,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
             + &init.environment.unwrap_or_default().summary(preset)
             + &unsigned_fields(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
-        handlers: init.app.map(|framework| framework.handlers(id)),
+        project,
         plan,
         next_steps: next_steps(id, preset, &secret, &app_steps.unwrap_or_default()),
     })

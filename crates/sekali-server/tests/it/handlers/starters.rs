@@ -1,77 +1,219 @@
-//! What `sekali init --app` writes and prints works in the real framework.
+//! What `sekali init --app` writes works in the real framework. Each application is set up by the printed steps, which run its
+//! own test, and is then stormed behind Sekali.
 
 use std::fs::File;
 use std::process::Command;
 
 use sekali_testkit::{free_port, require, run};
 
+use crate::storm::with_cache;
 use crate::support::{
-    Connection, Group, Kind, Language, PATIENCE, Start, TestStore, assert_has, within,
+    Connection, Group, Kind, Language, PATIENCE, ROOT, Server, Start, TestStore, assert_has,
+    eventually, installed, pdo_dsn, within,
 };
+use crate::test_command::Ended;
 
-struct Starter {
-    framework: &'static str,
-    language: Language,
-    /// Where the steps say to save the handlers.
-    file: &'static str,
-    /// The rest of a minimal application.
-    others: &'static [(&'static str, &'static str)],
-    /// The interpreter's arguments for each command that comes before the start.
-    setup: &'static [&'static str],
-    /// The interpreter's arguments that start the application at `PORT`.
-    serve: &'static str,
+const PROJECTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/handlers/projects");
+
+/// Valid for every preset that is tested here.
+const PROVIDER_SECRET: &str = "whsec_ZmFrZS1mb3ItdGVzdHM=";
+
+/// Keeps Next.js and Prisma from downloading or reporting anything. Generating a client needs no engine.
+const OFFLINE: [(&str, &str); 3] = [
+    ("NEXT_TELEMETRY_DISABLED", "1"),
+    ("CHECKPOINT_DISABLE", "1"),
+    ("PRISMA_SCHEMA_ENGINE_BINARY", "/bin/true"),
+];
+
+/// How the tools of the steps are called here, where nothing is installed into the project. Prisma's migrations would
+/// download an engine.
+const TOOLS: [(&str, &str); 4] = [
+    ("npx prisma migrate dev", "true"),
+    ("npx ", "node_modules/.bin/"),
+    (
+        "sekali-app migrate webhooks:",
+        "python -m sekali_app migrate webhooks:",
+    ),
+    ("vendor/bin/phpunit", "phpunit"),
+];
+
+/// Django names a table after its application and model.
+const DJANGO_TABLES: [(&str, &str); 6] = [
+    ("customers", "billing_customer"),
+    ("subscriptions", "billing_subscription"),
+    ("credit_packs", "billing_creditpack"),
+    ("products", "shop_product"),
+    ("orders", "shop_order"),
+    ("payments", "shop_payment"),
+];
+
+/// A provider's scenarios, each with the row that `check` must return after it. The first one is the fullest.
+struct Provider {
+    name: &'static str,
+    schema: &'static str,
+    reset: &'static str,
+    check: &'static str,
+    scenarios: &'static [(&'static str, &'static str)],
 }
 
-impl Starter {
-    fn works(&self, database_url: &str) {
-        let start = Start::new("");
-        let mut init = start.command(&[
-            "init",
-            "new.toml",
-            "--preset",
-            "stripe",
-            "--app",
-            self.framework,
-        ]);
-        let folder = init.get_current_dir().unwrap().to_owned();
-        let printed = init.output().unwrap();
-        let steps = String::from_utf8(printed.stderr).unwrap();
-        assert_has(&steps, &format!("save the handlers as {}", self.file));
-        let (_, secret) = steps.split_once("export SEKALI_APP_SECRET=").unwrap();
-        let secret = secret.split(' ').next().unwrap();
-        let handlers = String::from_utf8(printed.stdout).unwrap();
-        for (name, text) in self.others.iter().chain([&(self.file, &*handlers)]) {
-            let path = folder.join(name);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, text).unwrap();
-        }
+const STRIPE: Provider = Provider {
+    name: "stripe",
+    schema: include_str!("../../../src/cli/init/app/sql/billing.sql"),
+    reset: "delete from credit_packs; delete from subscriptions; delete from customers;
+        insert into customers (id, email, plan, credits) values ('cus_Example1', 'old@example.com', 'free', 0)",
+    check: "select plan, credits, email, (select count(*) from subscriptions where status = 'canceled') as ended,
+        (select count(*) from credit_packs) as packs from customers",
+    scenarios: &[
+        ("billing", "basic|100|first@example.com|0|1"),
+        ("resubscribe", "pro|0|first@example.com|1|0"),
+        ("subscription", "free|0|first@example.com|1|0"),
+        ("invoice", "basic|0|first@example.com|0|0"),
+        ("checkout", "free|100|first@example.com|0|1"),
+        ("customer", "free|0|second@example.com|0|0"),
+        ("payment", "free|0|first@example.com|0|0"),
+    ],
+};
 
+const MIDTRANS: Provider = Provider {
+    name: "midtrans",
+    schema: include_str!("../../../src/cli/init/app/sql/shop.sql"),
+    reset: "delete from payments; delete from orders; delete from products;
+        insert into products (id, stock) values ('book', 10);
+        insert into orders (id, product_id, quantity, total, currency, status) values
+        ('order-1', 'book', 1, 50000, 'IDR', 'pending'), ('order-example-1', 'book', 3, 150000, 'IDR', 'pending')",
+    check: "select stock, (select max(id) from orders where status = 'paid') as paid,
+        (select count(*) from payments) as recorded from products",
+    scenarios: &[
+        ("two-payments", "9|order-1|2"),
+        ("two-attempts", "9|order-1|1"),
+        ("refund", "9|order-1|1"),
+        ("payment", "7|order-example-1|1"),
+    ],
+};
+
+const XENDIT: Provider = Provider {
+    name: "xendit",
+    scenarios: &[
+        ("payment", "7|order-example-1|1"),
+        ("invoice", "7|order-example-1|1"),
+        ("two-payments", "9|order-1|2"),
+        ("two-attempts", "9|order-1|1"),
+        ("refund", "9|order-1|1"),
+    ],
+    ..MIDTRANS
+};
+
+#[derive(Clone, Copy, PartialEq)]
+enum Framework {
+    Django,
+    Fastapi,
+    Express,
+    Nextjs,
+    Laravel,
+    Php,
+}
+
+impl Framework {
+    /// Returns its name, its language, and the shell command that starts it at `$PORT`.
+    fn facts(self) -> (&'static str, Language, &'static str) {
+        match self {
+            Self::Django => (
+                "django",
+                Language::Python,
+                "python manage.py runserver --noreload $PORT",
+            ),
+            Self::Fastapi => (
+                "fastapi",
+                Language::Python,
+                "python -m uvicorn main:app --port $PORT",
+            ),
+            Self::Express => ("express", Language::Node, "node server.mjs"),
+            Self::Nextjs => (
+                "nextjs",
+                Language::Node,
+                "node_modules/.bin/next start --hostname 127.0.0.1 --port $PORT",
+            ),
+            Self::Laravel => ("laravel", Language::Php, "php -S 127.0.0.1:$PORT artisan"),
+            Self::Php => ("php", Language::Php, "php -S 127.0.0.1:$PORT"),
+        }
+    }
+
+    /// Creates the tables that the steps cannot create here. Returns the database's URL as the framework spells it.
+    fn prepare(self, database: &TestStore, schema: &str) -> String {
+        match self {
+            Self::Fastapi => return database.url.replace("postgres:", "postgresql+psycopg:"),
+            Self::Nextjs => {
+                let mut library = Command::new(installed("node_modules/.bin/sekali-app"));
+                database.run(&(run(library.args(["schema", "postgresql"])) + "\n" + schema));
+            }
+            Self::Php if !schema.is_empty() => database.run(schema),
+            Self::Laravel => ["php-laravel-framework", "phpunit"]
+                .into_iter()
+                .for_each(require),
+            Self::Django | Self::Express | Self::Php => {}
+        }
+        database.url.clone()
+    }
+}
+
+/// A generated application, and Sekali in front of it.
+struct Setup {
+    sekali: Server,
+    _application: Group,
+    framework: Framework,
+    database: TestStore,
+    project: Start,
+}
+
+impl Setup {
+    fn start(framework: Framework, preset: &str, schema: &str) -> Self {
+        let (name, language, serve) = framework.facts();
+        let project = Start::new("");
+        let folder = project.folder.path();
+        if framework != Framework::Php {
+            run(Command::new("cp")
+                .arg("-r")
+                .arg(format!("{PROJECTS}/{name}/."))
+                .arg(folder));
+        }
+        let printed = project.succeeds(&["init", "new.toml", "--preset", preset, "--app", name]);
+        let (_, steps) = printed.split_once("export SEKALI_APP_SECRET=").unwrap();
+        let (secret, steps) = steps.split_once(' ').unwrap();
+
+        language.install(folder);
+        let database = TestStore::on(Kind::Postgres);
+        let url = framework.prepare(&database, schema);
         let port = free_port().to_string();
-        let command = |arguments: &str| -> Command {
-            let mut command = self.language.interpreter(&folder, database_url);
-            command.args(arguments.replace("PORT", &port).split(' '));
-            command
+        let shell = |script: &str| {
+            let python = installed("python/bin");
+            let mut shell = Command::new("bash");
+            shell
+                .args([
+                    "-ec",
+                    &format!("PATH='{}':$PATH\n{script}", python.display()),
+                ])
+                .current_dir(folder)
+                .env("PYTHONPATH", format!("{ROOT}/libraries/python"))
+                .env("DATABASE_URL", &url)
+                .env("DATABASE_DSN", pdo_dsn(&database.url))
                 .env("SEKALI_APP_SECRET", secret)
                 .env("PORT", &port)
+                .env("PYTHONUNBUFFERED", "1")
+                .env("PHP_CLI_SERVER_WORKERS", "4")
                 .envs(OFFLINE);
-            command
+            shell
         };
-        for arguments in self.setup {
-            run(&mut command(arguments));
+        run(&mut shell(&commands_of(steps)));
+        if framework == Framework::Nextjs {
+            run(&mut shell("node_modules/.bin/next build"));
         }
         let log = File::create(folder.join("log")).unwrap();
-        let mut app = Group::start(
-            command(self.serve)
-                .stdout(log.try_clone().unwrap())
-                .stderr(log),
-        );
+        let mut application =
+            Group::start(shell(serve).stdout(log.try_clone().unwrap()).stderr(log));
         let address = format!("127.0.0.1:{port}");
         within(PATIENCE * 3, "the application listens", || {
-            assert!(
-                app.process().try_wait().unwrap().is_none(),
-                "{}",
-                start.read("log")
-            );
+            let has_ended = application.process().try_wait().unwrap().is_some();
+            assert!(!has_ended, "{}", project.read("log"));
             Connection::try_open(&address).is_ok()
         });
 
@@ -82,170 +224,178 @@ impl Starter {
                 &format!(" url = \"http://{address}"),
             )
         };
-        let config = [3000, 8000].into_iter().fold(start.read("new.toml"), moved);
-        let sekali = Start::new(&config)
+        let config = [3000, 8000]
+            .into_iter()
+            .fold(project.read("new.toml"), moved);
+        let variable = format!("{}_WEBHOOK_SECRET", preset.to_uppercase());
+        let sekali = with_cache(Start::new(&config))
             .env("SEKALI_APP_SECRET", secret)
-            .env("STRIPE_WEBHOOK_SECRET", "whsec_fake_for_tests")
+            .env(&variable, PROVIDER_SECRET)
             .serve();
         sekali.start.succeeds(&["check", "--strict"]);
-        Start::new(&config)
-            .env("SEKALI_APP_SECRET", secret)
-            .succeeds(&["destinations", "test", "app"]);
-        for scenario in ["checkout", "subscription"] {
-            sekali.start.succeeds(&[
-                "send",
-                "--preset",
-                "stripe",
-                "--secret",
-                "env:STRIPE_WEBHOOK_SECRET",
-                "--scenario",
-                scenario,
-                "--url",
-                &sekali.url("/hooks/stripe"),
-            ]);
+        sekali.start.succeeds(&["destinations", "test", "app"]);
+        Self {
+            sekali,
+            _application: application,
+            framework,
+            database,
+            project,
         }
-        let said = || {
-            sekali.column("select error_message from webhook_outbox where error_message is not null order by inbox_seq", &[])
-        };
-        within(PATIENCE, "each message has an answer", || said().len() == 9);
-        let said = said();
-        let count = |text: &str| said.iter().filter(|said| said.starts_with(text)).count();
-        assert_eq!(
-            (
-                count("no handler matched"),
-                count("ran ") + count("skipped as late")
-            ),
-            (4, 5),
-            "{said:#?}"
-        );
-        assert_eq!(
-            said[2].split(", ").count(),
-            2,
-            "`each` and `after` ran: {said:#?}"
-        );
+    }
+
+    /// Storms the application with a scenario, which must pass and leave `row`.
+    fn storm(&self, provider: &Provider, (scenario, row): (&str, &str), options: &[&str]) {
+        let (reset, check) = (self.spelled(provider.reset), self.spelled(provider.check));
+        let url = self.sekali.url(&format!("/hooks/{}", provider.name));
+        let database = &self.database.url;
+        let name = database
+            .rsplit('/')
+            .next()
+            .unwrap()
+            .split('?')
+            .next()
+            .unwrap();
+        let mut arguments = vec!["storm", &url, "--source", provider.name];
+        arguments.extend(["--scenario", scenario, "--database", database]);
+        arguments.extend(["--destroy", name, "--reset", &reset, "--check", &check]);
+        arguments.extend(options);
+        let ended = Ended::of(&self.sekali.start, &arguments);
+        ended.expect(0, &["ok    calm", "ok    handlers"]);
+        // Every other case has ended like the calm one.
+        let (_, left) = ended.text.split_once("the events leave ").unwrap();
+        let fields = left.lines().next().unwrap().split(", ");
+        let values = fields.map(|field| field.split_once(" = ").unwrap().1.trim_matches('"'));
+        assert_eq!(Vec::from_iter(values).join("|"), row, "{}", ended.text);
+        println!("{scenario}: {}", ended.text);
+    }
+
+    fn spelled(&self, sql: &str) -> String {
+        let tables = DJANGO_TABLES
+            .iter()
+            .filter(|_| self.framework == Framework::Django);
+        tables.fold(sql.to_owned(), |sql, (usual, own)| sql.replace(usual, own))
     }
 }
 
-/// Keeps Next.js and Prisma from downloading or reporting anything. Generating a client needs no engine.
-const OFFLINE: [(&str, &str); 3] = [
-    ("NEXT_TELEMETRY_DISABLED", "1"),
-    ("CHECKPOINT_DISABLE", "1"),
-    ("PRISMA_SCHEMA_ENGINE_BINARY", "/bin/true"),
-];
-
-#[test]
-fn django() {
-    const SETTINGS: &str = "SECRET_KEY = 'fake'\nALLOWED_HOSTS = ['*']\nROOT_URLCONF = 'urls'\nINSTALLED_APPS = ['sekali_app.django']\n\
-        DATABASES = {'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': 'app.db'}}";
-    const URLS: &str = "from django.urls import path\nfrom webhooks import webhooks\nurlpatterns = [path('sekali', webhooks.view)]";
-    Starter {
-        framework: "django",
-        language: Language::Python,
-        file: "webhooks.py",
-        others: &[("settings.py", SETTINGS), ("urls.py", URLS)],
-        setup: &["-m django migrate --settings settings"],
-        serve: "-m django runserver --settings settings --noreload PORT",
+impl Drop for Setup {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.project.read("log");
+            let end = &log[log.floor_char_boundary(log.len().saturating_sub(4000))..];
+            println!("the application logged:\n{end}");
+        }
     }
-    .works("");
 }
 
-#[test]
-fn fastapi() {
-    const MAIN: &str = "from fastapi import FastAPI\nfrom webhooks import webhooks\napp = FastAPI()\n\
-        app.add_route('/sekali', webhooks.asgi, methods=['POST'])";
-    Starter {
-        framework: "fastapi",
-        language: Language::Python,
-        file: "webhooks.py",
-        others: &[("main.py", MAIN)],
-        setup: &["-m sekali_app migrate webhooks:webhooks"],
-        serve: "-m uvicorn main:app --port PORT",
-    }
-    .works("sqlite:///app.db");
+/// Returns the commands among the steps that follow the secret, up to the application's start. Nothing is installed.
+fn commands_of(steps: &str) -> String {
+    let (steps, _) = steps.split_once("# start your application").unwrap();
+    let commands = steps
+        .lines()
+        .filter(|line| !line.contains(" install ") && !line.contains("composer "))
+        // `bash -e` would ignore a failure before `&&`.
+        .map(|line| line.replace(" && ", "; ") + "\n")
+        .collect();
+    TOOLS
+        .iter()
+        .fold(commands, |commands: String, (usual, here)| {
+            commands.replace(usual, here)
+        })
 }
 
-#[test]
-fn express() {
-    const SERVER: &str = "import express from 'express'; import { webhooks } from './webhooks.mjs';\
-        express().use(express.json()).post('/sekali', webhooks.express).listen(process.env.PORT, '127.0.0.1');";
-    Starter {
-        framework: "express",
-        language: Language::Node,
-        file: "webhooks.mjs",
-        others: &[("server.mjs", SERVER)],
-        setup: &["node_modules/.bin/sekali-app migrate webhooks.mjs"],
-        serve: "server.mjs",
+fn passes_a_short_storm(framework: Framework, provider: &Provider) {
+    let setup = Setup::start(framework, provider.name, provider.schema);
+    let cases = "--within 2s --only duplicates-2 --only burst-1";
+    setup.storm(
+        provider,
+        provider.scenarios[0],
+        &Vec::from_iter(cases.split(' ')),
+    );
+    if provider.name == "stripe" {
+        eventually("the receipt is sent", || {
+            setup
+                .project
+                .read("log")
+                .contains("You bought 100 credits.")
+        });
     }
-    .works(&TestStore::on(Kind::Postgres).url);
 }
 
-#[test]
-fn nextjs() {
-    const SCHEMA: &str = "generator client {\n  provider = \"prisma-client\"\n  output = \"../generated\"\n}\n\
-        datasource db {\n  provider = \"postgresql\"\n}\n";
-    const CLIENT: &str = "import { PrismaPg } from '@prisma/adapter-pg'; import { PrismaClient } from '../generated/client';\
-        export const prisma = new PrismaClient({ adapter: new PrismaPg({ connectionString: process.env.DATABASE_URL }) });";
-    const TYPESCRIPT: &str = r#"{ "compilerOptions": { "strict": true, "target": "es2022", "moduleResolution": "bundler", "paths": { "@/*": ["./*"] } } }"#;
-    const MODELS: &str = "const models = require('child_process').execSync('node_modules/.bin/sekali-app schema postgresql --prisma');\
-        require('fs').appendFileSync('prisma/schema.prisma', models);";
-    let database = TestStore::on(Kind::Postgres);
-    // Prisma's own migrations download an engine.
-    database.run(&run(Command::new(crate::support::installed(
-        "node_modules/.bin/sekali-app",
-    ))
-    .args(["schema", "postgresql"])));
-    Starter {
-        framework: "nextjs",
-        language: Language::Node,
-        file: "app/api/sekali/route.ts",
-        others: &[
-            ("prisma/schema.prisma", SCHEMA),
-            ("lib/prisma.ts", CLIENT),
-            ("tsconfig.json", TYPESCRIPT),
-            ("models.cjs", MODELS),
-            ("package.json", "{}"),
-            // `node_modules` is a link that leaves the folder.
-            (
-                "next.config.mjs",
-                "export default { turbopack: { root: '/' } };",
-            ),
-        ],
-        setup: &[
-            "models.cjs",
-            "node_modules/.bin/prisma generate",
-            "node_modules/.bin/next build",
-        ],
-        serve: "node_modules/.bin/next start --hostname 127.0.0.1 --port PORT",
+fn passes_every_storm(framework: Framework, provider: &Provider) {
+    let setup = Setup::start(framework, provider.name, provider.schema);
+    let refusal = setup
+        .sekali
+        .start
+        .fails(&["send", "--source", provider.name, "--scenario", "?"]);
+    let (_, offered) = refusal.trim_end().rsplit_once(": ").unwrap();
+    assert_eq!(
+        offered.split(", ").count(),
+        provider.scenarios.len(),
+        "{refusal}"
+    );
+    for scenario in provider.scenarios {
+        setup.storm(provider, *scenario, &[]);
     }
-    .works(&database.url);
 }
 
-#[test]
-fn laravel() {
-    require("php-laravel-framework");
-    Starter {
-        framework: "laravel",
-        language: Language::Php,
-        file: "routes/sekali.php",
-        others: &[(
-            "artisan",
-            include_str!("../../../../../libraries/conformance/laravel.php"),
-        )],
-        setup: &["artisan migrate", "artisan sekali:prune"],
-        serve: "-S 127.0.0.1:PORT artisan",
-    }
-    .works(&TestStore::on(Kind::Postgres).url);
+fn skeleton_runs(framework: Framework) {
+    let setup = Setup::start(framework, "paddle", "");
+    let (sekali, url) = (&setup.sekali, setup.sekali.url("/hooks/paddle"));
+    sekali.start.succeeds(&[
+        "send",
+        "--preset=paddle",
+        "--secret=env:PADDLE_WEBHOOK_SECRET",
+        "--scenario=subscription",
+        "--url",
+        &url,
+    ]);
+    let answers = "select error_message from webhook_outbox where processing_status = 'processed'";
+    eventually("an event is handled", || {
+        !sekali.column(answers, &[]).is_empty()
+    });
+    let answer = &sekali.column(answers, &[])[0];
+    assert_has(answer, "ran ");
+    assert_eq!(
+        answer.split(", ").count(),
+        2,
+        "`each` and `after` ran: {answer}"
+    );
 }
 
-#[test]
-fn php() {
-    Starter {
-        framework: "php",
-        language: Language::Php,
-        file: "sekali.php",
-        others: &[],
-        setup: &["vendor/bin/sekali-app migrate sekali.php"],
-        serve: "-S 127.0.0.1:PORT",
-    }
-    .works("sqlite:app.db");
+macro_rules! for_each_framework {
+    ($($module:ident: $framework:ident),+) => {$(
+        mod $module {
+            use super::*;
+
+            #[test]
+            fn billing() {
+                passes_a_short_storm(Framework::$framework, &STRIPE);
+            }
+
+            #[test]
+            fn shop_on_midtrans() {
+                passes_a_short_storm(Framework::$framework, &MIDTRANS);
+            }
+
+            #[test]
+            fn shop_on_xendit() {
+                passes_a_short_storm(Framework::$framework, &XENDIT);
+            }
+
+            #[test]
+            fn skeleton() {
+                skeleton_runs(Framework::$framework);
+            }
+
+            #[test]
+            #[ignore = "./soak storms runs it"]
+            fn all_applications_pass_a_whole_storm() {
+                for provider in [STRIPE, MIDTRANS, XENDIT] {
+                    passes_every_storm(Framework::$framework, &provider);
+                }
+            }
+        }
+    )+};
 }
+
+for_each_framework!(django: Django, fastapi: Fastapi, express: Express, nextjs: Nextjs, laravel: Laravel, php: Php);

@@ -1,4 +1,4 @@
-//! `init --app` for a second provider, and for a container.
+//! `init --app` in a project that has files, for a second provider, and for a container.
 
 use super::SECRET;
 use crate::support::{ORDERS, Start, assert_has};
@@ -118,4 +118,72 @@ fn a_container_does_not_call_itself() {
         &start.succeeds(&["init", "--docker"]),
         "leads to the container itself",
     );
+}
+
+fn exists(start: &Start, path: &str) -> bool {
+    start.folder.path().join(path).exists()
+}
+
+fn with_folder(start: Start, path: &str) -> Start {
+    std::fs::create_dir_all(start.folder.path().join(path)).unwrap();
+    start
+}
+
+#[test]
+fn a_file_of_the_user_stays_and_its_text_is_printed() {
+    let start = with_folder(folder(), "billing")
+        .file("billing/__init__.py", "# ours")
+        .file("billing/models.py", "# ours");
+    let printed = start.succeeds(&["init", "new.toml", "--preset=stripe", "--app=django"]);
+    assert_eq!(start.read("billing/models.py"), "# ours");
+    assert_has(&printed, "==> billing/models.py <==\nfrom django.db");
+    assert_has(
+        &printed,
+        "billing/models.py already exists and was not changed",
+    );
+    assert_has(&printed, "webhooks.py was written");
+    assert!(!printed.contains("__init__"), "{printed}");
+}
+
+#[test]
+fn nothing_is_written_without_a_new_config_file() {
+    let start = folder();
+    let printed = start.succeeds(&["init", "-", "--preset=xendit", "--app=express"]);
+    assert_has(&printed, "==> shop.sql <==");
+    start.fails(&["init", "--preset=xendit", "--app=express"]);
+    assert!(!exists(&start, "shop.sql"));
+}
+
+#[test]
+fn new_files_hide_nothing_of_the_project() {
+    let start = with_folder(folder(), "site/src/app");
+    start.succeeds(&["init", "site/new.toml", "--preset=stripe", "--app=nextjs"]);
+    for path in [
+        "src/app/api/sekali/route.ts",
+        "src/lib/webhooks.ts",
+        "prisma/billing.prisma",
+    ] {
+        assert!(exists(&start, &format!("site/{path}")), "{path}");
+    }
+    assert!(!exists(&start, "site/app"));
+
+    let start = start.file("shop.py", "");
+    let printed = start.succeeds(&["init", "new.toml", "--preset=xendit", "--app=fastapi"]);
+    assert_has(&printed, "would hide shop.py");
+    assert!(!exists(&start, "shop"));
+}
+
+#[test]
+fn a_second_gateway_shares_the_shop_and_has_the_id_of_its_source() {
+    let start = folder();
+    start.succeeds(&["init", "new.toml", "--preset=midtrans", "--app=php"]);
+    let handlers = start.read("sekali.php");
+    let source = "[[source]]\nid = 'second'\npreset = 'xendit'\nsecrets = ['env:ORDERS_SECRET']\n";
+    let config = start.read("new.toml") + source;
+    let start = start.file("new.toml", config);
+    let printed = start.succeeds(&["init", "new.toml", "--add", "--source=second", "--app=php"]);
+    assert_has(&printed, "$webhooks->each('second', ['PAID', 'SETTLED']");
+    assert_eq!(printed.matches("==> ").count(), 1, "{printed}");
+    assert_eq!(start.read("sekali.php"), handlers);
+    assert_has(&start.read("tests/xendit.php"), "$webhooks, 'second'");
 }

@@ -1,0 +1,22 @@
+import os
+from decimal import Decimal
+
+from sekali_app import Event
+from sekali_app.django import Handlers
+
+from shop.orders import pay_order
+
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+
+
+# Midtrans signs the status code, but not the status. Ask its status API before you ship the goods.
+def is_accepted(event: Event) -> bool:
+    return bool(event.payload["status_code"] == "200" and event.payload.get("fraud_status", "accept") == "accept")
+
+
+# A card is captured and later settled. Other methods are only settled. BI-SNAP has other fields.
+# A failed or expired attempt has no handler. Refunds, chargebacks and cancelled payments are left to you.
+@webhooks.each("midtrans", "capture", "settlement", when=is_accepted, lock=lambda event: event.payload["order_id"])
+def pay_transaction(event: Event) -> None:
+    paid = event.payload
+    pay_order(paid["order_id"], paid["transaction_id"], Decimal(paid["gross_amount"]), paid.get("currency", "IDR"))

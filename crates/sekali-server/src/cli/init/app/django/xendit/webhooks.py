@@ -1,0 +1,26 @@
+import os
+from decimal import Decimal
+
+from sekali_app import Event
+from sekali_app.django import Handlers
+
+from shop.orders import pay_order
+
+webhooks = Handlers(secret=os.environ["SEKALI_APP_SECRET"], strict=True)
+
+
+# A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.
+@webhooks.each("xendit", "PAID", "SETTLED", lock=lambda event: event.payload["external_id"])
+def pay_invoice(event: Event) -> None:
+    invoice = event.payload
+    pay_order(invoice["external_id"], invoice["id"], Decimal(invoice["paid_amount"]), invoice["currency"])
+
+
+def has_succeeded(event: Event) -> bool:
+    return bool(event.payload["data"]["status"] == "SUCCEEDED")
+
+
+@webhooks.each("xendit", "payment.capture", when=has_succeeded, lock=lambda e: e.payload["data"]["reference_id"])
+def pay_request(event: Event) -> None:
+    payment = event.payload["data"]
+    pay_order(payment["reference_id"], payment["payment_id"], Decimal(payment["request_amount"]), payment["currency"])

@@ -1,0 +1,21 @@
+import { Handlers } from "sekali-app";
+import { withPg } from "sekali-app/pg"; // or withMysql2, withPrisma, withDrizzle
+import { pool } from "./pool.mjs";
+
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
+
+// Runs once for every event. Queries of `pool` are in its transaction. Add in SQL, since events run at the same time.
+// If a row that you need is not there yet, throw new Wait("why"), from "sekali-app".
+webhooks.each("SOURCE", "*", async function count(event) {
+  console.log("each", event.id, event.payload);
+});
+
+// Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+webhooks.latest("SOURCE", "a-type-of-your-choice.*", async function keepState(event) {
+  console.log("latest", event.id, event.entity);
+});
+
+// Runs after the commit, at least once. Send emails and queue jobs here.
+webhooks.after("SOURCE", "*", async function notify(event) {
+  console.log("after", event.id, event.key);
+});

@@ -1,0 +1,47 @@
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { Reject, Wait } from "sekali-app";
+import { deliver } from "sekali-app/testing";
+import { pool } from "./pool.mjs";
+import { webhooks } from "./webhooks.mjs";
+
+// The tests run in one transaction, which is rolled back.
+const transaction = await pool.connect();
+await transaction.query("begin");
+after(async () => {
+  await transaction.query("rollback");
+  transaction.release();
+  await pool.end();
+});
+await transaction.query("insert into customers (id, email) values ('cus_1', 'buyer@example.com')");
+const readCustomer = async () => (await transaction.query("select plan, credits from customers where id = 'cus_1'")).rows[0];
+
+/** Delivers a subscription's new state, and returns the customer's plan. @type {(...texts: string[]) => Promise<string>} */
+const subscribe = async (id, price, status, customer = "cus_1") => {
+  const object = { id, customer, status, items: { data: [{ price: { id: price } }] } };
+  await deliver(webhooks, "stripe", "customer.subscription.updated", { data: { object } }, { entity: id, transaction });
+  return (await readCustomer()).plan;
+};
+
+/** Delivers a Checkout Session, and returns the credits and the tasks that ran. @type {(...texts: string[]) => Promise<unknown[]>} */
+const checkOut = async (type, id, status, mode = "payment") => {
+  const object = { id, customer: "cus_1", mode, payment_status: status };
+  const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
+  return [(await readCustomer()).credits, tasks];
+};
+
+test("the best subscription in force decides the plan", async () => {
+  assert.equal(await subscribe("sub_old", "price_Pro", "active"), "pro");
+  assert.equal(await subscribe("sub_new", "price_Basic", "active"), "pro");
+  assert.equal(await subscribe("sub_old", "price_Pro", "canceled"), "basic");
+  assert.equal(await subscribe("sub_new", "price_Basic", "unpaid"), "free");
+  await assert.rejects(subscribe("sub_other", "price_Unknown", "active"), Reject);
+  await assert.rejects(subscribe("sub_other", "price_Pro", "active", "cus_unknown"), Wait);
+});
+
+test("only a paid pack counts, and only once", async () => {
+  assert.deepEqual(await checkOut("completed", "cs_1", "paid", "subscription"), [0, []]);
+  assert.deepEqual(await checkOut("completed", "cs_2", "unpaid"), [0, []]);
+  assert.deepEqual(await checkOut("async_payment_succeeded", "cs_2", "paid"), [100, ["sendReceipt"]]);
+  assert.deepEqual(await checkOut("completed", "cs_2", "paid"), [100, []]);
+});

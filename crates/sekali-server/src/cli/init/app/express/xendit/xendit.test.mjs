@@ -1,0 +1,35 @@
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { Reject, Wait } from "sekali-app";
+import { deliver } from "sekali-app/testing";
+import { pool } from "./pool.mjs";
+import { webhooks } from "./webhooks.mjs";
+
+// The tests run in one transaction, which is rolled back.
+const transaction = await pool.connect();
+await transaction.query("begin");
+after(async () => {
+  await transaction.query("rollback");
+  transaction.release();
+  await pool.end();
+});
+await transaction.query("insert into products values ('book', 10)");
+await transaction.query("insert into orders values ('order-1', 'book', 2, 50000, 'IDR', 'pending')");
+
+/** Delivers an invoice, and returns the order's status and the stock. @param {string} status */
+async function notify(status, changes = {}) {
+  const payload = { id: "invoice-1", external_id: "order-1", paid_amount: 50000, currency: "IDR", ...changes };
+  await deliver(webhooks, "xendit", status, payload, { transaction });
+  const { rows } = await transaction.query("select status, stock from orders o join products p on p.id = product_id where o.id = 'order-1'");
+  return [rows[0].status, rows[0].stock];
+}
+
+test("an order is paid once and in full", async () => {
+  await assert.rejects(notify("PAID", { external_id: "order-2" }), Wait);
+  await assert.rejects(notify("PAID", { paid_amount: 49999.99 }), Reject);
+  await assert.rejects(notify("PAID", { currency: "USD" }), Reject);
+  assert.deepEqual(await notify("EXPIRED", { id: "invoice-2" }), ["pending", 10]);
+  assert.deepEqual(await notify("PAID"), ["paid", 8]);
+  assert.deepEqual(await notify("SETTLED"), ["paid", 8]);
+  assert.deepEqual(await notify("EXPIRED", { id: "invoice-3" }), ["paid", 8]);
+});

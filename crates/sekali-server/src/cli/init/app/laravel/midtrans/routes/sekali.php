@@ -1,0 +1,20 @@
+<?php
+
+declare(strict_types=1);
+
+use App\Orders;
+use Sekali\App\Event;
+
+/** @var Sekali\App\Handlers $webhooks The package provides it, and the route POST /sekali. */
+
+// Midtrans signs the status code, but not the status. Ask its status API before you ship the goods.
+$isAccepted = fn (Event $event): bool => data_get($event->payload, 'status_code') === '200'
+    && data_get($event->payload, 'fraud_status', 'accept') === 'accept';
+
+// A card is captured and later settled. Other methods are only settled. BI-SNAP has other fields.
+// A failed or expired attempt has no handler. Refunds, chargebacks and cancelled payments are left to you.
+$webhooks->each('midtrans', ['capture', 'settlement'], function (Event $event): void {
+    /** @var array{order_id: string, transaction_id: string, gross_amount: string, currency?: string} $paid */
+    $paid = $event->payload;
+    Orders::pay($paid['order_id'], $paid['transaction_id'], $paid['gross_amount'], $paid['currency'] ?? 'IDR');
+}, name: 'payTransaction', when: $isAccepted, lock: fn (Event $event): mixed => data_get($event->payload, 'order_id'));

@@ -1,0 +1,23 @@
+<?php
+
+declare(strict_types=1);
+
+use Sekali\App\Event;
+
+/** @var Sekali\App\Handlers $webhooks The package provides it, and the route POST /sekali. */
+
+// Runs once for every event, in a transaction. Add with increment(), since events run at the same time.
+// If a row that you need is not there yet, throw new Sekali\App\Wait('why').
+$webhooks->each('SOURCE', '*', function (Event $event): void {
+    logger("each $event->id $event->body");
+});
+
+// Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+$webhooks->latest('SOURCE', 'a-type-of-your-choice.*', function (Event $event): void {
+    logger("latest $event->id $event->entity");
+});
+
+// Runs after the commit, at least once. Send emails and queue jobs here.
+$webhooks->after('SOURCE', '*', function (Event $event): void {
+    logger("after $event->id $event->key");
+});

@@ -1,0 +1,78 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Tests\Feature;
+
+use App\Models\Customer;
+use Illuminate\Foundation\Testing\DatabaseTransactions;
+use Sekali\App\Handlers;
+use Sekali\App\Reject;
+use Sekali\App\Testing;
+use Sekali\App\Wait;
+use Tests\TestCase;
+
+final class StripeTest extends TestCase
+{
+    use DatabaseTransactions;
+
+    protected function setUp(): void
+    {
+        parent::setUp();
+        $this->artisan('migrate');
+        Customer::query()->create(['id' => 'cus_1', 'email' => 'buyer@example.com']);
+    }
+
+    public function testTheBestSubscriptionInForceDecidesThePlan(): void
+    {
+        self::assertSame('pro', $this->subscribe('sub_old', 'price_Pro', 'active'));
+        self::assertSame('pro', $this->subscribe('sub_new', 'price_Basic', 'active'));
+        self::assertSame('basic', $this->subscribe('sub_old', 'price_Pro', 'canceled'));
+        self::assertSame('free', $this->subscribe('sub_new', 'price_Basic', 'unpaid'));
+    }
+
+    public function testOnlyAPaidPackCountsAndOnlyOnce(): void
+    {
+        self::assertSame([0, []], $this->checkOut('completed', 'cs_1', 'paid', 'subscription'));
+        self::assertSame([0, []], $this->checkOut('completed', 'cs_2', 'unpaid'));
+        self::assertSame([100, ['sendReceipt']], $this->checkOut('async_payment_succeeded', 'cs_2', 'paid'));
+        self::assertSame([100, []], $this->checkOut('completed', 'cs_2', 'paid'));
+    }
+
+    public function testAnUnknownPriceIsRejected(): void
+    {
+        $this->expectException(Reject::class);
+        $this->subscribe('sub_other', 'price_Unknown', 'active');
+    }
+
+    public function testAnUnknownCustomerWaits(): void
+    {
+        $this->expectException(Wait::class);
+        $this->subscribe('sub_other', 'price_Pro', 'active', 'cus_unknown');
+    }
+
+    /** Delivers a subscription's new state, and returns the customer's plan. */
+    private function subscribe(string $id, string $price, string $status, string $customer = 'cus_1'): mixed
+    {
+        $items = ['data' => [['price' => ['id' => $price]]]];
+        $object = ['id' => $id, 'customer' => $customer, 'status' => $status, 'items' => $items];
+        $payload = ['data' => ['object' => $object]];
+        Testing::deliver($this->webhooks(), 'stripe', 'customer.subscription.updated', $payload, ['entity' => $id]);
+        return Customer::query()->whereKey('cus_1')->value('plan');
+    }
+
+    /** @return list<mixed> the customer's credits, and the tasks that ran */
+    private function checkOut(string $type, string $id, string $status, string $mode = 'payment'): array
+    {
+        $object = ['id' => $id, 'customer' => 'cus_1', 'mode' => $mode, 'payment_status' => $status];
+        $payload = ['data' => ['object' => $object]];
+        $outcome = Testing::deliver($this->webhooks(), 'stripe', "checkout.session.$type", $payload);
+        return [Customer::query()->whereKey('cus_1')->value('credits'), $outcome->tasks];
+    }
+
+    private function webhooks(): Handlers
+    {
+        /** @var Handlers */
+        return app(Handlers::class);
+    }
+}

@@ -1,0 +1,16 @@
+import { Reject, Wait } from "sekali-app";
+import { prisma } from "./prisma";
+
+/** Records a payment. Only an order's first one moves the stock. Call it under the order's lock. */
+export async function payOrder(orderId: string, paymentId: string, amount: string | number, currency: string) {
+  const order = await prisma.order.findUnique({ where: { id: orderId } });
+  if (!order) throw new Wait(`the order ${orderId} is not there yet`);
+  if (!order.total.equals(amount) || order.currency !== currency) {
+    throw new Reject(`${amount} ${currency} was paid, but ${orderId} costs ${order.total} ${order.currency}`);
+  }
+  await prisma.payment.upsert({ where: { id: paymentId }, create: { id: paymentId, orderId }, update: {} });
+  const paid = await prisma.order.updateMany({ where: { id: orderId, status: "pending" }, data: { status: "paid" } });
+  if (paid.count === 0) return;
+  // Subtract in SQL: other orders of this product run at the same time.
+  await prisma.product.update({ where: { id: order.productId }, data: { stock: { decrement: order.quantity } } });
+}

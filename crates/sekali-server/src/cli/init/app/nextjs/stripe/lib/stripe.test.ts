@@ -1,0 +1,43 @@
+import { Reject, Wait } from "sekali-app";
+import { deliver } from "sekali-app/testing";
+import { expect, test } from "vitest";
+import { prisma } from "./prisma";
+import { webhooks } from "./webhooks";
+
+const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
+
+test("the best subscription in force decides the plan", async () => {
+  const work = prisma.$transaction(async (transaction) => {
+    await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
+    const subscribe = async (id: string, price: string, status: string, customer = "cus_1") => {
+      const object = { id, customer, status, items: { data: [{ price: { id: price } }] } };
+      await deliver(webhooks, "stripe", "customer.subscription.updated", { data: { object } }, { entity: id, transaction });
+      return (await transaction.customer.findUniqueOrThrow({ where: { id: "cus_1" } })).plan;
+    };
+    expect(await subscribe("sub_old", "price_Pro", "active")).toBe("pro");
+    expect(await subscribe("sub_new", "price_Basic", "active")).toBe("pro");
+    expect(await subscribe("sub_old", "price_Pro", "canceled")).toBe("basic");
+    expect(await subscribe("sub_new", "price_Basic", "unpaid")).toBe("free");
+    await expect(subscribe("sub_other", "price_Unknown", "active")).rejects.toThrow(Reject);
+    await expect(subscribe("sub_other", "price_Pro", "active", "cus_unknown")).rejects.toThrow(Wait);
+    throw ROLL_BACK;
+  });
+  await expect(work).rejects.toBe(ROLL_BACK);
+});
+
+test("only a paid pack counts, and only once", async () => {
+  const work = prisma.$transaction(async (transaction) => {
+    await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
+    const checkOut = async (type: string, id: string, status: string, mode = "payment") => {
+      const object = { id, customer: "cus_1", mode, payment_status: status };
+      const { tasks } = await deliver(webhooks, "stripe", `checkout.session.${type}`, { data: { object } }, { transaction });
+      return [(await transaction.customer.findUniqueOrThrow({ where: { id: "cus_1" } })).credits, tasks];
+    };
+    expect(await checkOut("completed", "cs_1", "paid", "subscription")).toEqual([0, []]);
+    expect(await checkOut("completed", "cs_2", "unpaid")).toEqual([0, []]);
+    expect(await checkOut("async_payment_succeeded", "cs_2", "paid")).toEqual([100, ["sendReceipt"]]);
+    expect(await checkOut("completed", "cs_2", "paid")).toEqual([100, []]);
+    throw ROLL_BACK;
+  });
+  await expect(work).rejects.toBe(ROLL_BACK);
+});

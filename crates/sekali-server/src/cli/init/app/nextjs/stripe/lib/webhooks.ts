@@ -1,0 +1,61 @@
+import { type Event, Handlers, Reject, Wait } from "sekali-app";
+import { withPrisma } from "sekali-app/prisma";
+import { prisma } from "./prisma";
+
+// With `strict`, a handler's queries through `prisma` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+
+const PLANS = { price_Pro: "pro", price_Basic: "basic" }; // your prices, the best plan first
+const IN_FORCE = ["trialing", "active", "past_due"]; // past_due: Stripe still retries the payment
+const PACK = 100; // the credits for a one-time payment. Refunds are left to you
+const CHECKOUT = ["checkout.session.completed", "checkout.session.async_payment_succeeded"];
+
+const customerId = (event: Event): string | null => event.payload.data.object.customer;
+
+async function findCustomer(event: Event) {
+  const id = customerId(event);
+  if (!id) throw new Reject("nobody gets this purchase; create Checkout Sessions with a customer");
+  const customer = await prisma.customer.findUnique({ where: { id } });
+  if (!customer) throw new Wait(`${id} is not linked to a user yet`);
+  return customer;
+}
+
+// An old subscription may end after a new one began, so the plan is derived from all of them.
+webhooks.latest("stripe", "customer.subscription.*", { name: "keepPlan", group: "subscription", lock: customerId }, async (event) => {
+  const { id, status, items } = event.payload.data.object;
+  const customer = await findCustomer(event);
+  const prices: string[] = items.data.map((item: { price: { id: string } }) => item.price.id);
+  const plan = Object.entries(PLANS).find(([price]) => prices.includes(price))?.[1];
+  if (!plan) throw new Reject(`add one of ${prices} to PLANS`);
+  await prisma.subscription.upsert({ where: { id }, create: { id, customerId: customer.id, plan, status }, update: { plan, status } });
+
+  const held = await prisma.subscription.findMany({ where: { customerId: customer.id, status: { in: IN_FORCE } } });
+  const best = Object.values(PLANS).find((plan) => held.some((row) => row.plan === plan)) ?? "free";
+  await prisma.customer.update({ where: { id: customer.id }, data: { plan: best } });
+});
+
+function isPaidPack(event: Event) {
+  const checkout = event.payload.data.object;
+  return checkout.mode === "payment" && checkout.payment_status !== "unpaid";
+}
+
+// Two events can report one purchase, so it is recorded under the session's id.
+webhooks.each("stripe", CHECKOUT, { name: "addCredits", when: isPaidPack, lock: customerId }, async (event) => {
+  const { id } = event.payload.data.object;
+  const customer = await findCustomer(event);
+  if (await prisma.creditPack.findUnique({ where: { id } })) return;
+  await prisma.creditPack.create({ data: { id, customerId: customer.id, credits: PACK } });
+  // Add in SQL: the code that spends credits does not take the lock.
+  await prisma.customer.update({ where: { id: customer.id }, data: { credits: { increment: PACK } } });
+  event.after(sendReceipt, customer.email, PACK);
+});
+
+const sendReceipt = webhooks.task("sendReceipt", (_event, to: string, credits: number) => {
+  console.log(`to ${to}: You bought ${credits} credits.`); // call your mailer, with the event's `key` as its idempotency key
+});
+
+// Customers can change their address in Stripe's portal.
+webhooks.latest("stripe", ["customer.created", "customer.updated"], { name: "keepEmail", group: "customer" }, async (event) => {
+  const { id, email } = event.payload.data.object;
+  await prisma.customer.updateMany({ where: { id }, data: { email: email ?? "" } });
+});

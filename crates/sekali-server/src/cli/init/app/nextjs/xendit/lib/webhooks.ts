@@ -1,0 +1,22 @@
+import { Handlers } from "sekali-app";
+import { withPrisma } from "sekali-app/prisma";
+import { payOrder } from "./orders";
+import { prisma } from "./prisma";
+
+// With `strict`, a handler's queries through `prisma` are in the event's transaction.
+export const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPrisma(prisma), strict: true });
+
+// A failed or expired attempt has no handler, so it changes nothing. Refunds and chargebacks are left to you.
+webhooks.each(
+  "xendit",
+  ["PAID", "SETTLED"],
+  { name: "payInvoice", lock: ({ payload }) => payload.external_id },
+  ({ payload }) => payOrder(payload.external_id, payload.id, payload.paid_amount, payload.currency),
+);
+
+webhooks.each(
+  "xendit",
+  "payment.capture",
+  { name: "payRequest", when: ({ payload }) => payload.data.status === "SUCCEEDED", lock: ({ payload }) => payload.data.reference_id },
+  ({ payload: { data } }) => payOrder(data.reference_id, data.payment_id, data.request_amount, data.currency),
+);

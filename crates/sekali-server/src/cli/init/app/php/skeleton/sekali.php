@@ -1,0 +1,34 @@
+<?php
+
+declare(strict_types=1);
+
+use Sekali\App\Event;
+use Sekali\App\Handlers;
+
+use function App\database;
+
+require_once __DIR__ . '/vendor/autoload.php';
+require_once __DIR__ . '/database.php';
+
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), database(), strict: true);
+
+// Runs once for every event, in a transaction of database(). Add in SQL, since events run at the same time.
+// If a row that you need is not there yet, throw new Sekali\App\Wait('why').
+$webhooks->each('SOURCE', '*', function (Event $event): void {
+    error_log("each $event->id $event->body");
+});
+
+// Skipped if a newer event of the same entity was handled. If several entities write one row, use `lock`.
+$webhooks->latest('SOURCE', 'a-type-of-your-choice.*', function (Event $event): void {
+    error_log("latest $event->id $event->entity");
+});
+
+// Runs after the commit, at least once. Send emails and queue jobs here.
+$webhooks->after('SOURCE', '*', function (Event $event): void {
+    error_log("after $event->id $event->key");
+});
+
+if (PHP_SAPI !== 'cli') {
+    $webhooks->serve();
+}
+return $webhooks;

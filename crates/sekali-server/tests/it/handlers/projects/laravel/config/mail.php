@@ -1,0 +1,9 @@
+<?php
+
+declare(strict_types=1);
+
+return [
+    'default' => 'log',
+    'mailers' => ['log' => ['transport' => 'log']],
+    'from' => ['address' => 'shop@example.com', 'name' => 'Shop'],
+];

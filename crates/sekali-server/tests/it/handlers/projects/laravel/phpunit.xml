@@ -1,0 +1,1 @@
+<phpunit bootstrap="bootstrap/app.php" convertDeprecationsToExceptions="false" cacheResult="false"/>
