@@ -5,7 +5,7 @@ import { Handlers, Wait } from "sekali-app";
 import { withPg } from "sekali-app/pg";
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL }).on("error", console.error);
-const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool) });
+const webhooks = new Handlers({ secret: process.env.SEKALI_APP_SECRET, database: withPg(pool), strict: true });
 
 // The gateway sends no time, so the order's own state decides what an event may do.
 const STEPS = [

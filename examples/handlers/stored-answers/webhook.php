@@ -10,7 +10,7 @@ use Sekali\App\Handlers;
 require_once __DIR__ . '/vendor/autoload.php';
 
 $database = new PDO((string) getenv('DATABASE_DSN'));
-$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database);
+$webhooks = new Handlers(getenv('SEKALI_APP_SECRET'), $database, strict: true);
 
 $webhooks->each('gateway', 'payment.succeeded', function (Event $event, PDO $db): array {
     /** @var array{customer: string, amount: int} $payment */
