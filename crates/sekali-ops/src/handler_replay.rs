@@ -65,6 +65,15 @@ impl Plan {
     pub fn count(&self) -> usize {
         self.due.len()
     }
+
+    /// Returns whether it is known of every event whether it lacks the handler.
+    pub fn is_whole(&self) -> bool {
+        let unknown = [
+            LeftOut::NotMatched,
+            LeftOut::Unsendable(Unsendable::Damaged),
+        ];
+        self.failures.is_empty() && !unknown.iter().any(|why| self.left_out.contains_key(why))
+    }
 }
 
 /// What a replay has done.

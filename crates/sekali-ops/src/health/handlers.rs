@@ -90,7 +90,7 @@ impl Subject<'_> {
                 memory.unknown_sources(|id| sources.iter().any(|known| known == id))
             }),
             "the application has handlers for sources that do not exist",
-            "those handlers never run; give them the id of a source in the config file",
+            "those handlers never run; give them the id of a source in the config file, and check with `sekali doctor`",
         )
     }
 

@@ -218,6 +218,24 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
 }
 
 #[test]
+fn a_damaged_event_is_not_sent_and_fails_the_command() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(&store, Route::Message, SOURCE, "each shop pay paid");
+    shop.receive(&["damaged", "whole"]);
+    store.run("drop trigger webhook_payloads_append_only; update webhook_payloads set headers = 'x' where seq = 1");
+    shop.write("deployed", "each shop pay paid\neach shop bonus paid");
+    assert_eq!(shop.run("destinations pause app").0, 0);
+    shop.replay("bonus --yes", 4, &["app is paused"]);
+    assert_eq!(shop.run("destinations resume app").0, 0);
+    shop.replay(
+        "bonus --yes",
+        1,
+        &["1 left out: their stored data is damaged", "1 ran"],
+    );
+    assert_eq!(shop.runs("bonus"), ["whole"]);
+}
+
+#[test]
 fn a_latest_handler_ends_at_the_last_event_of_a_tie() {
     for (route, is_pruned) in [
         (Route::Message, false),

@@ -60,7 +60,7 @@ impl Replay {
         let plan = plan?;
         print_plan(&plan, handler);
         check_gone(&plan, handler)?;
-        let (count, is_whole) = (plan.count(), plan.failures.is_empty());
+        let (count, is_whole) = (plan.count(), plan.is_whole());
         if count == 0 || self.dry_run {
             return Ok(if is_whole { DONE } else { FAILED });
         }

@@ -22,7 +22,9 @@ def handler(name: str) -> Callable[..., None]:
         if Path(f"wait-{event.id}").exists():
             raise Wait("no customer yet")
         if cursor:
-            cursor.execute("insert into runs values (?, ?, ?)", (name, event.id, event.entity))
+            cursor.execute(
+                "insert into runs values (?, ?, ?)", (name, event.id, event.entity)
+            )
         if name == "points":
             event.after(mail)
 
@@ -44,12 +46,16 @@ def deploy() -> Handlers:
     for line in Path("deployed").read_text().splitlines():
         kind, source, name, event_type, *group = line.split()
         options: dict[str, Any] = {"group": group[0]} if group else {}
-        register = getattr(webhooks, kind)(source, event_type, when=lambda event: event.id != "unwanted", **options)
+        register = getattr(webhooks, kind)(
+            source, event_type, when=lambda event: event.id != "unwanted", **options
+        )
         register(handler(name))
     return webhooks
 
 
-def route(environ: dict[str, Any], start_response: Callable[..., Any]) -> Iterable[bytes]:
+def route(
+    environ: dict[str, Any], start_response: Callable[..., Any]
+) -> Iterable[bytes]:
     return deploy().wsgi(environ, start_response)
 
 
