@@ -1,5 +1,6 @@
 -- What the handlers of each application have done. The file for SQLite describes the columns.
-create table webhook_applications (
+-- A roll-back to 0.1.2 leaves the table, so the next upgrade finds it.
+create table if not exists webhook_applications (
     destination  text collate "C" not null,
     source       text collate "C" not null,
     handlers     text   not null,
