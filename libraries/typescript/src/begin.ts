@@ -22,18 +22,19 @@ export function transactions<Tx extends object>(database: Database<Tx>, isStrict
   const limit = database.dialect === "sqlite" ? 1 : (connections ?? half);
   const slots = Slots.of(database.hook?.clients[0] ?? database);
   const around: Around<Tx> = (work) => database.transaction(database.dialect === "mysql" ? (tx) => withoutAutocommit(database, tx, work) : work);
-  return limited(database, isStrict, (work) => slots.run(limit, () => around(work)));
+  return limited(database, isStrict, (work) => slots.run(limit, () => around(work)), true);
 }
 
 /** Returns the function that runs work in a savepoint of a test's transaction. */
 export function savepoints<Tx extends object>(database: Database<Tx>, isStrict: boolean, outer: Tx): Begin<Tx> {
-  return limited(database, isStrict, async (work) => {
+  const around: Around<Tx> = async (work) => {
     await database.execute(outer, "savepoint sekali", []);
     return work(outer).catch(async (error) => {
       await database.execute(outer, "rollback to savepoint sekali", []);
       throw error;
     });
-  });
+  };
+  return limited(database, isStrict, around, false);
 }
 
 /** A deadlock ends the transaction. If a handler catches the error, its later statements must not commit by themselves. */
@@ -51,35 +52,53 @@ async function withoutAutocommit<Tx extends object, T>(database: Database<Tx>, t
   }
 }
 
-function limited<Tx extends object>(database: Database<Tx>, isStrict: boolean, around: Around<Tx>): Begin<Tx> {
+/** Runs work in a transaction that `around` opens, within the time limit. Tells that transaction how it has ended. */
+function limited<Tx extends object>(database: Database<Tx>, isStrict: boolean, around: Around<Tx>, commits: boolean): Begin<Tx> {
   const timeoutMs = database.timeoutMs ?? (isStrict ? DEFAULT_TIMEOUT_MS : undefined);
-  return <T>(work: Work<Tx, T>) =>
-    new Promise<T>((resolve, reject) => {
-      let transaction: Transaction<Tx> | undefined;
-      let timer: NodeJS.Timeout | undefined;
-      const timeout = (_: unknown, stop: (error: Error) => void): void => {
-        timer = setTimeout(() => {
-          const error = new Error(`the transaction took over ${timeoutMs} ms; move slow calls to prepare, or raise timeoutMs`);
-          stop(error);
-          setTimeout(reject, ROLLBACK_MS, error).unref();
-        }, timeoutMs);
-      };
-      const inside = async (tx: Tx): Promise<T> => {
-        transaction = new Transaction(database, tx, isStrict);
-        try {
-          return await (timeoutMs ? Promise.race([work(transaction), new Promise<never>(timeout)]) : work(transaction));
-        } catch (error) {
-          transaction.end(false);
-          await transaction.guard.close();
-          throw error;
-        } finally {
-          clearTimeout(timer);
-        }
-      };
-      const ended = around(inside).then((value) => {
-        transaction?.end(true);
-        return value;
-      });
-      ended.finally(() => transaction?.end(false)).then(resolve, reject);
+  return async <T>(work: Work<Tx, T>): Promise<T> => {
+    const limit = new TimeLimit(timeoutMs);
+    let transaction: Transaction<Tx> | undefined;
+    const inside = async (tx: Tx): Promise<T> => {
+      transaction = new Transaction(database, tx, isStrict);
+      try {
+        return await limit.on(work(transaction));
+      } catch (error) {
+        transaction.end(false);
+        await transaction.guard.drain();
+        throw error;
+      }
+    };
+    try {
+      const value = await Promise.race([around(inside), limit.overdue]);
+      transaction?.end(commits);
+      return value;
+    } finally {
+      transaction?.end(false);
+    }
+  };
+}
+
+class TimeLimit {
+  /** Rejects if the rollback after the limit takes too long. */
+  readonly overdue: Promise<never>;
+  private giveUp: (error: Error) => void = ignore;
+
+  constructor(private readonly ms: number | undefined) {
+    this.overdue = new Promise((_, reject) => {
+      this.giveUp = reject;
     });
+  }
+
+  /** Rejects if `work` takes too long. The time runs from this call, so it leaves out the wait for a connection. */
+  on<T>(work: Promise<T>): Promise<T> {
+    if (!this.ms) return work;
+    return new Promise((resolve, reject) => {
+      const timer = setTimeout(() => {
+        const error = new Error(`the transaction took over ${this.ms} ms; move slow calls to prepare, or raise timeoutMs`);
+        reject(error);
+        setTimeout(this.giveUp, ROLLBACK_MS, error).unref();
+      }, this.ms);
+      work.finally(() => clearTimeout(timer)).then(resolve, reject);
+    });
+  }
 }

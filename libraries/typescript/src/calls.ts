@@ -35,14 +35,18 @@ export function callId(base: string, handler: string, task: string, count: numbe
 
 /** Writes a call as JSON. Throws if the task would not get the same values back. */
 export function writeCall(call: Stored): string {
-  JSON.stringify(call.arguments, function expectPlain(this: Record<string, unknown>, name, written) {
+  const values = [...call.arguments];
+  // JSON would turn them into nulls, for which a parameter's default does not apply.
+  while (values.length > 0 && values.at(-1) === undefined) values.pop();
+  JSON.stringify(values, function expectPlain(this: Record<string, unknown>, name, written) {
     const value = this[name];
     const isData = Array.isArray(value) || (typeof value === "object" && (value === null || [Object.prototype, null].includes(Object.getPrototypeOf(value))));
-    if (isData || ["string", "boolean", "undefined"].includes(typeof value) || Number.isFinite(value)) return written;
-    const what = typeof value === "number" ? value : `a ${Object(value).constructor?.name}`;
-    throw new TypeError(`the arguments of ${call.task} are stored as JSON, which cannot hold ${what}; pass an id or a string`);
+    const isLeftOut = value === undefined && !Array.isArray(this);
+    if (isData || isLeftOut || ["string", "boolean"].includes(typeof value) || Number.isFinite(value)) return written;
+    const what = typeof value === "number" || value === undefined ? value : `a ${Object(value).constructor?.name}`;
+    throw new TypeError(`the arguments of ${call.task} are stored as JSON, which cannot hold ${what}; pass an id, a string or null`);
   });
-  return asciiJson(call);
+  return asciiJson({ ...call, arguments: values });
 }
 
 /** Inserts a call, unless an earlier request has made it. */

@@ -1,6 +1,7 @@
 /** What an adapter provides, and the transaction that the library makes of it. */
 
 import { Guard } from "./guard.js";
+import { watch } from "./watch.js";
 
 export type Dialect = "postgresql" | "mysql" | "sqlite";
 
@@ -48,9 +49,8 @@ export class Transaction<Tx extends object> {
   readonly forHandlers: Tx;
   /** Resolves to whether it has committed. */
   readonly ending: Promise<boolean>;
-  isCommitted = false;
-  /** After the time limit, the library's own work goes on too, and must stop here. */
-  private hasEnded = false;
+  /** Undefined until it has ended. */
+  isCommitted: boolean | undefined;
   private resolveEnding: (isCommitted: boolean) => void = ignore;
 
   constructor(
@@ -62,7 +62,7 @@ export class Transaction<Tx extends object> {
     this.hook = database.hook as Hook<object> | undefined;
     if (isStrict && !this.hook?.connection(tx)) throw new Error("`strict` cannot work, because the transaction does not show its connection; upgrade sekali-app");
     this.guard = new Guard(tx, isStrict);
-    this.forHandlers = this.guard.watch(database.nesting?.(tx, () => this.open(), this.guard) ?? tx);
+    this.forHandlers = watch(this.guard, database.nesting?.(tx, () => this.open(), this.guard) ?? tx);
     this.ending = new Promise((resolve) => {
       this.resolveEnding = resolve;
     });
@@ -78,13 +78,14 @@ export class Transaction<Tx extends object> {
 
   /** Refuses all further statements, and tells the work that was not awaited how the transaction has ended. */
   end(isCommitted: boolean): void {
-    if (this.hasEnded) return;
-    [this.hasEnded, this.guard.hasEnded, this.isCommitted] = [true, true, isCommitted];
-    this.resolveEnding(isCommitted);
+    this.isCommitted ??= isCommitted;
+    this.guard.end();
+    this.resolveEnding(this.isCommitted);
   }
 
+  /** Throws if it has ended. After the time limit, the library's own work goes on too, and must stop here. */
   open(): Tx {
-    if (this.hasEnded) throw new Error("the transaction has ended");
+    if (this.isCommitted !== undefined) throw new Error("the transaction has ended");
     return this.tx;
   }
 }

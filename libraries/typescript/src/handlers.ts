@@ -74,7 +74,8 @@ export class Handlers<Tx extends object> {
     }
     const { database, connections, strict = false } = settings;
     if (connections !== undefined && !(Number.isInteger(connections) && connections > 0)) throw new RangeError("`connections` must be a whole number above 0");
-    [this.isStrict, this.isChecked] = [strict, !strict];
+    this.isStrict = strict;
+    this.isChecked = !strict;
     this.begin = transactions(database, strict, connections);
   }
 
@@ -129,7 +130,8 @@ export class Handlers<Tx extends object> {
       if (!(error instanceof Refused)) throw error;
       return [401, { sekali: PROTOCOL, result: "refused", error: { message: error.message } }];
     }
-    const [head, run] = [verified[0], this.start(...verified)];
+    const [head] = verified;
+    const run = this.start(...verified);
     const result = await this.resultOf(run, head);
     const list = () => this.handlers.map(({ name, kind, source, patterns }) => ({ name, kind, source, types: patterns }));
     const report = head.wants_handlers && { handlers: list(), strict: this.isStrict };
@@ -192,7 +194,7 @@ export class Handlers<Tx extends object> {
       const pending = action === "inspect" || action === "only" ? run.pending.map((call) => call.task) : undefined;
       return { result: "done", ...outcome, sources, types, pending };
     } catch (error) {
-      const failure = run.running || run.hasReachedTables ? "failed" : "unavailable";
+      const failure = run.running || run.isOwnFault ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;
       if (result === failure) console.error("could not handle the event %s of %s:", id, source, error);
       return { result, ran: run.outcome.ran, tasks: run.outcome.tasks, error: writeError(error, run.running) };

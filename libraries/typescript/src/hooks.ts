@@ -74,6 +74,11 @@ export function hookPool(pool: EventEmitter, connect: "connect" | "getConnection
     }
   };
   pool.on?.("acquire", (connection: object) => lent.delete(connection));
+  // mysql2 hands a connection to a waiter without that event.
+  wrap(pool, "releaseConnection", (asUsual, [connection]: [object]) => {
+    lent.delete(connection);
+    return asUsual(connection);
+  });
   // A pool's own `query` also comes here, so this sees every write of a handler without `strict`.
   wrap(pool, connect, (asUsual, all) => {
     const scope = scopeOf(pool, "connection");
@@ -104,7 +109,8 @@ function hookOwnConnection(client: object, key: object, names: string[]): void {
 export function hookLibsql(client: object): void {
   hookOwnConnection(client, client, ["transaction", "batch", "executeMultiple", "migrate"]);
   wrap(client, "execute", (asUsual, values) => {
-    const [scope, text] = [scopeOf(client, "statement"), textOf(values[0])];
+    const scope = scopeOf(client, "statement");
+    const text = textOf(values[0]);
     if (scope?.isStrict) return scope.send(text, (tx: { execute: (...values: unknown[]) => Promise<unknown> }) => tx.execute(...values), () => asUsual(...values));
     scope?.noteStatement(text);
     return asUsual(...values);
@@ -115,6 +121,7 @@ export function hookLibsql(client: object): void {
 interface PostgresQuery extends Promise<unknown> {
   strings: string[];
   executed: boolean;
+  cursorFn?: unknown;
   handler(query: PostgresQuery): void;
   reject(error: unknown): void;
 }
@@ -128,16 +135,24 @@ export function hookPostgres(sql: Postgres): object {
   const sample = sql.unsafe("");
   hookOwnConnection(sql, sample.handler, ["begin", "reserve", "file"]);
   wrap(Object.getPrototypeOf(sample), "handle", (asUsual, _: [], query: PostgresQuery) => {
-    const [{ handler }, scope] = [query, query.executed ? undefined : scopeOf(query.handler, "statement")];
-    if (!scope) return asUsual();
-    const text = query.strings.join("?");
-    const sendTo = async (target: PostgresQuery["handler"]): Promise<unknown> => {
-      target(query);
-      return query;
-    };
-    if (scope.isStrict) query.handler = () => void scope.send(text, (tx: Postgres) => sendTo(tx.unsafe("").handler), () => sendTo(handler)).catch(query.reject);
-    else scope.noteStatement(text);
+    const scope = query.executed ? undefined : scopeOf(query.handler, "statement");
+    if (scope?.isStrict) query.handler = routed(scope, query.handler);
+    else scope?.noteStatement(query.strings.join("?"));
     return asUsual();
   });
   return sample.handler;
+}
+
+/** Returns a handler that passes a query to the event's transaction in place of the pool. */
+function routed(scope: Scope, ofPool: PostgresQuery["handler"]): PostgresQuery["handler"] {
+  return (query) => {
+    const sendTo = async (handler: PostgresQuery["handler"]): Promise<unknown> => {
+      handler(query);
+      return query;
+    };
+    const asUsual = () => sendTo(ofPool);
+    // Any statement in a cursor's loop would wait for the cursor, and so would the rollback.
+    const sent = query.cursorFn ? scope.refuse("a cursor", asUsual) : scope.send(query.strings.join("?"), (tx: Postgres) => sendTo(tx.unsafe("").handler), asUsual);
+    sent.catch(query.reject);
+  };
 }

@@ -6,22 +6,28 @@ export interface Interactive<Tx> {
   $transaction<T>(work: (tx: Tx) => Promise<T>, options?: object): Promise<T>;
 }
 
-/** A query that has not started. */
-export interface Query {
-  requestTransaction(transaction: unknown): PromiseLike<unknown>;
+/** How a request names its transaction. Nested ones have the same id. */
+export interface TransactionId {
+  id: unknown;
 }
 
-/** A client, or one of its transactions. Those have `$transaction` only since Prisma 7.5. */
+/** A query that has not started. */
+export interface Query {
+  requestTransaction(transaction: TransactionId | undefined): PromiseLike<unknown>;
+}
+
+/** A client, or one of its transactions. In Prisma 6, those have no `$transaction`. */
 export interface PrismaScope extends Partial<Interactive<PrismaScope>> {
   $executeRawUnsafe(sql: string): PromiseLike<unknown>;
-  _createPrismaPromise?(run: (transaction: { id: unknown } | undefined) => Promise<void>): PromiseLike<void>;
+  _createItxClient?(transaction: TransactionId): PrismaScope;
+  _createPrismaPromise?(run: (transaction: TransactionId | undefined) => Promise<void>): PromiseLike<void>;
 }
 
 export type Work = Query[] | ((inner: PrismaScope) => Promise<unknown>);
 
 /** Returns the transaction in which a client's queries run. Prisma has no public way to learn that. */
-export function transactionOf(scope: PrismaScope): { id: unknown } | undefined {
-  let found: { id: unknown } | undefined;
+export function transactionOf(scope: PrismaScope): TransactionId | undefined {
+  let found: TransactionId | undefined;
   const note = async (transaction: typeof found): Promise<void> => {
     found = transaction;
   };
@@ -31,18 +37,18 @@ export function transactionOf(scope: PrismaScope): { id: unknown } | undefined {
 }
 
 /** Runs a callback or a list of queries in a savepoint of `scope`. By itself, Prisma would commit a list on another connection. */
-export function nest(scope: PrismaScope, work: Work, expectOpen: () => void, guard: Guard, options?: object): Promise<unknown> {
+export function nestInPrisma(scope: PrismaScope, work: Work, expectOpen: () => void, guard: Guard, options?: object): Promise<unknown> {
   const begin = (inside: (inner: PrismaScope) => Promise<unknown>) => scope.$transaction?.(inside, options) ?? inSavepoint(scope, inside);
   return typeof work === "function" ? guard.nest(begin, work) : guard.nest(begin, (inner) => runAll(inner, work, expectOpen), true);
 }
 
-/** Wraps `tx` so that its `$transaction` is `nest`. */
+/** Wraps `tx` so that its `$transaction` opens savepoints. */
 export function nesting<Tx extends object>(tx: Tx, expectOpen: () => void, guard?: Guard): Tx {
   if (!guard) return tx;
   const wrapped = (work: Work): Work => (typeof work === "function" ? (inner) => work(nesting(inner, expectOpen, guard)) : work);
   const get = (target: object, name: string | symbol): unknown => {
     const value: unknown = Reflect.get(target, name);
-    if (name === "$transaction" && value) return (work: Work, options?: object) => nest(target as PrismaScope, wrapped(work), expectOpen, guard, options);
+    if (name === "$transaction" && value) return (work: Work, options?: object) => nestInPrisma(target as PrismaScope, wrapped(work), expectOpen, guard, options);
     // The methods of an extension reach the client through `this.$parent`.
     const leadsToClient = typeof value === "object" && value !== null && (name === "$parent" || "$parent" in value);
     return leadsToClient ? new Proxy(value, { get }) : value;

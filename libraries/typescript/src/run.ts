@@ -52,7 +52,8 @@ export class Run<Tx extends object> {
   outcome = nothing();
   /** The handler or task that is to blame for an error. */
   running: string | null = null;
-  hasReachedTables = false;
+  /** Whether an error is a matter of this event, such as a busy lock. Otherwise the tables are out of reach, which may pause the destination. */
+  isOwnFault = false;
   readonly notes: Notes = { beside: new Set(), outside: new Set() };
   /** The event's calls that have not run yet. */
   pending: Call[] = [];
@@ -109,9 +110,13 @@ export class Run<Tx extends object> {
 
   private async commit(): Promise<Outcome> {
     const deadline = Date.now() + LOCK_MS;
-    let [outcome, isLocking, failures] = [nothing(), false, 0];
+    let outcome = nothing();
+    let isLocking = false;
+    let failures = 0;
     const work = async (tx: Transaction<Tx>): Promise<void> => {
       const token = randomUUID().replaceAll("-", "");
+      // A try that failed at its commit has left its calls here.
+      this.pending = [];
       isLocking = true;
       // Before any read, since MySQL takes its snapshot at the first one.
       await this.takeLocks(tx, token);
@@ -135,17 +140,17 @@ export class Run<Tx extends object> {
 
   private async takeLocks(tx: Transaction<Tx>, token: string): Promise<void> {
     for (const id of sortedIds(this.inside, "lock")) {
-      // A busy key, even up to the time limit, is a matter of this event. It must not pause the destination.
-      this.hasReachedTables = true;
+      this.isOwnFault = true;
       await lock(tx, id, token).catch((error) => {
-        this.hasReachedTables = isConflict(error);
+        this.isOwnFault = isConflict(error);
         throw error;
       });
     }
   }
 
   private async apply(tx: Transaction<Tx>, token: string): Promise<Outcome> {
-    const [{ action, first_key, once_key, latest_only, order }, outcome] = [this.head, nothing()];
+    const { action, first_key, once_key, latest_only, order } = this.head;
+    const outcome = nothing();
     // A run that adds to an earlier one has a receipt of its own, and then adds its handlers to the earlier receipt.
     const earlierKey = action === "only" ? this.head.key : latest_only ? null : first_key;
     const key = action === "only" ? digest(this.head.key, "only", String(this.head.handler)) : this.head.key;
@@ -165,7 +170,7 @@ export class Run<Tx extends object> {
     // A forced replay may be the event's first run.
     if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
     if (this.setup.onceTable && once_key && action !== "only") outcome.duplicate = await wasForwarded(tx, this.setup.onceTable, once_key);
-    this.hasReachedTables = true;
+    this.isOwnFault = true;
     for (const position of positions) {
       if (!(await this.advance(tx, position, token))) late.add(position);
     }
@@ -175,7 +180,7 @@ export class Run<Tx extends object> {
       if (!isLate) await this.blame(plan.handler.name, () => this.runHandler(tx, plan, outcome));
       (isLate ? outcome.late : outcome.ran).push(plan.handler.name);
     }
-    if (!(await tx.guard.close())) throw new Error("a query that the handlers did not await is still running");
+    if (!(await tx.guard.drain())) throw new Error("a query that the handlers did not await is still running");
     if (tx.guard.failure) throw tx.guard.failure;
     await this.close(tx, { key, earlierKey, token }, outcome);
     return outcome;
@@ -190,6 +195,7 @@ export class Run<Tx extends object> {
 
   private async runHandler(tx: Transaction<Tx>, { handler, prepared }: Plan<Tx>, outcome: Outcome): Promise<void> {
     const { wants_response } = this.head;
+    tx.open();
     const scope = new Scope(tx, handler.name, this.notes);
     const value = await scope.run(() => handler.run(this.event, tx.forHandlers, prepared)).catch((error) => Promise.reject(tx.guard.failure ?? error));
     if (tx.guard.failure) throw tx.guard.failure;
@@ -204,7 +210,8 @@ export class Run<Tx extends object> {
     const scope = currentScope();
     const calls = scope && this.calls.get(scope.transaction);
     if (!scope || !calls || scope.transaction.guard.hasEnded) throw new Error("event.after works only while an each or latest handler of this event runs");
-    const [{ transaction, handler }, { source, id: event }] = [scope, this.head];
+    const { transaction, handler } = scope;
+    const { source, id: event } = this.head;
     const [name] = [...this.setup.tasks].find(([, known]) => known === task) ?? [];
     if (name === undefined) throw transaction.guard.refuse("event.after takes a function that webhooks.task(name, fn) has returned");
     try {
@@ -240,7 +247,7 @@ export class Run<Tx extends object> {
 
   /** Returns the outcome that a receipt has stored, and finds the calls that are left. Their handlers may be gone. */
   private async repeat(tx: Transaction<Tx>, key: string, stored: string | undefined): Promise<Outcome> {
-    this.hasReachedTables = true;
+    this.isOwnFault = true;
     if (stored === "") {
       throw new Error(
         `an earlier attempt committed only a part of its work, by a commit or a schema change in a handler. Undo that part, then delete the row ${key} from sekali_receipts`,

@@ -51,7 +51,10 @@ export class Scope {
   /** Runs a statement on the transaction's connection. */
   send<T>(text: string, inside: (connection: never) => Promise<T>, asUsual: () => Promise<T>): Promise<T> {
     const { guard, hook } = this.transaction;
-    return this.whileOpen(() => guard.send(text, () => inside(hook?.connection(guard.tx) as never)), asUsual);
+    return this.whileOpen(async () => {
+      guard.expectStatement(text);
+      return guard.afterLists(() => guard.start(() => inside(hook?.connection(guard.tx) as never)));
+    }, asUsual);
   }
 
   /** Fails the event, because `what` would leave its transaction. */

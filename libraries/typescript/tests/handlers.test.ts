@@ -4,8 +4,9 @@ import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { createServer, request } from "node:http";
 import { setTimeout as sleep } from "node:timers/promises";
-import { sql } from "drizzle-orm";
+import { inArray, sql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/libsql";
+import { sqliteTable, text } from "drizzle-orm/sqlite-core";
 import pg from "pg";
 import { Handlers, Wait } from "sekali-app";
 import { withDrizzle } from "sekali-app/drizzle";
@@ -69,6 +70,20 @@ test("a branch that outlives its handler writes nothing", async () => {
   await expect(deliver(webhooks, "shop", "nested", {})).rejects.toThrow(Wait);
   expect(await Promise.all(branches)).toEqual(Array(2).fill("Error: the transaction has ended; await every query in the handler"));
   expect(await rows()).toBe(0);
+});
+
+test("a query that was being built does not outlive its handler", async () => {
+  const { webhooks, rows } = await setUp();
+  const ledger = sqliteTable("ledger", { id: text() });
+  let insert: { values(row: object): unknown };
+  webhooks.each("shop", "*", async (_event, tx) => {
+    await tx.insert(ledger).values({ id: "early" });
+    await tx.insert(ledger).select(tx.select().from(ledger).where(inArray(ledger.id, tx.select().from(ledger))));
+    insert = tx.insert(ledger);
+  });
+  await deliver(webhooks, "shop", "paid", {});
+  expect(() => insert.values({ id: "late" })).toThrow("the transaction has ended");
+  expect(await rows()).toBe(2);
 });
 
 test("a returned failure does not commit", async () => {

@@ -1,4 +1,5 @@
 // Each adapter on the database of DATABASE_URL, with the forms in which an application uses its own client.
+import { AsyncResource } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { existsSync, writeFileSync } from "node:fs";
@@ -14,13 +15,27 @@ export const url = new URL(process.env.DATABASE_URL || `sqlite:${randomUUID()}.d
 export const dialect = { "postgres:": "postgresql", "mysql:": "mysql", "sqlite:": "sqlite" }[url.protocol];
 export const login = { host: url.hostname, port: Number(url.port), user: url.username, password: url.password, database: url.pathname.slice(1) };
 const insert = (id) => `insert into ledger values ('${id}')`;
+/** Runs work as a queue does that was started with the application. */
+const elsewhere = AsyncResource.bind((work) => work());
 const COUNT = "select count(*) as count from ledger";
 
-/** Generates a client for one model, `entry`. */
+const MODELS = `
+model Entry {
+  id    String @id
+  notes Note[]
+  @@map("ledger")
+}
+model Note {
+  id    String @id
+  of    String @map("entry")
+  entry Entry  @relation(fields: [of], references: [id])
+  @@map("notes")
+}`;
+
 export function prismaClass() {
   if (!existsSync("ledger-client")) {
     const generator = 'generator client {\n  provider = "prisma-client-js"\n  output = "ledger-client"\n}';
-    writeFileSync("ledger.prisma", `${generator}\ndatasource db {\n  provider = "${dialect}"\n}\nmodel Entry {\n  id String @id\n  @@map("ledger")\n}`);
+    writeFileSync("ledger.prisma", `${generator}\ndatasource db {\n  provider = "${dialect}"\n}\n${MODELS}`);
     // Generating needs no engine, and must not download one.
     const env = { ...process.env, PRISMA_SCHEMA_ENGINE_BINARY: process.execPath, CHECKPOINT_DISABLE: "1" };
     execFileSync("node_modules/.bin/prisma", ["generate", "--schema", "ledger.prisma"], { env });
@@ -53,6 +68,9 @@ async function prisma(size, options) {
       "list in a callback": (id) => client.$transaction((tx) => tx.$transaction([add(id, tx)])),
       "client in a callback": (id) => client.$transaction(() => add(id)),
       "parallel callbacks": (id) => Promise.all([client.$transaction((tx) => tx.entry.count()), client.$transaction((tx) => add(id, tx))]),
+      "after a caught error": (id) => Promise.all([client.entry.delete({ where: { id: "none" } }).catch(() => {}), add(id)]),
+      "after half of a nested write": (id) => client.entry.create({ data: { id: "half", notes: { connect: { id: "none" } } } }).catch(() => add(id)),
+      "callback of another request": (id) => client.$transaction((tx) => elsewhere(async () => await add(id, tx))),
       extension: (id) => extended.entry.add(id),
       "extension's callback": (id) => extended.$transaction((tx) => tx.entry.add(id)),
       "extension with a list": (id) => add(id, secured),
@@ -125,7 +143,7 @@ async function drizzleOnPg(size, options) {
 async function drizzleOnPostgresJs(size, options) {
   const client = (await import("postgres")).default({ ...login, max: size, onnotice() {} });
   const db = (await import("drizzle-orm/postgres-js")).drizzle(client);
-  return drizzle(db, client, options, { forms: { template: (id) => client`insert into ledger values (${id})` }, refused: { reserve: () => client.reserve() } });
+  return drizzle(db, client, options, { forms: { template: (id) => client`insert into ledger values (${id})` }, refused: { reserve: () => client.reserve(), cursor: () => client`select 1`.cursor(() => {}) } });
 }
 
 async function drizzleOnMysql2(size, options) {

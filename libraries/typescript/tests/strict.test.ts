@@ -1,6 +1,7 @@
 // The application's own client inside a handler. DATABASE_URL chooses the database, and so the adapters.
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Handlers, outside, Wait } from "sekali-app";
 import { withPrisma } from "sekali-app/prisma";
 import { deliver } from "sekali-app/testing";
@@ -29,7 +30,8 @@ describe.each(stacks)("%s", (name, connect) => {
     const webhooks = new Handlers({ secret, database: stack.database, strict });
     await webhooks.migrate();
     const run = (sql) => stack.database.transaction((tx) => stack.database.execute(tx, sql, []));
-    for (const sql of ["create table if not exists ledger (id varchar(64) primary key)", "delete from ledger", "delete from sekali_receipts"]) await run(sql);
+    for (const table of ["ledger (id varchar(64) primary key)", "notes (id varchar(64) primary key, entry varchar(64))"]) await run(`create table if not exists ${table}`);
+    for (const table of ["ledger", "sekali_receipts"]) await run(`delete from ${table}`);
     webhooks.each("shop", "*", { name: "handle" }, (event, tx) => ways[event.type]({ ...stack, event, tx }));
     return { ...stack, webhooks, send: (type, id = type) => deliver(webhooks, "shop", type, {}, { id }) };
   }
@@ -152,7 +154,7 @@ describe.each(stacks)("%s", (name, connect) => {
     };
     const { webhooks, count, forms } = await setUp(ways, { strict: false });
     for (const type of ["read", "own"]) expect(await ask(webhooks, { type, id: type })).toMatchObject({ result: "done", beside: [] });
-    // Prisma refuses the other forms by itself, or they need `tx`.
+    // The other forms need `tx`, or cannot be seen.
     const ids = ["add", ...Object.keys(forms ?? {}).filter((form) => !/ of /.test(form))];
     for (const id of ids) expect(await ask(webhooks, { type: "write", id }), id).toMatchObject({ result: "wait", beside: ["handle"] });
     expect(await count()).toBe(1 + ids.length);
@@ -185,6 +187,14 @@ describe.each(stacks)("%s", (name, connect) => {
     await expect(send("pay")).rejects.toThrow("took over 2000 ms");
     await write;
     expect(await count()).toBe(1);
+  });
+
+  nests("a nested transaction that hangs ends at the time limit", async () => {
+    const pay = ({ tx, nest }) => nest(tx, (addInside) => addInside("undone").then(() => gate().opened));
+    const { send, count } = await setUp({ pay }, { timeoutMs: 2000, size: 1 });
+    await expect(send("pay")).rejects.toThrow("took over 2000 ms");
+    // It needs the pool's one connection.
+    await expect(Promise.race([count(), sleep(15_000, "the connection is still held", { ref: false })])).resolves.toBe(0);
   });
 
   test("strict handlers are unavailable if the hook is gone", async () => {
@@ -237,7 +247,7 @@ test("drizzle-kit push keeps the receipts", async () => {
   // On MariaDB, drizzle-kit has to leave the tables alone.
   const isMariadb = dialect === "mysql" && /MariaDB/.test(JSON.stringify(await database.query(db, "select version()", [])));
   writeFileSync("sekali.ts", isMariadb ? "export {};" : execFileSync("node_modules/.bin/sekali-app", ["schema", dialect, "--drizzle"]));
-  const filter = isMariadb ? "!{sekali_*,ledger}" : "sekali_*";
+  const filter = isMariadb ? "!{sekali_*,ledger,notes}" : "sekali_*";
   const address = dialect === "sqlite" ? `file:${url.pathname}` : url.href.split("?")[0];
   const push = ["push", "--force", "--verbose", "--dialect", dialect, "--schema", "sekali.ts", "--url", address, "--tablesFilter", filter];
   expect(execFileSync("node_modules/.bin/drizzle-kit", push, { encoding: "utf8" })).toContain("No changes detected");

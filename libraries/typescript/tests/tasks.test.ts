@@ -65,11 +65,25 @@ test("a resend for latest repeats no call, and a forced replay does", async () =
   expect(await ask(webhooks, { key: keyOf("forced"), first_key: keyOf("event") })).toMatchObject({ ran: ["keep"], tasks: ["mail"] });
 });
 
-test.each([[new Date()], [1n], [Number.NaN], [{ list: [new Map()] }], [() => {}]])("the argument %s fails the event, even if the handler catches that", async (value) => {
+test.each([[new Date()], [1n], [[undefined]], [Number.NaN], [{ list: [new Map()] }], [() => {}]])("the argument %s fails the event, even if the handler catches that", async (value) => {
   const { webhooks } = await setUp();
   const mail = webhooks.task("mail", () => {});
   webhooks.each("shop", "*", (event) => expect(() => event.after(mail, value)).toThrow());
   await expect(deliver(webhooks, "shop", "paid", {})).rejects.toThrow("stored as JSON");
+});
+
+test("a call of a try whose commit failed does not run", async () => {
+  const { db } = await setUp();
+  const database = withDrizzle(db);
+  let commits = 0;
+  const conflict = () => Promise.reject(Object.assign(new Error("could not serialize"), { code: "40001" }));
+  const transaction = (work) => database.transaction((tx) => work(tx).then((value) => (++commits === 1 ? conflict() : value)));
+  const webhooks = new Handlers({ secret, database: { ...database, transaction } });
+  const texts = [];
+  const mail = webhooks.task("mail", (_event, text = "the default") => texts.push(text));
+  webhooks.each("shop", "*", (event) => (event.type === "later" || commits === 0) && event.after(mail, undefined));
+  for (const type of ["paid", "later"]) await deliver(webhooks, "shop", type, {});
+  expect(texts).toEqual(["the default"]);
 });
 
 test("only a handler calls, and only a task", async () => {
