@@ -195,23 +195,29 @@ fn stripes_full_stories_end_with_their_subscriptions_in_any_order() {
     let suggested = init_and_test(&start, &["--preset", "stripe", "--table", "subscriptions"]);
     let command = suggested.strip_suffix(" subscription").unwrap();
     for (scenario, expected) in [
-        ("billing", &["sub_Example1 active"][..]),
+        ("billing", &["sub_Example1 price_Basic active"][..]),
         (
             "resubscribe",
-            &["sub_Example1 canceled", "sub_Example2 active"],
+            &[
+                "sub_Example1 price_Basic canceled",
+                "sub_Example2 price_Pro active",
+            ],
         ),
     ] {
         let more = [scenario, "--shuffles", "10", "--json"];
         let words: Vec<&str> = command.split(' ').chain(more).collect();
         let report = Ended::of(&start, &words).expect(0, &[]).json();
         let rows = report["rows"]["subscriptions"].as_array().unwrap().iter();
-        let found: Vec<String> = rows
-            .map(|row| {
-                ["id", "status"]
-                    .map(|name| row[name].as_str().unwrap())
-                    .join(" ")
-            })
-            .collect();
+        let describe = |row: &serde_json::Value| {
+            let data: serde_json::Value =
+                serde_json::from_str(row["data"].as_str().unwrap()).unwrap();
+            let values = ["/id", "/items/data/0/plan/id", "/status"];
+            values
+                .map(|path| data.pointer(path).unwrap().as_str().unwrap())
+                .join(" ")
+        };
+        let mut found: Vec<String> = rows.map(describe).collect();
+        found.sort_unstable();
         assert_eq!(found, expected, "{scenario}");
     }
 }
