@@ -6,7 +6,7 @@ use sekali_db::TextRows;
 
 use super::renew::Renewed;
 use crate::cli::samples::edit::names_an_id;
-use crate::cli::trial::noise::{Grain, Noise, Present, VARIES};
+use crate::cli::trial::noise::{Cause, Grain, Noise, Present, VARIES};
 use crate::cli::trial::spelled;
 
 /// What differs between two calm rounds, by the index of its column.
@@ -59,7 +59,7 @@ impl State {
     }
 
     /// Adds how it differs from another calm round to `varying`. Fails with the name of what differs if that does not look like a time or
-    /// a generated key. A count or an amount that differs is no noise: it shows that the reset is incomplete.
+    /// a generated key. A count or an amount that differs is no noise: it shows that the reset is incomplete. Nor is a status.
     pub(super) fn learn(&self, other: &Self, varying: &mut Varying) -> Result<(), String> {
         if self.rows.len() != other.rows.len() {
             return Err("the number of rows".to_owned());
@@ -70,7 +70,7 @@ impl State {
                 continue;
             }
             let noise = varying.entry(index).or_default();
-            noise.learn(&runs);
+            noise.learn(&runs, Cause::ChanceOrFault);
             let is_key = self
                 .columns
                 .get(index)
@@ -80,7 +80,9 @@ impl State {
                     value.bytes().filter(u8::is_ascii_digit).count() >= 10 || value.len() >= 20;
                 is_long && !value.contains([' ', '"', ','])
             };
-            if noise.grain >= Grain::Words && !is_key && !runs[0].0.iter().all(is_token) {
+            let is_generated =
+                noise.grain < Grain::Words || is_key || runs[0].0.iter().all(is_token);
+            if !is_generated || !noise.makes_alike(&runs) {
                 return Err(self.column_name(index));
             }
         }

@@ -13,7 +13,7 @@ use sekali_engine::sources::source::Source;
 
 use super::{keys, tables};
 use crate::cli::samples::edit::names_an_id;
-use crate::cli::trial::noise::{Noise, Present};
+use crate::cli::trial::noise::{Cause, Noise, Present};
 
 /// The name under which messages are compared and expected, as if they were a table.
 pub(super) const MESSAGES: &str = "sekali.messages";
@@ -246,7 +246,7 @@ impl Normalizer {
                 let values = runs
                     .iter()
                     .map(|(run, present)| (sorted_values(run, column), *present));
-                noise.learn(&values.collect::<Vec<_>>());
+                noise.learn(&values.collect::<Vec<_>>(), Cause::OnlyChance);
             }
         }
     }

@@ -2,12 +2,16 @@
 //!
 //! As little as possible is masked, because a mask could hide a fault. A column with the default `now()` may also hold dates from
 //! events, and a JSON document may hold a time beside the status that matters. So a value that was the same in all runs is never
-//! masked, and other values are masked at the finest [`Grain`] that makes those runs alike.
+//! masked, and other values are masked at the finest [`Grain`] that makes those runs alike. A [plain word](plain) is not masked at any grain.
 
 use std::collections::BTreeSet;
 
 use sekali_model::clock::Clock;
 use sekali_verify::{NumberUnit, parse_any};
+
+mod plain;
+
+use plain::{Shape, is_plain};
 
 /// What takes the place of a masked value or word.
 pub(in crate::cli) const VARIES: &str = "<varies>";
@@ -36,6 +40,15 @@ pub(in crate::cli) enum Grain {
     Values,
 }
 
+/// Why runs that should be alike may differ.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Cause {
+    /// Nothing else can differ between the runs, so even a word that looks plain is generated.
+    OnlyChance,
+    /// A race may also have changed a status.
+    ChanceOrFault,
+}
+
 /// What varies in one column.
 #[derive(Clone, Debug, Default)]
 pub(in crate::cli) struct Noise {
@@ -44,6 +57,8 @@ pub(in crate::cli) struct Noise {
     stable: BTreeSet<String>,
     /// The index of a clock, and the minutes by which times were ahead of it in every run.
     offsets: BTreeSet<(usize, i64)>,
+    /// The shapes of the words that were generated.
+    shapes: BTreeSet<Shape>,
 }
 
 impl Present {
@@ -71,17 +86,23 @@ impl Noise {
         Self {
             grain: Grain::Values,
             stable,
-            offsets: BTreeSet::new(),
+            ..Self::default()
         }
     }
 
     /// Learns from the column's values in runs that should be alike. They must be at least a second apart.
-    pub(in crate::cli) fn learn(&mut self, runs: &[(Vec<&str>, &Present)]) {
+    pub(in crate::cli) fn learn(&mut self, runs: &[(Vec<&str>, &Present)], cause: Cause) {
         let stable = common(runs, |values, _| {
             let all = values.iter().flat_map(|value| words(value).chain([*value]));
             all.map(str::to_owned).collect()
         });
         self.stable.extend(stable);
+        let values = runs.iter().flat_map(|(values, _)| values);
+        let generated = values
+            .flat_map(|value| words(value))
+            .filter(|word| !self.stable.contains(*word))
+            .filter(|word| cause == Cause::OnlyChance || !is_plain(word));
+        self.shapes.extend(generated.map(Shape::of));
         let offsets = common(runs, |values, present| {
             let all = values.iter().flat_map(|value| words(value));
             let times = all.filter(|word| !self.is_stable(word)).filter_map(second);
@@ -89,16 +110,20 @@ impl Noise {
         });
         self.offsets.extend(offsets);
         for coarser in [Grain::Tokens, Grain::Times, Grain::Words, Grain::Values] {
-            let masked = runs.iter().map(|(values, present)| {
-                let mut masked =
-                    Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
-                masked.sort_unstable();
-                masked
-            });
-            if BTreeSet::from_iter(masked).len() > 1 {
+            if !self.makes_alike(runs) {
                 self.grain = self.grain.max(coarser);
             }
         }
+    }
+
+    /// Returns whether the runs have the same values once they are masked.
+    pub(in crate::cli) fn makes_alike(&self, runs: &[(Vec<&str>, &Present)]) -> bool {
+        let masked = runs.iter().map(|(values, present)| {
+            let mut masked = Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
+            masked.sort_unstable();
+            masked
+        });
+        BTreeSet::from_iter(masked).len() <= 1
     }
 
     /// Returns whether repeated runs had this value or word in common.
@@ -106,8 +131,15 @@ impl Noise {
         self.stable.contains(text)
     }
 
+    /// Returns whether a word is one that a person wrote. Among tokens such as `inv_x7k2m9`, `inv_kemabo` is just another one.
+    fn is_written(&self, word: &str) -> bool {
+        is_plain(word) && !self.shapes.contains(&Shape::of(word))
+    }
+
     pub(in crate::cli) fn mask(&self, value: &str, present: &Present) -> String {
-        if self.grain == Grain::Values && !self.is_stable(value) {
+        if words(value).all(is_plain) && words(value).any(|word| self.is_written(word)) {
+            return value.to_owned();
+        } else if self.grain == Grain::Values && !self.is_stable(value) {
             return VARIES.to_owned();
         }
         replace_words(value, |word| {
@@ -118,7 +150,7 @@ impl Noise {
                     .find(|offset| self.offsets.contains(offset))
             });
             let needed = match known {
-                _ if self.is_stable(word) => return None,
+                _ if self.is_stable(word) || self.is_written(word) => return None,
                 Some((_, 0)) => Grain::Present,
                 Some((_, minutes)) if self.grain < Grain::Times => {
                     return Some(format!("<varies {minutes:+} min>"));
@@ -219,7 +251,10 @@ mod tests {
             clocks: vec![[1_767_225_600, 1_767_225_610]],
         };
         let mut noise = Noise::default();
-        noise.learn(&[(one.to_vec(), &present), (other.to_vec(), &present)]);
+        noise.learn(
+            &[(one.to_vec(), &present), (other.to_vec(), &present)],
+            Cause::ChanceOrFault,
+        );
         move |value| noise.mask(value, &present)
     }
 
@@ -251,6 +286,66 @@ mod tests {
             without_offsets(&masked),
             r#"{"é":"open","until":<varies>,"key":"<varies>"}"#
         );
+    }
+
+    #[test]
+    fn no_grain_masks_a_plain_word() {
+        let masks = [
+            learnt(&["9f86d081884c7d659a2f"], &["60303ae22b998861bce3"]),
+            learnt(&["9f86d081"], &["60303ae2"]),
+            learnt(&["q8+Zk/1"], &["Pw3x"]),
+            learnt(&["cancel_at_period_end"], &["canceled"]),
+        ];
+        let plain = "cancel_at_period_end canceled requiresPaymentMethod PARTIALLY_REFUNDED awaiting-fulfillment internationalization \
+            customer.subscription.deleted PendingCancellation requires_3ds_challenge pending_kyc is_on_hold menunggupembayaran new ACTIVE";
+        for mask in masks {
+            for word in plain.split(' ').chain(["payment is overdue"]) {
+                assert_eq!(mask(word), word);
+            }
+        }
+    }
+
+    #[test]
+    fn generated_words_are_masked_even_without_a_digit() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let lower = "abcdefghijklmnopqrstuvwxyz";
+        let mixed = format!("{lower}{}", lower.to_uppercase());
+        let (base62, hex) = (format!("{mixed}0123456789"), "0123456789abcdef");
+        let nanoid = format!("{base62}_-");
+        for (prefix, alphabet, len) in [
+            ("", hex, 6),
+            ("", hex, 32),
+            ("", lower, 24),
+            ("", &mixed, 20),
+            ("", &nanoid, 21),
+            ("order_", &base62, 8),
+            ("order-", "0123456789", 3),
+        ] {
+            let mut token = || {
+                let letters = (0..len).filter_map(|_| random.choice(alphabet.as_bytes()));
+                format!(
+                    "{prefix}{}",
+                    String::from_iter(letters.map(|byte| char::from(*byte)))
+                )
+            };
+            for _ in 0..300 {
+                let [one, other, third] = [token(), token(), token()];
+                let mask = learnt(&[&one], &[&other]);
+                assert!(
+                    one == other || mask(&third).contains(VARIES),
+                    "{one} {other} {third}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn words_that_only_chance_can_have_changed_are_masked() {
+        let (present, mut noise) = (Present::default(), Noise::default());
+        let runs = [(vec!["kemabo"], &present), (vec!["tulira"], &present)];
+        noise.learn(&runs, Cause::OnlyChance);
+        let masked = ["sonave", "canceled"].map(|word| noise.mask(word, &present));
+        assert_eq!(masked, [VARIES, "canceled"]);
     }
 
     #[test]
