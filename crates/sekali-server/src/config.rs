@@ -393,7 +393,17 @@ impl Config {
     /// Builds as much of one source as it takes to send events in its provider's place.
     pub(crate) fn sender(&self, id: Option<&str>) -> anyhow::Result<Source> {
         let mut source = self.source_or_only(id)?.clone();
-        (source.forward, source.api, source.reconcile) = (None, None, None);
+        source.forward = None;
+        self.without_api(source)
+    }
+
+    /// Builds as much of one source as it takes to call its forward.
+    pub(crate) fn with_forward(&self, id: &str) -> anyhow::Result<Source> {
+        self.without_api(self.source_or_only(Some(id))?.clone())
+    }
+
+    fn without_api(&self, mut source: SourceDefinition) -> anyhow::Result<Source> {
+        (source.api, source.reconcile) = (None, None);
         let resolve = |reference: &str| self.resolver.secret(reference);
         self.with_variables(&source)
             .and_then(|source| Source::from_definition(source, &resolve))

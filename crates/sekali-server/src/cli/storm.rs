@@ -2,7 +2,7 @@
 //!
 //! A calm round shows the right result. Every other [case](cases) starts from a reset, and has to end with that result too. The endpoint is
 //! a black box: [`endpoint`] reaches it, [`probe`] resets and reads its data, and [`round`] plays one case.
-//! Only [`handlers`] looks inside, if the endpoint is Sekali.
+//! If the endpoint is Sekali, the storm also looks [`inside`], and asks the application for a [`rollback`].
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -26,21 +26,26 @@ mod cases;
 mod endpoint;
 mod handlers;
 mod html;
+mod inside;
+mod late;
 mod load;
 mod probe;
+mod remedy;
 mod renew;
 mod repeat;
+mod rollback;
 mod round;
 mod state;
 mod timeline;
 mod verdict;
 
 use calm::Calm;
-use cases::StormCase;
+use cases::{Kind, StormCase};
 use endpoint::Endpoint;
-use handlers::HandlerWatch;
+use inside::Inside;
 use probe::Probe;
 use round::{Baseline, Played, Player};
+use verdict::Verdict;
 
 /// Every case sends every event, so more would take long and show nothing new.
 const MAX_EVENTS: usize = 100;
@@ -148,7 +153,7 @@ impl Storm {
             "there are {} events; a storm takes at most {MAX_EVENTS}",
             events.len()
         );
-        let cases = cases::plan(events.len(), self.seed, &self.only)?;
+        let mut cases = cases::plan(events.len(), self.seed, &self.only)?;
         let public_url = self
             .public_url
             .as_deref()
@@ -158,6 +163,16 @@ impl Storm {
             .or_else(|| source.public_url.clone());
         let signer = attacks::Signer::new(&source, public_url.unwrap_or(url), &events[0].0)?;
         endpoint.await_start(within).await?;
+        let probe = Probe::open(self).await?;
+        let inside = self.look_inside(&source, &endpoint, &events).await?;
+        if self.only.is_empty() && !inside.as_ref().is_some_and(|inside| inside.has_handlers) {
+            cases.retain(|case| case.kind != Kind::Rollback);
+        }
+        if let Some(Err(error)) = inside.as_ref().map(Inside::store) {
+            report.notes.push(format!(
+                "the calm rounds cannot wait for Sekali or see late events, because its store could not be read: {error}"
+            ));
+        }
         let mut player = Player {
             names: events
                 .iter()
@@ -165,12 +180,12 @@ impl Storm {
                 .collect(),
             entities: events
                 .iter()
-                .flat_map(|(_, parts)| parts)
-                .map(|event| event.entity_id.clone())
+                .map(|(_, parts)| parts.iter().map(|event| event.entity_id.clone()).collect())
                 .collect(),
             ties: ties(&events),
             renewer: renew::Renewer::new(&source, &events, self.as_written)?,
-            probe: Probe::open(self).await?,
+            probe,
+            inside,
             endpoint,
             signer,
             within,
@@ -199,15 +214,12 @@ impl Storm {
     ) -> anyhow::Result<()> {
         let mut progress = Progress::new(cases.len() * usize::from(self.times) + 1);
         progress.step("calm");
-        let handlers = self.watch_handlers().await?;
         let baseline = self.play_calm(player, report, failed).await;
-        if let Some(handlers) = &handlers {
-            // A failing handler may be why the calm rounds failed.
-            let findings = handlers.findings(player.within).await;
-            if findings.is_fault() || !matches!(baseline, Ok(Some(_))) {
-                findings.add_to(report);
-                return baseline.map(drop);
-            }
+        // A failing handler may be why the calm rounds failed.
+        let findings = handlers::findings(player.inside.as_ref(), player.within).await;
+        if findings.is_fault() || !matches!(baseline, Ok(Some(_))) {
+            findings.add_to(report);
+            return baseline.map(drop);
         }
         let Some(baseline) = baseline? else {
             return Ok(());
@@ -221,33 +233,39 @@ impl Storm {
                 .flat_map(|case| std::iter::repeat_n(case, usize::from(self.times)))
             {
                 progress.step(&case.name);
-                let cause = kind.builds_on().filter(|other| faulty.contains(other));
-                let skipped = cause
-                    .map(|other| format!("mend the fault under {} first", other.name()))
-                    .or_else(|| player.cannot_play(case));
-                if let Some(reason) = skipped {
-                    result = Case::new(kind.name(), CaseResult::Skipped, reason);
-                    break;
+                let verdict = match kind.builds_on().filter(|other| faulty.contains(other)) {
+                    Some(cause) => {
+                        Verdict::Skipped(format!("mend the fault under {} first", cause.name()))
+                    }
+                    None => self
+                        .play_case(player, case, &baseline)
+                        .await
+                        .with_context(|| format!("could not run the case {}", case.name))?,
+                };
+                match verdict {
+                    Verdict::Right(notes) => {
+                        if kind.is_race() {
+                            load.sample();
+                        }
+                        for note in notes {
+                            if !report.notes.contains(&note) {
+                                report.notes.push(note);
+                            }
+                        }
+                    }
+                    Verdict::Skipped(reason) => {
+                        result = Case::new(kind.name(), CaseResult::Skipped, reason);
+                        break;
+                    }
+                    Verdict::Fault(fault) => {
+                        let (fault, played) = *fault;
+                        let repeat = Some(repeat::command(self, &player.probe, Some(case)));
+                        result = Case { repeat, ..fault };
+                        faulty.push(kind);
+                        failed.push(played);
+                        break;
+                    }
                 }
-                let played = player
-                    .play(case, &baseline)
-                    .await
-                    .with_context(|| format!("could not run the case {}", case.name))?;
-                if !played.is_right() {
-                    let repeat = Some(repeat::command(self, &player.probe, Some(case)));
-                    result = Case {
-                        repeat,
-                        ..verdict::fault(case, &played, &baseline, player)
-                    };
-                    faulty.push(kind);
-                    failed.push(played);
-                    break;
-                }
-                if kind.is_race() {
-                    load.sample();
-                }
-                let note = verdict::note(case, &played).filter(|note| !report.notes.contains(note));
-                report.notes.extend(note);
             }
             report.cases.push(result);
         }
@@ -255,44 +273,65 @@ impl Storm {
             load.note()
                 .filter(|_| !faulty.iter().any(|kind| kind.is_race())),
         );
-        if let Some(handlers) = handlers {
-            handlers.findings(player.within).await.add_to(report);
-        }
+        let findings = handlers::findings(player.inside.as_ref(), player.within).await;
+        findings.add_to(report);
         Ok(())
     }
 
-    /// Plays and reports the calm rounds. Returns `None` if they changed nothing.
+    async fn play_case(
+        &self,
+        player: &mut Player<'_>,
+        case: &StormCase,
+        baseline: &Baseline,
+    ) -> anyhow::Result<Verdict> {
+        if case.kind == Kind::Rollback {
+            return rollback::play(player, baseline, self.ca_file.as_ref()).await;
+        }
+        if let Some(reason) = player.cannot_play(case) {
+            return Ok(Verdict::Skipped(reason));
+        }
+        let played = player.play(case, baseline).await?;
+        Ok(if played.is_right() {
+            Verdict::Right(Vec::from_iter(verdict::note(case, &played)))
+        } else {
+            let fault = verdict::fault(case, &played, baseline, player);
+            Verdict::Fault((fault, played).into())
+        })
+    }
+
+    /// Plays and reports the calm rounds. Returns `None` if they are a fault.
     async fn play_calm(
         &self,
         player: &mut Player<'_>,
         report: &mut Report,
         failed: &mut Vec<Played>,
     ) -> anyhow::Result<Option<Baseline>> {
-        match calm::play(player).await? {
+        let (fault, played) = match calm::play(player, &mut report.notes).await? {
             Calm::Applied(baseline) => {
                 report.cases.push(verdict::calm(&baseline));
                 report.notes.extend(baseline.note());
-                Ok(Some(baseline))
+                return Ok(Some(baseline));
             }
-            Calm::Unchanged(played) => {
-                let repeat = Some(repeat::command(self, &player.probe, None));
-                report.cases.push(Case {
-                    repeat,
-                    ..verdict::unchanged(&played, &self.within)
-                });
-                failed.push(played);
-                Ok(None)
-            }
-        }
+            Calm::Unchanged(played) => (verdict::unchanged(&played, &self.within), played),
+            Calm::Late(played, names) => (verdict::late(&played, names), played),
+        };
+        let repeat = Some(repeat::command(self, &player.probe, None));
+        report.cases.push(Case { repeat, ..fault });
+        failed.push(played);
+        Ok(None)
     }
 
-    async fn watch_handlers(&self) -> anyhow::Result<Option<HandlerWatch>> {
+    async fn look_inside(
+        &self,
+        source: &Source,
+        endpoint: &Endpoint,
+        events: &[(Sample, Vec<NewEvent>)],
+    ) -> anyhow::Result<Option<Inside>> {
         if self.preset.is_some() {
             return Ok(None);
         }
-        let config = self.config.load()?;
-        let source = config.source_or_only(self.source.as_deref())?.id.clone();
-        Ok(HandlerWatch::start(config, &source).await)
+        let len = events.iter().map(|(_, parts)| parts.len()).sum();
+        Inside::open(self.config.load()?, source, &endpoint.path, len).await
     }
 
     /// Builds the source that signs and identifies the events. Its effects and its application play no part.

@@ -220,6 +220,30 @@ impl Config {
             .any(|to| to.id == id && matches!(to.kind, DestinationKind::App))
     }
 
+    /// Returns whether a destination answers each message after it has worked on it, unlike a broker or a file.
+    pub(crate) fn is_called(&self, id: &str) -> bool {
+        self.destination.iter().any(|to| {
+            to.id == id && matches!(to.kind, DestinationKind::App | DestinationKind::Http)
+        })
+    }
+
+    /// Builds one destination, all of whose requests go through the caller's client. `client` gets the destination's `ca_file`.
+    pub(crate) fn destination_through(
+        &self,
+        id: &str,
+        client: impl FnOnce(Option<PathBuf>) -> Arc<dyn Forwarder>,
+    ) -> Result<Destination> {
+        let found = self.destination.iter().find(|to| to.id == id).cloned();
+        let mut to = found.ok_or_else(|| Error::NotFound {
+            what: "destination",
+            name: id.to_owned(),
+        })?;
+        // With this key, it would make a client of its own.
+        let ca_file = to.ca_file.take().map(|path| self.resolver.path(path));
+        to.build(self, &client(ca_file))
+            .map_err(|invalid| to.error(invalid))
+    }
+
     /// Returns the bearer tokens of the pull destinations, by id.
     pub(crate) fn pull_tokens(&self) -> Result<HashMap<String, Vec<u8>>> {
         let mut tokens = HashMap::new();

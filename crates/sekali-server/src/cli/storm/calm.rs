@@ -2,23 +2,33 @@
 //!
 //! The first sends each event once, and is watched for all of `--within`, because an endpoint may apply one part at once and another
 //! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
+//!
+//! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it have run, and none may be
+//! [skipped as late](super::late).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use tokio::time::Instant;
 
-use super::endpoint::Answer;
-use super::round::{Baseline, MIN_QUIET, Played, Player, Round};
+use super::endpoint::{Answer, gist};
+use super::late::{self, Stored};
+use super::round::{Baseline, MIN_QUIET, Played, Player, Round, Route};
 use super::state::{State, Varying};
+use crate::cli::trial::shortened;
 
 /// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
 const FIRST_QUIET: Duration = Duration::from_secs(1);
+const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds and storms, whatever the reset does; try its orders with `sekali test`";
+const MAY_OVERLAP: &str = "a calm round went on before Sekali had finished an event, so events may have overlapped; raise --within";
 
 pub(super) enum Calm {
     Applied(Baseline),
     /// The endpoint accepted every event, and the check never changed.
     Unchanged(Played),
+    /// The events with these names lost to newer ones from before their round.
+    Late(Played, Vec<String>),
 }
 
 /// One calm round.
@@ -27,6 +37,10 @@ struct Observed {
     steps: Vec<State>,
     lag: Duration,
     played: Played,
+    /// Empty if the endpoint is not Sekali.
+    stored: Vec<Stored>,
+    /// Whether an event was sent before the one before it was handled.
+    has_given_up: bool,
 }
 
 impl Observed {
@@ -36,16 +50,55 @@ impl Observed {
     }
 }
 
-pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
-    let none = Varying::new();
-    let mut first = observe(player, None).await?;
-    if !first.has_changed(&none) && player.renewer.move_to_present() {
-        first = observe(player, None).await?;
+/// Plays the calm rounds, and again with later times if the endpoint seems to have seen newer events.
+pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
+    let calm = play_both(player, notes).await?;
+    if matches!(calm, Calm::Applied(_)) || !player.renewer.move_to_present() {
+        return Ok(calm);
     }
-    if !first.has_changed(&none) {
+    if let Calm::Late(_, names) = calm {
+        notes.push(format!(
+            "the storm started again with times ahead of the clock, because events were skipped as late: {}",
+            shortened(names).join(", ")
+        ));
+    }
+    play_both(player, notes).await
+}
+
+async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
+    let named = |player: &Player<'_>, requests: Vec<usize>| {
+        Vec::from_iter(
+            requests
+                .into_iter()
+                .map(|request| player.names[request].clone()),
+        )
+    };
+    let first = observe(player, None).await?;
+    let late = late::find(&first.stored);
+    if !late.is_empty() {
+        return Ok(Calm::Late(first.played, named(player, late)));
+    } else if !first.has_changed(&Varying::new()) {
         return Ok(Calm::Unchanged(first.played));
     }
     let second = observe(player, Some(&first)).await?;
+    let late = late::find(&second.stored);
+    if !late.is_empty() {
+        return Ok(Calm::Late(second.played, named(player, late)));
+    }
+    let mut effects = player.renewer.source().effects.iter();
+    if !second.stored.is_empty() && effects.any(|effect| effect.states().is_some()) {
+        notes.push(REMEMBERS_STATES.to_owned());
+    }
+    let mut baseline = compare(player, &first, &second);
+    if first.has_given_up || second.has_given_up {
+        notes.push(MAY_OVERLAP.to_owned());
+        baseline = baseline.context(MAY_OVERLAP);
+    }
+    baseline.map(Calm::Applied)
+}
+
+/// Learns from two calm rounds what the right result is.
+fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::Result<Baseline> {
     let (one, other) = (&first.played.found, &second.played.found);
     let mut varying = Varying::new();
     let learnt = one.learn(other, &mut varying);
@@ -60,7 +113,8 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
             other.describe()
         );
     }
-    varying.extend(other.counter(&second.before, &player.entities));
+    let entities = BTreeSet::from_iter(player.entities.iter().flatten().cloned());
+    varying.extend(other.counter(&second.before, &entities));
     let after = other.without(&varying);
     ensure!(
         second.has_changed(&varying) && !after.has_only_varying(),
@@ -68,7 +122,17 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
         one.describe(),
         other.describe()
     );
-    Ok(Calm::Applied(Baseline {
+    let routes = second.stored.iter().flat_map(|event| {
+        event.fate.apps.iter().map(|app| Route {
+            request: event.request,
+            part: event.part,
+            app: app.clone(),
+        })
+    });
+    let has_handlers = player.inside.as_ref().is_some_and(|inside| {
+        inside.has_handlers && (inside.has_own_path || !second.stored.is_empty())
+    });
+    Ok(Baseline {
         before: second.before.without(&varying),
         steps: second
             .steps
@@ -78,22 +142,43 @@ pub(super) async fn play(player: &mut Player<'_>) -> anyhow::Result<Calm> {
         lag: first.lag.max(second.lag),
         after,
         varying,
-    }))
+        has_handlers,
+        routes: routes.collect(),
+    })
 }
 
 /// Plays a calm round. `first` is the round before it.
 async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::Result<Observed> {
     let (len, within) = (player.names.len(), player.within);
+    let source = player.renewer.source();
     let mut round = player.begin(&Varying::new()).await?;
     let before = round.check().await?;
     let gap = MIN_QUIET + first.map_or(Duration::ZERO, |first| first.lag.min(within));
     let (mut state, mut steps, mut lag) = (before.clone(), Vec::new(), Duration::ZERO);
     // When the oldest event was answered whose effect has not shown yet.
     let mut waiting_since = None;
+    // The request, the part and whether it has waited, by the sequence number of each event in Sekali's store.
+    let mut places = BTreeMap::new();
     for event in 0..len {
         round.send_all([event]).await?;
         round.retry().await?;
         expect_accepted(&round)?;
+        let accepted = Instant::now();
+        if round.await_handled(Some(&state)).await? {
+            lag = lag.max(accepted.elapsed());
+            round.await_handled(None).await?;
+        }
+        let (mut work, parts) = (round.work().await?, round.samples()[event].events(source)?);
+        let pending = work.pending();
+        work.events.retain(|row| !places.contains_key(&row.seq));
+        for (index, row) in work.events.iter().enumerate() {
+            // An id that Sekali generates cannot be known here.
+            let part = parts.iter().position(|part| part.event_id == row.event_id);
+            places.insert(
+                row.seq,
+                (event, part.unwrap_or(index), pending.contains(&row.seq)),
+            );
+        }
         let answered = *waiting_since.get_or_insert_with(Instant::now);
         let mut found = round.check().await?;
         if found == state {
@@ -121,8 +206,24 @@ async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::R
     if found != state {
         lag = lag.max(took + waiting_since.map_or(Duration::ZERO, |since| sent - since));
     }
+    round.await_retries().await?;
+    let (has_given_up, played) = (round.has_given_up, round.end(found.clone(), found));
+    let mut stored = Vec::new();
+    if let Some(inside) = &player.inside {
+        for (seq, (request, part, has_waited)) in places {
+            let fate = inside.fate(seq).await?;
+            stored.push(Stored {
+                request,
+                part,
+                has_waited,
+                fate,
+            });
+        }
+    }
     Ok(Observed {
-        played: round.end(found.clone(), found),
+        played,
+        stored,
+        has_given_up,
         before,
         steps,
         lag,
@@ -135,7 +236,7 @@ fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
     };
     let name = &request.name;
     let (status, body) = match &request.exchange.answer {
-        Answer::Status(status, body) => (status, body),
+        Answer::Status(status, body) => (status, gist(body)),
         Answer::Broken(cause) | Answer::Unreachable(cause) => {
             bail!("the endpoint did not answer {name}: {cause}")
         }

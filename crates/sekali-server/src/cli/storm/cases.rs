@@ -1,4 +1,4 @@
-//! The cases of a storm. To add one, add it to [`all`]; a new [`Way`] also needs its requests in `round` and its words in `verdict`.
+//! The cases of a storm. To add one, add it to [`all`]; a new [`Way`] also needs its requests in `round` and its words in `verdict` and `remedy`.
 
 use std::time::Duration;
 
@@ -31,6 +31,7 @@ pub(super) enum Kind {
     Order,
     Burst,
     Cut,
+    Rollback,
     Attack(Attack),
 }
 
@@ -45,6 +46,8 @@ pub(super) enum Way {
     Burst,
     /// Each on a connection that is cut, and then again.
     Cut(Cut),
+    /// Each to an application's handlers, which roll back, and then as the provider sends it.
+    Rollback,
     /// All as attacks, which must change nothing, and then as the provider sends them.
     Attack(Attack),
 }
@@ -64,6 +67,7 @@ impl Kind {
             Self::Order => "order",
             Self::Burst => "burst",
             Self::Cut => "cut",
+            Self::Rollback => "rollback",
             Self::Attack(attack) => attack.name(),
         }
     }
@@ -98,6 +102,7 @@ impl Kind {
             Self::Cut => {
                 "an event counts once if its connection is cut and it is retried".to_owned()
             }
+            Self::Rollback => "handlers that are rolled back leave no accidental change".to_owned(),
             Self::Attack(attack) => format!("a request {} changes nothing", attack.description()),
         }
     }
@@ -160,10 +165,12 @@ fn all(len: usize, seed: u64) -> Vec<StormCase> {
             way,
         })
     });
-    let attacks = Attack::ALL.map(|attack| StormCase {
-        name: attack.name().to_owned(),
-        kind: Kind::Attack(attack),
-        way: Way::Attack(attack),
+    let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), Way::Attack(attack)));
+    let single = [(Kind::Rollback, Way::Rollback)].into_iter().chain(attacks);
+    let single = single.map(|(kind, way)| StormCase {
+        name: kind.name().to_owned(),
+        kind,
+        way,
     });
-    numbered.chain(attacks).collect()
+    numbered.chain(single).collect()
 }

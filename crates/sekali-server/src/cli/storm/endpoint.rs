@@ -29,7 +29,8 @@ use crate::config::files;
 /// A storm never sends more requests than this.
 const MAX_REQUESTS: usize = 20_000;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_ANSWER_BYTES: usize = 64 << 10;
+/// A library's answer must fit. It may hold a response of 64 KiB in Base64, and a list of all handlers.
+const MAX_ANSWER_BYTES: usize = 256 << 10;
 /// How long concurrent requests wait for each other. A server that takes one connection at a time never lets them all in.
 const GATHER_TIMEOUT: Duration = Duration::from_millis(250);
 /// How long a connection stays open after its last byte before it is cut.
@@ -65,7 +66,7 @@ pub(super) enum Manner<'b> {
 /// How a request ended.
 #[derive(Clone, Debug)]
 pub(super) enum Answer {
-    /// The status, and the [`gist`] of the body.
+    /// The status, and the start of the body.
     Status(u16, String),
     /// The storm cut the connection.
     Cut,
@@ -291,7 +292,7 @@ async fn exchange(
         }
         Ok(Answer::Status(
             head.status.as_u16(),
-            gist(&String::from_utf8_lossy(&start)),
+            String::from_utf8_lossy(&start).into_owned(),
         ))
     };
     let drive = async {
@@ -306,7 +307,7 @@ async fn exchange(
 }
 
 /// Returns the start of an answer on one line, or the title of a framework's error page.
-fn gist(body: &str) -> String {
+pub(super) fn gist(body: &str) -> String {
     let title = body
         .split_once("<title>")
         .and_then(|(_, rest)| rest.split_once("</title>"));

@@ -5,76 +5,43 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
-use sekali_db::Store;
 use sekali_model::reason::{Reason, Status};
-use sekali_ops::messages::{MessageRow, NewestMessages};
+use sekali_ops::messages::MessageRow;
 use tokio::time::{Instant, sleep};
 
+use super::inside::{self, Inside};
 use crate::cli::trial::{Case, CaseResult, Report, counted};
-use crate::config::Config;
-use crate::run;
 
 const NAME: &str = "handlers";
 const POLL: Duration = Duration::from_millis(100);
 
-/// Watches the messages from one source to the applications of a configuration.
-pub(super) struct HandlerWatch {
-    config: Config,
-    source: String,
-    /// The store, and its newest message before the storm.
-    start: anyhow::Result<(Store, i64)>,
-}
-
-impl HandlerWatch {
-    /// Returns `None` if no destination is an application.
-    pub(super) async fn start(config: Config, source: &str) -> Option<Self> {
-        config.destination.iter().find(|to| config.is_app(&to.id))?;
-        let start = async {
-            let store = run::open_store(&config).await?;
-            let newest = store.read(NewestMessages::new(source, 0, 1)).await?;
-            Ok((store, newest.first().map_or(0, |message| message.seq)))
-        };
-        Some(Self {
-            start: start.await,
-            source: source.to_owned(),
-            config,
-        })
-    }
-
-    /// Judges the messages so far. Pending ones get the time `within` to finish.
-    pub(super) async fn findings(&self, within: Duration) -> Findings {
-        let deadline = Instant::now() + within;
-        loop {
-            match self.messages().await {
-                Ok(messages) if messages.iter().any(is_pending) && Instant::now() < deadline => {
-                    sleep(POLL).await;
-                }
-                Ok(messages) => return judge(&messages),
-                Err(error) => {
-                    let why =
-                        format!("could not read their answers from Sekali's store: {error:#}");
-                    return Findings {
-                        case: Some(Case::new(NAME, CaseResult::Skipped, why)),
-                        notes: Vec::new(),
-                    };
-                }
+/// Judges the messages to applications since the storm began. Pending ones get the time `within` to finish.
+pub(super) async fn findings(inside: Option<&Inside>, within: Duration) -> Findings {
+    let Some(inside) = inside.filter(|inside| inside.has_handlers) else {
+        return Findings::default();
+    };
+    let deadline = Instant::now() + within;
+    loop {
+        let mut messages = match inside.messages(inside.start).await {
+            Ok(messages) => messages,
+            Err(error) => {
+                let why = format!("could not read their answers from Sekali's store: {error:#}");
+                return Findings {
+                    case: Some(Case::new(NAME, CaseResult::Skipped, why)),
+                    notes: Vec::new(),
+                };
             }
+        };
+        messages.retain(|message| inside.config.is_app(&message.destination));
+        if !messages.iter().any(is_pending) || Instant::now() >= deadline {
+            return judge(&messages);
         }
-    }
-
-    /// Reads all messages since the start, oldest first.
-    async fn messages(&self) -> anyhow::Result<Vec<MessageRow>> {
-        let (store, after) = self.start.as_ref().map_err(|error| anyhow!("{error:#}"))?;
-        let since = NewestMessages::new(&self.source, *after, i64::MAX);
-        let mut messages = store.read(since).await?;
-        messages.retain(|message| self.config.is_app(&message.destination));
-        messages.reverse();
-        Ok(messages)
+        sleep(POLL).await;
     }
 }
 
 /// What the report says about the handlers.
+#[derive(Default)]
 pub(super) struct Findings {
     /// `None` if no message went to an application.
     case: Option<Case>,
@@ -94,7 +61,7 @@ impl Findings {
 }
 
 fn is_pending(message: &MessageRow) -> bool {
-    Status::from_code(&message.status).is_some_and(Status::is_pending)
+    inside::is_pending(&message.status)
 }
 
 fn judge(messages: &[MessageRow]) -> Findings {

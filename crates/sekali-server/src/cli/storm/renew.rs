@@ -33,11 +33,15 @@ pub(super) struct Renewer<'s> {
     /// `None` with `--as-written`.
     timeline: Option<Timeline>,
     has_new_ids: bool,
+    /// Whether the timeline is the one ahead of the clock.
+    is_ahead: bool,
 }
 
 /// The events of one round.
 pub(super) struct Renewed {
     pub(super) samples: Vec<Sample>,
+    /// Its first second. `None` with `--as-written`.
+    start: Option<i64>,
     /// The old id or version of each new one.
     old_texts: Replacements,
     /// The old second of each new one.
@@ -70,6 +74,7 @@ impl<'s> Renewer<'s> {
             times: leaves(&times),
             timeline: (!is_as_written).then(|| Timeline::open(false)),
             has_new_ids: true,
+            is_ahead: false,
         };
         if is_as_written || renewer.renews_ids(false)? {
             return Ok(renewer);
@@ -123,16 +128,28 @@ impl<'s> Renewer<'s> {
         ))
     }
 
+    pub(super) fn source(&self) -> &'s Source {
+        self.source
+    }
+
+    /// Returns the events of a round once more, with the same times and other ids. Ids that are numbers stay.
+    pub(super) fn with_other_ids(&self, round: &Renewed) -> Vec<Sample> {
+        let again = |start| self.renew(start).samples;
+        round.start.map_or_else(|| round.samples.clone(), again)
+    }
+
     /// Returns the events as they were read.
     pub(super) fn samples(&self) -> &[Sample] {
         &self.samples
     }
 
-    /// Moves the times ahead of the clock, in case the receiver has seen recent events. Returns `false` if the events have none.
+    /// Moves the times ahead of the clock, in case the receiver has seen recent events. Returns `false` if the events have none, or
+    /// if they are ahead already.
     pub(super) fn move_to_present(&mut self) -> bool {
-        let can_move = self.timeline.is_some() && !self.seconds().is_empty();
+        let can_move = self.timeline.is_some() && !self.is_ahead && !self.seconds().is_empty();
         if can_move {
             self.timeline = Some(Timeline::open(true));
+            self.is_ahead = true;
         }
         can_move
     }
@@ -151,6 +168,7 @@ impl<'s> Renewer<'s> {
         let Some(timeline) = &mut self.timeline else {
             return Renewed {
                 samples: self.samples.clone(),
+                start: None,
                 old_texts: Replacements::new(),
                 old_seconds: BTreeMap::new(),
             };
@@ -199,6 +217,7 @@ impl<'s> Renewer<'s> {
         };
         Renewed {
             samples: self.samples.iter().map(renew).collect(),
+            start: Some(start),
             old_seconds: new_seconds
                 .into_iter()
                 .map(|(old, new)| (new, old))

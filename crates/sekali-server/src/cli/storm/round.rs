@@ -11,11 +11,13 @@ use tokio::sync::Barrier;
 use tokio::time::{Instant, sleep};
 
 use super::attacks::{Attack, Signer};
-use super::cases::{MAX_AT_ONCE, StormCase, Way};
+use super::cases::{Kind, MAX_AT_ONCE, StormCase, Way};
 use super::endpoint::{Answer, Cut, Endpoint, Exchange, Manner};
+use super::inside::{App, Inside, Mark, Work};
 use super::probe::Probe;
 use super::renew::{Renewed, Renewer};
 use super::state::{State, Varying};
+use crate::cli::samples::Sample;
 
 /// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
 const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
@@ -23,6 +25,8 @@ const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
 const CUT_PAUSE: Duration = Duration::from_millis(20);
 /// The least time for which a right result has to stay right.
 pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
+/// The time that Sekali gets to record a handler's answer. It records them together, twice a second.
+const RECORD_DELAY: Duration = Duration::from_secs(1);
 /// A result that keeps changing is watched for at most this many times `--within`.
 const MAX_EXTENSIONS: u32 = 6;
 
@@ -32,10 +36,12 @@ pub(super) struct Player<'s> {
     pub(super) signer: Signer<'s>,
     pub(super) renewer: Renewer<'s>,
     pub(super) probe: Probe,
+    /// `None` if the endpoint is not Sekali.
+    pub(super) inside: Option<Inside>,
     /// The name of each event.
     pub(super) names: Vec<String>,
-    /// The ids of the events' entities.
-    pub(super) entities: BTreeSet<String>,
+    /// The ids of each event's entities. A batch has several.
+    pub(super) entities: Vec<BTreeSet<String>>,
     /// The pairs of events that have the same entity, time and version.
     pub(super) ties: Vec<[usize; 2]>,
     pub(super) within: Duration,
@@ -50,6 +56,19 @@ pub(super) struct Baseline {
     pub(super) varying: Varying,
     /// How long the endpoint may have taken to apply an event after its answer.
     pub(super) lag: Duration,
+    /// Whether the endpoint is Sekali, and calls an application's handlers.
+    pub(super) has_handlers: bool,
+    /// The events that reached a handler.
+    pub(super) routes: Vec<Route>,
+}
+
+/// An event that an application has a handler for.
+pub(super) struct Route {
+    /// The index of its request.
+    pub(super) request: usize,
+    /// Its index among the events of that request.
+    pub(super) part: usize,
+    pub(super) app: App,
 }
 
 /// A round that has ended.
@@ -59,6 +78,8 @@ pub(super) struct Played {
     pub(super) found: State,
     /// Whether it ended after the attacks, before the real events were sent.
     pub(super) has_taken_attack: bool,
+    /// Whether a `latest` handler skipped an event. It is only read for a wrong result of another order.
+    pub(super) has_late_handler: bool,
     /// An event that was never answered with a success.
     pub(super) unanswered: Option<(String, Answer)>,
 }
@@ -82,10 +103,14 @@ pub(super) enum Role {
 
 /// A round in progress.
 pub(super) struct Round<'p, 's> {
-    player: &'p mut Player<'s>,
+    pub(super) player: &'p mut Player<'s>,
     events: Renewed,
     varying: Varying,
     began_ms: i64,
+    /// The newest rows of Sekali's store before the round. `None` if there is no store to read.
+    mark: Option<Mark>,
+    /// Whether Sekali was still busy after `--within`. The round does not wait for it again.
+    pub(super) has_given_up: bool,
     pub(super) requests: Vec<Request>,
 }
 
@@ -108,6 +133,12 @@ impl Played {
 }
 
 impl Baseline {
+    /// Returns whether an event changed the result in the calm round.
+    fn is_changed_by(&self, event: usize) -> bool {
+        let earlier = event.checked_sub(1).map(|earlier| &self.steps[earlier]);
+        self.steps[event] != *earlier.unwrap_or(&self.before)
+    }
+
     pub(super) fn note(&self) -> Option<String> {
         let names: Vec<String> = self
             .varying
@@ -136,11 +167,17 @@ impl<'s> Player<'s> {
         let events = self.renewer.next().await;
         let began_ms = Clock::System.now_ms();
         self.probe.reset().await?;
+        let mark = match &self.inside {
+            Some(inside) if inside.store().is_ok() => Some(inside.mark().await?),
+            _ => None,
+        };
         Ok(Round {
             player: self,
             events,
             varying: varying.clone(),
             began_ms,
+            mark,
+            has_given_up: false,
             requests: Vec::new(),
         })
     }
@@ -153,24 +190,14 @@ impl<'s> Player<'s> {
         let mut round = self.begin(&baseline.varying).await?;
         let all = 0..round.events.samples.len();
         match case.way {
-            Way::Sequence(ref order) => round.send_all(order.iter().copied()).await?,
-            Way::Twins { copies, apart } => {
-                for event in all {
-                    round
-                        .send_at_once(&vec![event; copies], Role::Twin, apart)
-                        .await?;
-                }
-            }
+            Way::Sequence(ref order) => round.send_each(order.clone(), &case.way, baseline).await?,
+            Way::Twins { .. } | Way::Cut(_) => round.send_each(all, &case.way, baseline).await?,
+            Way::Rollback => bail!("the handlers play this case"),
             Way::Burst => {
                 for events in Vec::from_iter(all).chunks(MAX_AT_ONCE) {
                     round
                         .send_at_once(events, Role::First, Duration::ZERO)
                         .await?;
-                }
-            }
-            Way::Cut(cut) => {
-                for event in all {
-                    round.send_cut(event, cut).await?;
                 }
             }
             Way::Attack(attack) => {
@@ -186,30 +213,46 @@ impl<'s> Player<'s> {
                     });
                 }
                 // An endpoint may have remembered the attacks' ids.
-                round.send_all(all).await?;
+                round.send_each(all, &case.way, baseline).await?;
             }
         }
         round.retry().await?;
         let (found, _) = round
             .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
             .await?;
-        Ok(round.end(baseline.after.clone(), found))
+        let has_late_handler =
+            case.kind == Kind::Order && found != baseline.after && round.has_late_handler().await?;
+        Ok(Played {
+            has_late_handler,
+            ..round.end(baseline.after.clone(), found)
+        })
     }
 }
 
 impl Round<'_, '_> {
-    pub(super) fn end(self, expected: State, found: State) -> Played {
+    pub(super) fn end(&mut self, expected: State, found: State) -> Played {
         let unanswered = self
             .unanswered()
             .first()
             .map(|request| (request.name.clone(), request.exchange.answer.clone()));
         Played {
-            requests: self.requests,
+            requests: std::mem::take(&mut self.requests),
             expected,
             found,
             has_taken_attack: false,
+            has_late_handler: false,
             unanswered,
         }
+    }
+
+    /// Returns the round's events as they are sent.
+    pub(super) fn samples(&self) -> &[Sample] {
+        &self.events.samples
+    }
+
+    /// Returns the round's events with ids that the endpoint never gets.
+    pub(super) fn with_other_ids(&self) -> Vec<Sample> {
+        self.player.renewer.with_other_ids(&self.events)
     }
 
     pub(super) async fn check(&mut self) -> anyhow::Result<State> {
@@ -281,6 +324,40 @@ impl Round<'_, '_> {
                 Manner::Plain,
             )
             .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends events one after the other, each in the way of its case.
+    ///
+    /// Handlers run concurrently, so each event waits until the one before it has shown its change. Otherwise they would not keep
+    /// the order, and a race would fail every case.
+    async fn send_each(
+        &mut self,
+        order: impl IntoIterator<Item = usize>,
+        way: &Way,
+        baseline: &Baseline,
+    ) -> anyhow::Result<()> {
+        let mut sent = BTreeSet::new();
+        for event in order {
+            let is_awaited =
+                sent.insert(event) && baseline.has_handlers && baseline.is_changed_by(event);
+            let before = if is_awaited {
+                Some(self.check().await?)
+            } else {
+                None
+            };
+            match *way {
+                Way::Twins { copies, apart } => {
+                    self.send_at_once(&vec![event; copies], Role::Twin, apart)
+                        .await?;
+                }
+                Way::Cut(cut) => self.send_cut(event, cut).await?,
+                _ => self.send_all([event]).await?,
+            }
+            if let Some(before) = before {
+                self.await_handled(Some(&before)).await?;
+            }
         }
         Ok(())
     }
@@ -398,6 +475,59 @@ impl Round<'_, '_> {
         }
     }
 
+    /// Reads what Sekali has stored of this round. That is nothing if the endpoint is not Sekali.
+    pub(super) async fn work(&self) -> anyhow::Result<Work> {
+        match self.player.inside.as_ref().zip(self.mark) {
+            Some((inside, mark)) => inside.work(mark).await,
+            None => Ok(Work::default()),
+        }
+    }
+
+    async fn has_late_handler(&self) -> anyhow::Result<bool> {
+        let Some(inside) = &self.player.inside else {
+            return Ok(false);
+        };
+        for event in self.work().await?.events {
+            if inside.fate(event.seq).await?.handlers.is_late {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Waits until Sekali has run the effects and handlers of the events so far, for at most `--within`.
+    ///
+    /// Sekali records an answer with [a delay](RECORD_DELAY). So this also ends when the check differs from `before`, and then returns `true`.
+    pub(super) async fn await_handled(&mut self, before: Option<&State>) -> anyhow::Result<bool> {
+        let began = Instant::now();
+        while self.mark.is_some() && !self.has_given_up {
+            // A retry is not awaited, since a later event may be what it needs.
+            let is_busy = self.work().await?.is_busy(Clock::System.now_ms());
+            if let Some(before) = before
+                && self.check().await? != *before
+            {
+                return Ok(true);
+            }
+            if !is_busy {
+                break;
+            }
+            self.has_given_up = began.elapsed() >= self.player.within + RECORD_DELAY;
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(false)
+    }
+
+    /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the next round.
+    pub(super) async fn await_retries(&self) -> anyhow::Result<()> {
+        let (began, within) = (Instant::now(), self.player.within);
+        let until_ms = Clock::System.now_ms() + i64::try_from(within.as_millis())?;
+        while !self.has_given_up && began.elapsed() < within && self.work().await?.is_busy(until_ms)
+        {
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(())
+    }
+
     /// Polls the check until it differs from `state`, for at most `limit`. Returns the last result.
     pub(super) async fn await_change(
         &mut self,
@@ -411,13 +541,7 @@ impl Round<'_, '_> {
             if is_last || found != *state {
                 return Ok(found);
             }
-            // Quick at first, and calmer the longer it takes.
-            sleep(
-                (began.elapsed() / 4)
-                    .clamp(Duration::from_millis(5), Duration::from_millis(100))
-                    .min(limit),
-            )
-            .await;
+            sleep(pause_after(began.elapsed()).min(limit)).await;
         }
     }
 
@@ -449,4 +573,9 @@ impl Round<'_, '_> {
             "the result of the check never stops changing; select only what the events write, and not the present time"
         )
     }
+}
+
+/// Returns the pause before the next poll: short at first, and longer the longer it takes.
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(100))
 }

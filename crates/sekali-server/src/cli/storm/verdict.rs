@@ -2,14 +2,23 @@
 
 use std::time::Duration;
 
+use sekali_engine::sources::app::Reply;
 use serde_json::json;
 
-use super::attacks::Attack;
 use super::cases::{Kind, StormCase, Way};
 use super::endpoint::{Answer, Cut};
+use super::remedy;
 use super::round::{Baseline, Played, Player, Role};
 use super::state::State;
 use crate::cli::trial::{Case, CaseResult, counted, shortened, spelled_apart};
+
+/// How one case has ended.
+pub(super) enum Verdict {
+    /// It has passed, perhaps with notes.
+    Right(Vec<String>),
+    Skipped(String),
+    Fault(Box<(Case, Played)>),
+}
 
 pub(super) fn calm(baseline: &Baseline) -> Case {
     Case::new(
@@ -35,6 +44,66 @@ pub(super) fn unchanged(played: &Played, within: &str) -> Case {
     }
 }
 
+/// Words a calm round in which the events `names` lost to newer ones from before that round.
+pub(super) fn late(played: &Played, names: Vec<String>) -> Case {
+    let verdict =
+        "events were skipped as late, because newer ones had been handled before this round";
+    Case {
+        details: vec![format!("skipped: {}", shortened(names).join(", ")), format!("found:   {}", played.found.describe())],
+        remedy: Some(
+            "give the events other entity ids with --set, or start with an empty store and an empty table sekali_positions. With --as-written, \
+             the reset must empty them".to_owned(),
+        ),
+        facts: facts("calm", played),
+        ..Case::new("calm", CaseResult::Fault, verdict)
+    }
+}
+
+/// Words a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
+pub(super) fn not_rolled_back(name: &str, reply: &Reply, played: Played) -> Verdict {
+    let beside = reply.report.beside.join(", ");
+    let (verdict, remedy) = if beside.is_empty() {
+        let verdict = format!("a change by the handlers of {name} stays after a rollback");
+        (verdict, remedy::STRICT.to_owned())
+    } else {
+        let verdict = format!("{beside} wrote beside the transaction of {name}");
+        (verdict, format!("for {beside}, {}", remedy::STRICT))
+    };
+    let mut details = if played.is_right() {
+        vec!["the check does not show that write".to_owned()]
+    } else {
+        compared(&played)
+    };
+    details.extend(reply.failure().map(|failure| failure.message.clone()));
+    let kind = Kind::Rollback.name();
+    let case = Case {
+        details,
+        remedy: Some(remedy),
+        facts: facts(kind, &played),
+        ..Case::new(
+            kind,
+            CaseResult::Fault,
+            format!("{verdict}, so a retry would repeat it"),
+        )
+    };
+    Verdict::Fault((case, played).into())
+}
+
+/// Notes a change that has stayed after a rollback of the event `name`, in which `handlers` used `outside`.
+pub(super) fn changed_outside(name: &str, handlers: &[String]) -> String {
+    format!(
+        "rollback: a change for {name} stays, and {} used `outside`; a retry repeats such a write",
+        handlers.join(", ")
+    )
+}
+
+fn compared(played: &Played) -> Vec<String> {
+    vec![
+        format!("expected: {}", played.expected.describe()),
+        format!("found:    {}", played.found.describe()),
+    ]
+}
+
 pub(super) fn fault(
     case: &StormCase,
     played: &Played,
@@ -51,10 +120,7 @@ pub(super) fn fault(
             circumstance(case, played)
         ),
     };
-    let mut details = vec![
-        format!("expected: {}", played.expected.describe()),
-        format!("found:    {}", played.found.describe()),
-    ];
+    let mut details = compared(played);
     details.extend(played.unanswered.iter().map(|(name, answer)| {
         format!(
             "{name} was never accepted; its last answer was {}",
@@ -66,29 +132,15 @@ pub(super) fn fault(
     } else {
         ""
     };
-    let tie = swapped_tie(case, player).unwrap_or_default();
     Case {
         details,
-        remedy: Some(format!("{doubt}{}{tie}", remedy(case.kind, played))),
+        remedy: Some(format!(
+            "{doubt}{}",
+            remedy::of(case, played, baseline, player)
+        )),
         facts: facts(&case.name, played),
         ..Case::new(case.kind.name(), CaseResult::Fault, verdict)
     }
-}
-
-/// Adds to the remedy if an order swaps two events that no time or version can put back.
-fn swapped_tie(case: &StormCase, player: &Player<'_>) -> Option<String> {
-    let (Kind::Order, Way::Sequence(order)) = (case.kind, &case.way) else {
-        return None;
-    };
-    let at = |event: usize| order.iter().position(|other| *other == event);
-    let tie = player
-        .ties
-        .iter()
-        .find(|[earlier, later]| at(*later) < at(*earlier))?;
-    let [one, other] = tie.map(|event| &player.names[event]);
-    Some(format!(
-        ". {one} and {other} have the same time or version, so also let the later state win, or fetch the object from the provider"
-    ))
 }
 
 /// Says what is odd about a round whose result is right.
@@ -272,6 +324,7 @@ fn circumstance(case: &StormCase, played: &Played) -> String {
                 (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
             }
         }
+        Way::Rollback => "each event rolled back first".to_owned(),
         Way::Burst => "different events sent at once".to_owned(),
         Way::Cut(Cut::BeforeAnswer) => {
             "each connection cut before its answer, and the event retried".to_owned()
@@ -283,35 +336,5 @@ fn circumstance(case: &StormCase, played: &Played) -> String {
             "the real events came after requests with their ids, {}",
             attack.description()
         ),
-    }
-}
-
-fn remedy(kind: Kind, played: &Played) -> &'static str {
-    match kind {
-        Kind::Attack(_) if !played.has_taken_attack => "verify a request before you store its id",
-        Kind::Attack(Attack::Forged | Attack::Tampered) => {
-            "verify the signature over the raw body, and stop if it is wrong"
-        }
-        Kind::Attack(Attack::Unsigned) => "refuse a request that has no signature",
-        Kind::Attack(Attack::Expired) => {
-            "refuse a signed time that is more than a few minutes old; anybody who has captured a request can replay it"
-        }
-        Kind::Duplicates => {
-            "insert the event's id into a column with a unique index, in the transaction that applies the event"
-        }
-        Kind::Twins => {
-            "a check followed by an insert lets both twins through; insert the id first, and let a unique index refuse the second"
-        }
-        Kind::Order => {
-            "store the event's time or version with the row, and skip older events. If a row that the event needs is missing, answer with an \
-             error, so that it is retried"
-        }
-        Kind::Burst => {
-            "two requests read a row, and one overwrites what the other wrote; change it in one statement, as in `set n = n + 1`, or lock it \
-             with `select … for update`"
-        }
-        Kind::Cut => {
-            "store the event's id and its changes in one transaction, and let that finish or roll back if the client disconnects"
-        }
     }
 }

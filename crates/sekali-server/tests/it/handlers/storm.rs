@@ -10,6 +10,8 @@ use crate::storm::with_cache;
 use crate::support::{Language, Server, Start, TestStore, assert_has, installed, on_each_store};
 use crate::test_command::Ended;
 
+mod faults;
+
 on_each_store! {
     a_failing_after_is_a_fault_and_a_mistyped_type_a_note;
 }

@@ -215,3 +215,64 @@ fn a_form_gets_new_bodies_and_a_recent_event_is_overtaken() {
     )
     .expect(0, &["subscription.deleted"]);
 }
+
+#[test]
+fn effects_that_are_skipped_as_late_do_not_pass() {
+    let config = "edition = 2
+        [[source]]
+        id = 'stripe'
+        preset = 'stripe'
+        secrets = ['env:ORDERS_SECRET']
+        [[source.effect]]
+        kind = 'sql'
+        when = ['customer.*']
+        order = 'latest_wins'
+        no_row = 'wait'
+        statements = ['update accounts set status = :status']
+        parameters.status = '/data/object/status'
+        [[source.effect]]
+        kind = 'sql'
+        when = ['payment_intent.succeeded']
+        order = 'none'
+        no_row = 'wait'
+        statements = ['update accounts set credits = credits + 100']";
+    let store = TestStore::sqlite();
+    let now = sekali_model::clock::Clock::System.now_ms() / 1000;
+    let ahead = super::EVENTS.replace("1767225700", &(now + 280).to_string());
+    // The cancellation is told first, so the subscription's other event is rightly late.
+    let backwards = Vec::from_iter(super::EVENTS.trim().lines().rev()).join("\n");
+    let start = store
+        .receiver(config, super::SCHEMA)
+        .file("backwards.jsonl", backwards)
+        .file("ahead.jsonl", ahead);
+    let server = with_cache(start).serve();
+    let sql = [super::RESET, "select credits, status from accounts"];
+    let play = || {
+        storm(
+            &server,
+            &store,
+            "stripe",
+            sql,
+            &["backwards.jsonl", "--only", "duplicates-1", "--json"],
+        )
+    };
+    let report = play().expect(0, &[]).json();
+    assert_eq!(report["notes"], serde_json::json!([]));
+    let url = server.url("/hooks/stripe");
+    server.start.succeeds(&[
+        "send",
+        "--url",
+        &url,
+        "--preset",
+        "stripe",
+        "--secret",
+        "env:ORDERS_SECRET",
+        "ahead.jsonl",
+    ]);
+    store.wait_applied();
+    let report = play().expect(1, &[]).json();
+    assert_eq!(
+        report["cases"][0]["details"][0],
+        "skipped: evt_3 (customer.subscription.deleted)"
+    );
+}

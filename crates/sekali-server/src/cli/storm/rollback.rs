@@ -1,0 +1,271 @@
+//! The case `rollback`: an application runs its handlers for an event and rolls back, and its data must be unchanged.
+//!
+//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `Wait`. The storm signs
+//! this request itself, and sends it as it sends all others, through an [`Endpoint`]. Each event is then delivered for real, since the next
+//! one needs what it leaves.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use anyhow::{Context as _, bail, ensure};
+use sekali_engine::sources::app::{Action, AppEvent, Reply, TooOld};
+use sekali_engine::sources::forward::{Call, Calling, Forwarder};
+use sekali_engine::sources::outbox::{Edit, Handlers, Message};
+use sekali_engine::sources::source::Source;
+use sekali_model::clock::Clock;
+use sekali_model::event::{NewEvent, StoredAnswer};
+use sekali_model::headers;
+use sekali_model::order::Position;
+use sekali_model::order::sort_key::{SortKey, TiePlace};
+use sekali_model::reason::Reason;
+use sekali_verify::Outgoing;
+
+use super::endpoint::{Answer, Endpoint, Manner};
+use super::inside::App;
+use super::round::{Baseline, MIN_QUIET, Player, Round};
+use super::state::{State, Varying};
+use super::verdict::{self, Verdict};
+
+/// A sort key above those of all real events.
+const HIGHEST_KEY: &str = "z";
+
+/// An application's handlers, as the storm reaches them.
+struct Target {
+    handlers: Handlers,
+    /// Removes private values from a body, as the destination does.
+    edit: Option<Edit>,
+}
+
+/// Sends requests only to loopback addresses.
+struct Loopback {
+    ca_file: Option<PathBuf>,
+}
+
+/// Plays the case. `ca_file` is for an application that has none in the configuration.
+pub(super) async fn play(
+    player: &mut Player<'_>,
+    baseline: &Baseline,
+    ca_file: Option<&PathBuf>,
+) -> anyhow::Result<Verdict> {
+    let targets = match targets(player, baseline, ca_file) {
+        Ok(targets) => targets,
+        Err(reason) => return Ok(Verdict::Skipped(format!("{reason:#}"))),
+    };
+    // Within one round, a generated value that changes is a change too.
+    let mut round = player.begin(&Varying::new()).await?;
+    let verdict = try_each(&mut round, baseline, &targets).await?;
+    round.await_retries().await?;
+    Ok(verdict)
+}
+
+/// Rolls back each event and then delivers it, until the case is decided.
+async fn try_each(
+    round: &mut Round<'_, '_>,
+    baseline: &Baseline,
+    targets: &BTreeMap<App, Target>,
+) -> anyhow::Result<Verdict> {
+    let (source, names) = (round.player.renewer.source(), round.player.names.clone());
+    let (mut notes, mut has_run, mut problem) = (Vec::new(), false, None);
+    for (request, sample) in round.with_other_ids().iter().enumerate() {
+        let events = sample.events(source)?;
+        let routes = baseline.routes.iter();
+        for route in routes.filter(|route| route.request == request) {
+            let Some(event) = events.get(route.part) else {
+                continue;
+            };
+            let (pending, before) = (round.work().await?.pending(), round.check().await?);
+            let reply = match targets[&route.app].roll_back(event, source).await {
+                Ok(reply) => reply,
+                Err(too_old) => return Ok(Verdict::Skipped(too_old.to_string())),
+            };
+            let found = change(round, &before, pending.len()).await?;
+            let (name, report) = (&names[request], &reply.report);
+            if !report.beside.is_empty() || found.is_some() && report.outside.is_empty() {
+                let found = found.unwrap_or_else(|| before.clone());
+                return Ok(verdict::not_rolled_back(
+                    name,
+                    &reply,
+                    round.end(before, found),
+                ));
+            }
+            notes.extend(found.map(|_| verdict::changed_outside(name, &report.outside)));
+            match reply.failure() {
+                Some(failure) if failure.reason == Reason::DestinationUnavailable => {
+                    return Ok(Verdict::Skipped(failure.message.clone()));
+                }
+                Some(failure) => problem = Some(failure.message.clone()),
+                None => has_run |= !report.duplicate && !report.ran.is_empty(),
+            }
+        }
+        round.send_all([request]).await?;
+        round.retry().await?;
+        round.await_handled(None).await?;
+        if round.has_given_up {
+            let name = &names[request];
+            return Ok(Verdict::Skipped(format!(
+                "the handlers of {name} did not finish in time; raise --within"
+            )));
+        }
+        // The application may hand work to a queue of its own.
+        round.settle(|_| true, MIN_QUIET + baseline.lag).await?;
+    }
+    if !has_run {
+        let problem = problem.map(|problem| format!("; {problem}"));
+        return Ok(Verdict::Skipped(format!(
+            "no `each` or `latest` handler ran to its end{}",
+            problem.unwrap_or_default()
+        )));
+    }
+    Ok(Verdict::Right(notes))
+}
+
+/// Builds the applications that got events in the calm round. Fails with the reason for skipping the case.
+fn targets(
+    player: &Player<'_>,
+    baseline: &Baseline,
+    ca_file: Option<&PathBuf>,
+) -> anyhow::Result<BTreeMap<App, Target>> {
+    let inside = player.inside.as_ref().filter(|inside| inside.has_handlers);
+    let inside = inside.context("it needs a config file whose source has handlers")?;
+    inside.store().context("could not read Sekali's store")?;
+    ensure!(
+        !baseline.routes.is_empty(),
+        "Sekali's store shows no event of the calm round that reached a handler"
+    );
+    let loopback = |own: Option<PathBuf>| -> Arc<dyn Forwarder> {
+        let ca_file = own.or_else(|| ca_file.cloned());
+        Arc::new(Loopback { ca_file })
+    };
+    let target = |app: &App| {
+        let (handlers, edit) = match app {
+            App::Forward => {
+                let source = inside.config.with_forward(&player.renewer.source().id)?;
+                (Handlers::of_forward(&source, loopback(None)), None)
+            }
+            App::Destination(id) => {
+                let to = inside.config.destination_through(id, loopback)?;
+                let handlers = to.outlet.and_then(|outlet| outlet.as_handlers().cloned());
+                (handlers, to.edit)
+            }
+        };
+        let handlers = handlers.context("it is no application")?;
+        anyhow::Ok((app.clone(), Target { handlers, edit }))
+    };
+    let apps = BTreeSet::from_iter(baseline.routes.iter().map(|route| &route.app));
+    apps.into_iter()
+        .map(target)
+        .collect::<anyhow::Result<_>>()
+        .context("could not sign its request")
+}
+
+/// Returns the result of the check if it differs from `before`, unless the retry of one of the `pending` events explains that.
+async fn change(
+    round: &mut Round<'_, '_>,
+    before: &State,
+    pending: usize,
+) -> anyhow::Result<Option<State>> {
+    // A write that the handler did not await comes after the answer.
+    let found = round.await_change(before, MIN_QUIET).await?;
+    if found == *before {
+        return Ok(None);
+    }
+    round.await_handled(None).await?;
+    let has_retry_ended = round.work().await?.pending().len() < pending;
+    Ok((!has_retry_ended).then_some(found))
+}
+
+impl Target {
+    async fn roll_back(&self, event: &NewEvent, source: &Source) -> Result<Reply, TooOld> {
+        let now_ms = Clock::System.now_ms();
+        let body = event.body.clone();
+        let message = Message {
+            id: String::new(),
+            source: source.id.to_string(),
+            scope: event.scope.clone(),
+            event_id: event.event_id.clone(),
+            event_type: event.event_type.clone(),
+            entity_type: event.entity_type.clone(),
+            entity_id: event.entity_id.clone(),
+            topic: None,
+            headers: headers::read(&event.headers),
+            body: self.edit.iter().fold(body, |body, edit| edit(body)),
+            is_stale: false,
+            attempt: 1,
+            received_at: now_ms,
+            traceparent: None,
+        };
+        let mut trial = AppEvent {
+            version: event.position.version,
+            occurred_at: event.position.occurred_at,
+            ..AppEvent::new(message, Some(source))
+        };
+        trial.placed.sort_key = sort_key(&event.position, now_ms);
+        let reply = self.handlers.ask(&trial, &Action::Rollback).await?;
+        let report = &reply.report;
+        if report.late.is_empty() || !report.beside.is_empty() || !report.outside.is_empty() {
+            return Ok(reply);
+        }
+        // Only Sekali knows the key that follows a tie or an entity's reset. The highest one comes second, because a handler that
+        // commits would store it, and make all later events late.
+        trial.placed.sort_key = HIGHEST_KEY.to_owned();
+        self.handlers.ask(&trial, &Action::Rollback).await
+    }
+}
+
+/// Returns the key that Sekali gives an event without a history.
+fn sort_key(position: &Position, received_at: i64) -> String {
+    let key = SortKey {
+        after: None,
+        epoch: None,
+        outranks_versions: false,
+        position: Position {
+            rank: if position.is_placed() {
+                position.rank
+            } else {
+                0
+            },
+            ..position.clone()
+        },
+        sequence: None,
+        tie: TiePlace::Arrival {
+            received_at,
+            seq: 0,
+        },
+    };
+    key.to_string()
+}
+
+impl Loopback {
+    async fn send(&self, call: Call) -> anyhow::Result<StoredAnswer> {
+        let endpoint = Endpoint::new(&call.url, self.ca_file.as_deref()).await?;
+        let request = Outgoing {
+            method: http::Method::POST,
+            url: call.url,
+            tail: String::new(),
+            headers: call.headers,
+            body: call.body,
+        };
+        let exchange = endpoint
+            .send(&request, &endpoint.path, Manner::Plain)
+            .await?;
+        match exchange.answer {
+            Answer::Status(status, body) => Ok(StoredAnswer {
+                status,
+                headers: Vec::new(),
+                body: body.into(),
+            }),
+            Answer::Broken(cause) | Answer::Unreachable(cause) => bail!(cause),
+            Answer::Cut => bail!("the connection was cut"),
+        }
+    }
+}
+
+impl Forwarder for Loopback {
+    fn call(&self, call: Call) -> Calling<'_> {
+        Box::pin(async move {
+            let answer = self.send(call).await;
+            answer.map_err(|error| format!("could not call the application: {error:#}"))
+        })
+    }
+}
