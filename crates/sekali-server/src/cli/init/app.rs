@@ -90,7 +90,7 @@ impl Framework {
                 has_sql: false,
                 url: "http://127.0.0.1:3000/api/sekali",
                 install: NPM,
-                steps: "npm install prisma@7 @prisma/client@7     # Prisma 8 has another client API\n\
+                steps: "# if you have no Prisma yet: npm install prisma@7 @prisma/client@7, because Prisma 8 has another client API\n\
                     # let lib/prisma.ts export your PrismaClient as `prisma`, and exempt /api/sekali from any login middleware\n\
                     npx sekali-app schema postgresql --prisma >> prisma/schema.prisma     # or mysql, or sqlite\n\
                     npx prisma migrate dev --name sekali && npx prisma generate",
@@ -116,14 +116,15 @@ impl Framework {
         }
     }
 
-    /// Lists the steps that create an application's own tables, and run its test.
+    /// Lists the steps that create an application's own tables, run its test, and adapt it.
     fn application_steps(self, application: Application) -> String {
         let Application {
             provider,
             name,
             test_class,
+            to_adapt,
         } = application;
-        match self {
+        let steps = match self {
             Self::Django => format!(
                 "# settings.py: add \"{name}\" to INSTALLED_APPS\n\
                 python manage.py makemigrations {name} && python manage.py migrate\n\
@@ -144,14 +145,15 @@ impl Framework {
                 npx vitest run {provider}.test.ts     # export DATABASE_URL for it"
             ),
             Self::Laravel => format!(
-                "php artisan migrate     # the tables for {name}\n\
+                "php artisan migrate\n\
                 vendor/bin/phpunit tests/Feature/{test_class}.php"
             ),
             Self::Php => format!(
                 "# run {name}.sql in your database\n\
                 php tests/{provider}.php"
             ),
-        }
+        };
+        format!("{steps}\n# {to_adapt}")
     }
 
     /// Returns the `[[destination]]` table for the framework's development server.
@@ -226,8 +228,10 @@ impl Project {
 
     /// Returns the steps as indented lines.
     pub(super) fn steps(&self) -> String {
-        let lines = self.steps.iter().flat_map(|steps| steps.lines());
-        lines.map(|line| format!("  {line}\n")).collect()
+        let mut lines = Vec::from_iter(self.steps.iter().flat_map(|steps| steps.lines()));
+        // One migration may create the tables of the library and of the application.
+        lines.dedup();
+        lines.iter().map(|line| format!("  {line}\n")).collect()
     }
 
     /// Returns every file's path and text.

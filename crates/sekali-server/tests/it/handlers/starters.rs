@@ -261,6 +261,7 @@ impl Setup {
         arguments.extend(options);
         let ended = Ended::of(&self.sekali.start, &arguments);
         ended.expect(0, &["ok    calm", "ok    handlers"]);
+        assert_has(&ended.text, "ok    rollback");
         // Every other case has ended like the calm one.
         let (_, left) = ended.text.split_once("the events leave ").unwrap();
         let fields = left.lines().next().unwrap().split(", ");
@@ -305,7 +306,7 @@ fn commands_of(steps: &str) -> String {
 
 fn passes_a_short_storm(framework: Framework, provider: &Provider) {
     let setup = Setup::start(framework, provider.name, provider.schema);
-    let cases = "--within 2s --only duplicates-2 --only burst-1";
+    let cases = "--within 2s --only duplicates-2 --only burst-1 --only rollback";
     setup.storm(
         provider,
         provider.scenarios[0],

@@ -101,20 +101,25 @@ pub(super) struct Application {
     /// The name of its Python package, and of the file with its tables.
     pub(super) name: &'static str,
     pub(super) test_class: &'static str,
+    /// What the user's own code has to do for it.
+    pub(super) to_adapt: &'static str,
 }
 
 impl Application {
     pub(super) fn of(preset: Option<&str>) -> Option<Self> {
-        let (provider, name, test_class) = match preset? {
-            "stripe" => ("stripe", "billing", "StripeTest"),
-            "midtrans" => ("midtrans", "shop", "MidtransTest"),
-            "xendit" => ("xendit", "shop", "XenditTest"),
+        const BILLING: &str = "put your own prices into the handlers and their test, and store each customer that you create at Stripe";
+        const SHOP: &str = "store each order before its payment, and give its id to the gateway";
+        let (provider, name, test_class, to_adapt) = match preset? {
+            "stripe" => ("stripe", "billing", "StripeTest", BILLING),
+            "midtrans" => ("midtrans", "shop", "MidtransTest", SHOP),
+            "xendit" => ("xendit", "shop", "XenditTest", SHOP),
             _ => return None,
         };
         Some(Self {
             provider,
             name,
             test_class,
+            to_adapt,
         })
     }
 }

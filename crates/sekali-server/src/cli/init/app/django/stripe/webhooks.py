@@ -66,8 +66,12 @@ def send_receipt(event: Event, to: str, credits: int) -> None:
     send_mail("Your receipt", f"You bought {credits} credits.", None, [to])
 
 
+def has_email(event: Event) -> bool:
+    return bool(event.payload["data"]["object"]["email"])
+
+
 # Customers can change their address in Stripe's portal.
-@webhooks.latest("stripe", "customer.created", "customer.updated", group="customer")
+@webhooks.latest("stripe", "customer.created", "customer.updated", group="customer", when=has_email)
 def keep_email(event: Event) -> None:
     customer = event.payload["data"]["object"]
-    Customer.objects.filter(id=customer["id"]).update(email=customer["email"] or "")
+    Customer.objects.filter(id=customer["id"]).update(email=customer["email"])

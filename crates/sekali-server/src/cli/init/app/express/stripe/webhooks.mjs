@@ -61,8 +61,11 @@ const sendReceipt = webhooks.task("sendReceipt", (_event, /** @type {string} */ 
   console.log(`to ${to}: You bought ${credits} credits.`); // call your mailer, with the event's `key` as its idempotency key
 });
 
+/** @param {Event} event */
+const hasEmail = (event) => Boolean(event.payload.data.object.email);
+
 // Customers can change their address in Stripe's portal.
-webhooks.latest("stripe", ["customer.created", "customer.updated"], { group: "customer" }, async function keepEmail(event) {
+webhooks.latest("stripe", ["customer.created", "customer.updated"], { group: "customer", when: hasEmail }, async function keepEmail(event) {
   const { id, email } = event.payload.data.object;
-  await pool.query("update customers set email = $1 where id = $2", [email ?? "", id]);
+  await pool.query("update customers set email = $1 where id = $2", [email, id]);
 });

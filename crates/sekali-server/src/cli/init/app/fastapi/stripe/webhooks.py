@@ -69,8 +69,12 @@ def send_receipt(event: Event, to: str, credits: int) -> None:
     print(f"to {to}: You bought {credits} credits.")  # call your mailer, with event.key as its idempotency key
 
 
+def has_email(event: Event) -> bool:
+    return bool(event.payload["data"]["object"]["email"])
+
+
 # Customers can change their address in Stripe's portal.
-@webhooks.latest("stripe", "customer.created", "customer.updated", group="customer")
+@webhooks.latest("stripe", "customer.created", "customer.updated", group="customer", when=has_email)
 def keep_email(event: Event, session: Session) -> None:
     customer = event.payload["data"]["object"]
-    session.execute(update(Customer).filter_by(id=customer["id"]).values(email=customer["email"] or ""))
+    session.execute(update(Customer).filter_by(id=customer["id"]).values(email=customer["email"]))

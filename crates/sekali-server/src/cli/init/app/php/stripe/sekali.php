@@ -84,7 +84,7 @@ $webhooks->task('sendReceipt', function (Event $_event, string $to, int $credits
 // Customers can change their address in Stripe's portal.
 $webhooks->latest('stripe', ['customer.created', 'customer.updated'], function (Event $event) use ($read): void {
     query('update customers set email = ? where id = ?', (string) $read($event)['email'], (string) $read($event)['id']);
-}, name: 'keepEmail', group: 'customer');
+}, name: 'keepEmail', group: 'customer', when: fn (Event $event): bool => $read($event)['email'] !== null);
 
 if (PHP_SAPI !== 'cli') {
     $webhooks->serve();

@@ -72,9 +72,11 @@ $webhooks->task('sendReceipt', function (Event $_event, string $to, int $credits
     Mail::raw("You bought $credits credits.", fn (Message $mail): Message => $mail->to($to)->subject('Your receipt'));
 });
 
+$hasEmail = fn (Event $event): bool => data_get($event->payload, 'data.object.email') !== null;
+
 // Customers can change their address in Stripe's portal.
 $webhooks->latest('stripe', ['customer.created', 'customer.updated'], function (Event $event): void {
-    /** @var array{id: string, email: ?string} $object */
+    /** @var array{id: string, email: string} $object */
     $object = data_get($event->payload, 'data.object');
-    Customer::query()->whereKey($object['id'])->update(['email' => $object['email'] ?? '']);
-}, name: 'keepEmail', group: 'customer');
+    Customer::query()->whereKey($object['id'])->update(['email' => $object['email']]);
+}, name: 'keepEmail', group: 'customer', when: $hasEmail);

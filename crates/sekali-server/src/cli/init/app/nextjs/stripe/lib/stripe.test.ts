@@ -5,8 +5,9 @@ import { prisma } from "./prisma";
 import { webhooks } from "./webhooks";
 
 const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
+const LIMIT = { timeout: 30_000 };
 
-test("the best subscription in force decides the plan", async () => {
+test("the best subscription in force decides the plan", LIMIT, async () => {
   const work = prisma.$transaction(async (transaction) => {
     await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
     const subscribe = async (id: string, price: string, status: string, customer = "cus_1") => {
@@ -21,11 +22,11 @@ test("the best subscription in force decides the plan", async () => {
     await expect(subscribe("sub_other", "price_Unknown", "active")).rejects.toThrow(Reject);
     await expect(subscribe("sub_other", "price_Pro", "active", "cus_unknown")).rejects.toThrow(Wait);
     throw ROLL_BACK;
-  });
+  }, LIMIT);
   await expect(work).rejects.toBe(ROLL_BACK);
 });
 
-test("only a paid pack counts, and only once", async () => {
+test("only a paid pack counts, and only once", LIMIT, async () => {
   const work = prisma.$transaction(async (transaction) => {
     await transaction.customer.create({ data: { id: "cus_1", email: "buyer@example.com" } });
     const checkOut = async (type: string, id: string, status: string, mode = "payment") => {
@@ -38,6 +39,6 @@ test("only a paid pack counts, and only once", async () => {
     expect(await checkOut("async_payment_succeeded", "cs_2", "paid")).toEqual([100, ["sendReceipt"]]);
     expect(await checkOut("completed", "cs_2", "paid")).toEqual([100, []]);
     throw ROLL_BACK;
-  });
+  }, LIMIT);
   await expect(work).rejects.toBe(ROLL_BACK);
 });

@@ -54,8 +54,10 @@ const sendReceipt = webhooks.task("sendReceipt", (_event, to: string, credits: n
   console.log(`to ${to}: You bought ${credits} credits.`); // call your mailer, with the event's `key` as its idempotency key
 });
 
+const hasEmail = (event: Event) => Boolean(event.payload.data.object.email);
+
 // Customers can change their address in Stripe's portal.
-webhooks.latest("stripe", ["customer.created", "customer.updated"], { name: "keepEmail", group: "customer" }, async (event) => {
+webhooks.latest("stripe", ["customer.created", "customer.updated"], { name: "keepEmail", group: "customer", when: hasEmail }, async (event) => {
   const { id, email } = event.payload.data.object;
-  await prisma.customer.updateMany({ where: { id }, data: { email: email ?? "" } });
+  await prisma.customer.updateMany({ where: { id }, data: { email } });
 });

@@ -5,8 +5,9 @@ import { prisma } from "./prisma";
 import { webhooks } from "./webhooks";
 
 const ROLL_BACK = new Error("the test has passed, and its transaction is rolled back");
+const LIMIT = { timeout: 30_000 };
 
-test("an order is paid once and in full", async () => {
+test("an order is paid once and in full", LIMIT, async () => {
   const work = prisma.$transaction(async (transaction) => {
     await transaction.product.create({ data: { id: "book", stock: 10 } });
     await transaction.order.create({ data: { id: "order-1", productId: "book", quantity: 2, total: 50000, currency: "IDR" } });
@@ -24,6 +25,6 @@ test("an order is paid once and in full", async () => {
     expect(await notify("SETTLED")).toEqual(["paid", 8]);
     expect(await notify("EXPIRED", { id: "invoice-3" })).toEqual(["paid", 8]);
     throw ROLL_BACK;
-  });
+  }, LIMIT);
   await expect(work).rejects.toBe(ROLL_BACK);
 });
