@@ -54,6 +54,8 @@ struct Provider {
     reset: &'static str,
     check: &'static str,
     scenarios: &'static [(&'static str, &'static str)],
+    /// Scenarios that must change nothing. A storm needs a change, so they run together with the first of the others.
+    unrelated: &'static [&'static str],
 }
 
 const STRIPE: Provider = Provider {
@@ -72,6 +74,8 @@ const STRIPE: Provider = Provider {
         ("customer", "free|0|second@example.com|0|0"),
         ("payment", "free|0|first@example.com|0|0"),
     ],
+    // Charges for an order, without a customer.
+    unrelated: &["two-attempts", "two-payments", "refund"],
 };
 
 const MIDTRANS: Provider = Provider {
@@ -89,6 +93,7 @@ const MIDTRANS: Provider = Provider {
         ("refund", "9|order-1|1"),
         ("payment", "7|order-example-1|1"),
     ],
+    unrelated: &[],
 };
 
 const XENDIT: Provider = Provider {
@@ -331,11 +336,25 @@ fn passes_every_storm(framework: Framework, provider: &Provider) {
     let (_, offered) = refusal.trim_end().rsplit_once(": ").unwrap();
     assert_eq!(
         offered.split(", ").count(),
-        provider.scenarios.len(),
+        provider.scenarios.len() + provider.unrelated.len(),
         "{refusal}"
     );
     for scenario in provider.scenarios {
         setup.storm(provider, *scenario, &[]);
+    }
+    let (first, row) = provider.scenarios[0];
+    let print = [
+        "send",
+        "--source",
+        provider.name,
+        "--scenario",
+        first,
+        "--print",
+    ];
+    let events = setup.sekali.run(&print).stdout;
+    std::fs::write(setup.sekali.folder().join("first.jsonl"), events).unwrap();
+    for scenario in provider.unrelated {
+        setup.storm(provider, (scenario, row), &["first.jsonl"]);
     }
 }
 
@@ -390,10 +409,15 @@ macro_rules! for_each_framework {
 
             #[test]
             #[ignore = "./soak storms runs it"]
-            fn all_applications_pass_a_whole_storm() {
-                for provider in [STRIPE, MIDTRANS, XENDIT] {
-                    passes_every_storm(Framework::$framework, &provider);
-                }
+            fn plans_and_credits_pass_a_whole_storm() {
+                passes_every_storm(Framework::$framework, &STRIPE);
+            }
+
+            #[test]
+            #[ignore = "./soak storms runs it"]
+            fn both_shops_pass_a_whole_storm() {
+                passes_every_storm(Framework::$framework, &MIDTRANS);
+                passes_every_storm(Framework::$framework, &XENDIT);
             }
         }
     )+};
