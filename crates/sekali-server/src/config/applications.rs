@@ -30,12 +30,16 @@ impl Config {
                 .map(|(id, _)| id.to_owned())
                 .collect(),
         });
-        let forwards = self.source.iter().filter_map(|source| {
-            (source.forward.as_ref()?.format == ForwardFormat::App).then(|| Application {
+        let forwards = self
+            .source
+            .iter()
+            .filter(|source| {
+                source.forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App)
+            })
+            .map(|source| Application {
                 id: ApplicationId::of_forward(&source.id),
                 sources: vec![source.id.clone()],
-            })
-        });
+            });
         destinations.chain(forwards).collect()
     }
 
