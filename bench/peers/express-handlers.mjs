@@ -6,7 +6,8 @@ import { Handlers } from 'sekali-app';
 import { withPg } from 'sekali-app/pg';
 
 const pool = new pg.Pool({ connectionString: process.env.DATABASE_URL, max: Number(process.env.POOL ?? 10), pipeline: true });
-const webhooks = new Handlers({ secret: process.env.WEBHOOK_SECRET, database: withPg(pool, { prepare: true }) });
+// It serves no pages, so events may take the whole pool, as they do in express-apply.mjs.
+const webhooks = new Handlers({ secret: process.env.WEBHOOK_SECRET, database: withPg(pool, { prepare: true }), connections: pool.options.max });
 
 const DOCUMENT = { name: 'document', text: 'update documents set current_source_version = $2, summary = $3, updated_at = now() where entity_id = $1' };
 const COUNTER = { name: 'counter', text: 'update counters set applied = applied + 1 where entity_id = $1' };

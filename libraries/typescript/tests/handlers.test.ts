@@ -11,6 +11,7 @@ import pg from "pg";
 import { Handlers, Wait } from "sekali-app";
 import { withDrizzle } from "sekali-app/drizzle";
 import { withPg } from "sekali-app/pg";
+import { withPrisma } from "sekali-app/prisma";
 import { deliver } from "sekali-app/testing";
 import { expect, test } from "vitest";
 
@@ -32,6 +33,10 @@ test.each([[""], [" "], [undefined], [[]], [[secret, ""]]])("the secret %j is re
 
 test("a single connection is refused", () => {
   expect(() => withPg(new pg.Client())).toThrow("pass a Pool");
+});
+
+test("a client of another Prisma is refused", () => {
+  expect(() => withPrisma({ orm: {}, transaction() {} })).toThrow("install prisma@7");
 });
 
 test("a late event runs only each", async () => {
