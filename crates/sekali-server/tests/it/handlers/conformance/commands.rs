@@ -45,7 +45,9 @@ impl Setup<'_> {
 
     fn ask(&self, event: &Value, fields: &Value) -> Value {
         let reply = self.begin_asking(event, fields).rest();
-        serde_json::from_str(reply.split_once("\r\n\r\n").unwrap().1).expect(&reply)
+        // Flask's server sends the JSON as one chunk, between two lines with lengths.
+        let json = reply.lines().find(|line| line.starts_with('{'));
+        serde_json::from_str(json.expect(&reply)).unwrap()
     }
 
     fn entries(&self, text: &str) -> String {
