@@ -80,7 +80,8 @@ impl Framework {
                 has_sql: true,
                 url: "http://127.0.0.1:3000/sekali",
                 install: NPM,
-                steps: "# set DATABASE_URL, or let pool.mjs export your application's pool\n\
+                steps: "npm install express pg\n\
+                    # set DATABASE_URL, or let pool.mjs export your application's pool\n\
                     # your server: import { webhooks } from \"./webhooks.mjs\", and app.post(\"/sekali\", webhooks.express)\n\
                     npx sekali-app migrate webhooks.mjs",
             },
