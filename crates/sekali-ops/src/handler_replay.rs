@@ -249,13 +249,17 @@ impl<'r> HandlerReplay<'r> {
             .event;
         let action = Action::Only(self.handler.to_owned());
         let (report, problem) = self.ask(index, &event, &action).await?;
-        let is_new = !receipt.has_finished(self.handler) && report.has_finished(self.handler);
+        // A duplicate's names are the stored ones. Another replay may have added this one since the plan.
+        let is_new = !report.duplicate
+            && !receipt.has_finished(self.handler)
+            && report.has_finished(self.handler);
         let is_late = report.late.iter().any(|name| name == self.handler);
         match problem {
             Some(problem) => tally.failures.push(failure(seq, &event, problem)),
             None if is_new && is_late => tally.late += 1,
             None if is_new => tally.ran += 1,
             None if receipt.has_finished(self.handler) => tally.calls_finished += 1,
+            None if report.has_finished(self.handler) => {}
             None => {
                 let problem = format!(
                     "the application did not run {}; its handlers or receipts have changed",

@@ -84,6 +84,8 @@ pub(super) struct Sighting {
     matched_at: i64,
     ran_at: Option<i64>,
     losses: Option<Losses>,
+    /// When an event last went without it, after it had run for the type.
+    bypassed_at: Option<i64>,
 }
 
 /// The first and the last time at which a handler was lost, without a steady time between them.
@@ -238,6 +240,21 @@ impl Memory {
         missing
     }
 
+    /// Lists the handlers that are back after events have gone without them, each with its source and the time of the last such event.
+    pub(crate) fn returned(&self) -> Vec<(&str, &str, i64)> {
+        let mut returned = Vec::new();
+        for (source, memory) in &self.sources {
+            for of_type in memory.types.values() {
+                let handlers = of_type.handlers.iter();
+                let present = handlers.filter(|(_, seen)| seen.matched_at >= of_type.checked_at);
+                returned.extend(present.filter_map(|(handler, seen)| {
+                    Some((&**source, &**handler, seen.bypassed_at?))
+                }));
+            }
+        }
+        returned
+    }
+
     /// Lists the handlers that write beside their transaction, unless an operator has dismissed that.
     pub(crate) fn beside(&self) -> Vec<Beside<'_>> {
         let mut found = Vec::new();
@@ -296,6 +313,9 @@ impl Memory {
                         && !seen.losses.is_some_and(Losses::outlast_a_deploy)
             };
             of_type.handlers.retain(is_kept);
+            if let Some(seen) = of_type.handlers.get_mut(name) {
+                seen.bypassed_at = None;
+            }
         }
         *self != before
     }
@@ -417,6 +437,12 @@ impl TypeMemory {
         self.has_matched |= other.has_matched;
         for (handler, seen) in other.handlers {
             self.sight(&handler, seen);
+        }
+        // A node's memory has this time from an event's answer. Lists are applied after the merge.
+        for seen in self.handlers.values_mut() {
+            if seen.ran_at.is_some() && seen.matched_at < other.checked_at {
+                seen.bypassed_at = seen.bypassed_at.max(Some(other.checked_at));
+            }
         }
         self.note_losses();
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use sekali_model::handled::HandlerKind;
 use sekali_model::pattern::matches_pattern;
+use sekali_model::timings;
 
 use super::{Application, ApplicationId, Memory};
 
@@ -76,7 +77,8 @@ impl HandlerOverview {
         now_ms: i64,
     ) -> Self {
         let is_sent = |source: &str| all.iter().any(|one| one.gets(source));
-        let missing = memory.missing(now_ms);
+        // The verdict gives a deploy some time, but the list must not call an absent handler active.
+        let missing = memory.missing(now_ms + timings::HANDLER_MISSING_AFTER.ms());
         let mut handlers = lines(application, memory);
         // One process may be several destinations. Each shows only its own share of the handlers.
         handlers.retain(|line| application.gets(&line.source) || !is_sent(&line.source));

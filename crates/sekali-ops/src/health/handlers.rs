@@ -5,9 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Health, HealthProblem, HealthSettings, ProblemKind};
 use crate::display::format::{shell_word, time};
 use crate::handlers::{Application, ApplicationId, HandlerOverview, Memory};
+use crate::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
 const MAX_NAMED_TYPES: usize = 5;
+/// How long a note recalls the events that a handler has missed. Only the application knows whether they were replayed.
+const REMINDS_FOR_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.
 struct Subject<'s> {
@@ -47,6 +50,7 @@ impl Health {
             self.problems.extend(subject.missing(self.traffic.now_ms));
             self.problems.extend(subject.unknown_sources(&sources));
             self.problems.extend(subject.beside());
+            self.notes.extend(subject.returned(self.traffic.now_ms));
         }
     }
 }
@@ -80,6 +84,29 @@ impl Subject<'_> {
             error: Some(Vec::from_iter(runs.chain(more)).join("; ")),
             ..problem
         })
+    }
+
+    /// Returns a note for each handler that is back. Its problem has ended, but its events may still lack it.
+    fn returned(&self, now_ms: i64) -> Vec<String> {
+        let mut last = BTreeMap::<&str, i64>::new();
+        for (application, memory) in &self.applications {
+            for (source, handler, at) in memory.returned() {
+                if application.gets(source) && now_ms - at < REMINDS_FOR_MS {
+                    let latest = last.entry(handler).or_default();
+                    *latest = at.max(*latest);
+                }
+            }
+        }
+        let note = |(handler, at)| {
+            format!(
+                "{}: {handler} is back, but events went without it until {}; replay them as docs/run/repair.md shows, then run `sekali destinations dismiss {} {}`",
+                self.id,
+                time(at),
+                shell_word(self.id),
+                shell_word(handler)
+            )
+        };
+        last.into_iter().map(note).collect()
     }
 
     fn unknown_sources(&self, sources: &[String]) -> Option<HealthProblem> {

@@ -79,6 +79,14 @@ fn a_missing_handler_is_named_until_it_is_back_or_dismissed(store: &TestStore) {
     });
     dismiss(&sekali, &wait_for(&sekali, &["handler_missing"])[0]);
     wait_for(&sekali, &[]);
+    assert_has(
+        &sekali.start.succeeds(&["status"]),
+        "pay is back, but events went without it until 20",
+    );
+    sekali
+        .start
+        .succeeds(&["destinations", "dismiss", "app", "pay"]);
+    assert!(!sekali.start.succeeds(&["status"]).contains("is back"));
     assert!(model.heads().iter().all(|head| head["sekali"] == 1));
 }
 
