@@ -7,6 +7,7 @@
 import { type Hook, ignore } from "./database.js";
 import { wrap } from "./hooks.js";
 import { nestInPrisma, type PrismaScope, type Query, type TransactionId, transactionOf, type Work } from "./prisma-nesting.js";
+import { rememberingSettings } from "./prisma-settings.js";
 import { currentScope, type Scope, scopeOf, shared } from "./scope.js";
 
 interface Request {
@@ -31,7 +32,10 @@ export function hookPrisma(given: object): Hook<object> {
   const client: object = Reflect.get(given, "_originalClient") ?? given;
   wrap(client, "_request", (asUsual, [request]: [Request]) => {
     const scope = scopeOf(client, "statement");
-    return scope ? route(scope, request, asUsual) : asUsual(request);
+    if (!scope) return asUsual(request);
+    const text = request.action.endsWith("Raw") ? rawText(request.args) : "";
+    const send = (routed: Request) => (scope.isStrict ? rememberingSettings(scope.transaction.guard, text, () => asUsual(routed)) : asUsual(routed));
+    return route(scope, request, text, send);
   });
   // In a transaction, Prisma batches the requests of one tick. After an error it drops the rest, and resolves them with undefined.
   wrap(client, "_executeRequest", (asUsual, [request]: [Request]) => {
@@ -58,13 +62,12 @@ export function hookPrisma(given: object): Hook<object> {
   };
 }
 
-function route(scope: Scope, request: Request, send: (request: Request) => Promise<unknown>): Promise<unknown> {
-  const { action, args, transaction } = request;
+function route(scope: Scope, request: Request, text: string, send: (request: Request) => Promise<unknown>): Promise<unknown> {
+  const { action, transaction } = request;
   const asUsual = () => send(request);
   const isInEvent = isIn(scope, transaction);
   // The guard already knows the queries of `tx`.
   if (isInEvent && !isApplications(transaction)) return asUsual();
-  const text = action.endsWith("Raw") ? rawText(args) : "";
   if (!scope.isStrict) {
     if (WRITES.test(action)) scope.note("beside");
     scope.noteStatement(text);

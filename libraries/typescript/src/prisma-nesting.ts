@@ -1,6 +1,7 @@
 /** Turns the transactions that a handler starts with Prisma into savepoints. */
 
 import type { Guard } from "./guard.js";
+import { withLocalSettings } from "./prisma-settings.js";
 
 export interface Interactive<Tx> {
   $transaction<T>(work: (tx: Tx) => Promise<T>, options?: object): Promise<T>;
@@ -38,7 +39,10 @@ export function transactionOf(scope: PrismaScope): TransactionId | undefined {
 
 /** Runs a callback or a list of queries in a savepoint of `scope`. By itself, Prisma would commit a list on another connection. */
 export function nestInPrisma(scope: PrismaScope, work: Work, expectOpen: () => void, guard: Guard, options?: object): Promise<unknown> {
-  const begin = (inside: (inner: PrismaScope) => Promise<unknown>) => scope.$transaction?.(inside, options) ?? inSavepoint(scope, inside);
+  const begin = (inside: (inner: PrismaScope) => Promise<unknown>): Promise<unknown> => {
+    const restoring = (inner: PrismaScope) => withLocalSettings(inner, () => inside(inner));
+    return scope.$transaction?.(restoring, options) ?? inSavepoint(scope, restoring);
+  };
   return typeof work === "function" ? guard.nest(begin, work) : guard.nest(begin, (inner) => runAll(inner, work, expectOpen), true);
 }
 

@@ -237,6 +237,24 @@ test("Prisma's schema has the receipts, unless the search path does", { skip: di
   expect(await start("-c search_path=nothing")).toHaveLength(2);
 });
 
+test("a local setting ends with Prisma's nested transaction", { skip: dialect !== "postgresql" }, async () => {
+  const { client, database, close } = await Object.fromEntries(stacks).prisma(2);
+  onTestFinished(close);
+  const webhooks = new Handlers({ secret, database, strict: true });
+  await webhooks.migrate();
+  const read = (on) => on.$queryRaw`select coalesce(current_setting('app.bypass', true), '') as value`;
+  const seen = [];
+  webhooks.each("shop", "settings", { name: "named" }, async () => {
+    seen.push((await client.$transaction([client.$executeRaw`select set_config('app.bypass', ${"list"}, true)`, read(client)]))[1], await read(client));
+    await client.$executeRaw`set local app.bypass = 'event'`;
+    seen.push(await client.$transaction((tx) => tx.$executeRaw`set local app.bypass = 'callback'`.then(() => read(tx))), await read(client));
+  });
+  webhooks.each("shop", "unnamed", () => client.$transaction([client.$executeRaw`select set_config(${"app.bypass"}, 'on', true)`]));
+  await deliver(webhooks, "shop", "settings", {});
+  expect(seen.map(([row]) => row.value)).toEqual(["list", "", "callback", "event"]);
+  await expect(deliver(webhooks, "shop", "unnamed", {})).rejects.toThrow("would keep this setting");
+});
+
 test("drizzle-kit push keeps the receipts", async () => {
   const { db, database, close } = await stacks.at(-1)[1](2);
   onTestFinished(close);
