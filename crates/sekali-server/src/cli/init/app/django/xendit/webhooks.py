@@ -23,4 +23,6 @@ def has_succeeded(event: Event) -> bool:
 @webhooks.each("xendit", "payment.capture", when=has_succeeded, lock=lambda e: e.payload["data"]["reference_id"])
 def pay_request(event: Event) -> None:
     payment = event.payload["data"]
-    pay_order(payment["reference_id"], payment["payment_id"], Decimal(payment["request_amount"]), payment["currency"])
+    # A partial capture is less than was requested.
+    amount = Decimal(payment["captures"][0]["capture_amount"] if payment.get("captures") else payment["request_amount"])
+    pay_order(payment["reference_id"], payment["payment_id"], amount, payment["currency"])

@@ -28,6 +28,8 @@ test("an order is paid once and in full", async () => {
   await assert.rejects(notify("PAID", { external_id: "order-2" }), Wait);
   await assert.rejects(notify("PAID", { paid_amount: 49999.99 }), Reject);
   await assert.rejects(notify("PAID", { currency: "USD" }), Reject);
+  const partial = { reference_id: "order-1", payment_id: "py-1", status: "SUCCEEDED", currency: "IDR", request_amount: 50000, captures: [{ capture_amount: 40000 }] };
+  await assert.rejects(notify("payment.capture", { data: partial }), Reject);
   assert.deepEqual(await notify("EXPIRED", { id: "invoice-2" }), ["pending", 10]);
   assert.deepEqual(await notify("PAID"), ["paid", 8]);
   assert.deepEqual(await notify("SETTLED"), ["paid", 8]);

@@ -27,5 +27,6 @@ def has_succeeded(event: Event) -> bool:
 @webhooks.each("xendit", "payment.capture", when=has_succeeded, lock=lambda e: e.payload["data"]["reference_id"])
 def pay_request(event: Event, session: Session) -> None:
     payment = event.payload["data"]
-    amount = Decimal(payment["request_amount"])
+    # A partial capture is less than was requested.
+    amount = Decimal(payment["captures"][0]["capture_amount"] if payment.get("captures") else payment["request_amount"])
     pay_order(session, payment["reference_id"], payment["payment_id"], amount, payment["currency"])

@@ -26,7 +26,11 @@ $webhooks->each('xendit', ['PAID', 'SETTLED'], function (Event $event) use ($inv
 }, name: 'payInvoice', lock: fn (Event $event): string => $invoice($event)['external_id']);
 
 $payment = function (Event $event): array {
-    /** @var array{data: array{request_amount: numeric, ...<string, string>}} $payload */
+    /**
+     * @var array{data: array{
+     *     request_amount: numeric, captures?: list<array{capture_amount: numeric}>, ...<string, string>
+     * }} $payload
+     */
     $payload = $event->payload;
     return $payload['data'];
 };
@@ -34,7 +38,9 @@ $hasSucceeded = fn (Event $event): bool => $payment($event)['status'] === 'SUCCE
 
 $webhooks->each('xendit', 'payment.capture', function (Event $event) use ($payment): void {
     $paid = $payment($event);
-    payOrder($paid['reference_id'], $paid['payment_id'], (string) $paid['request_amount'], $paid['currency']);
+    // A partial capture is less than was requested.
+    $amount = (string) ($paid['captures'][0]['capture_amount'] ?? $paid['request_amount']);
+    payOrder($paid['reference_id'], $paid['payment_id'], $amount, $paid['currency']);
 }, name: 'payRequest', when: $hasSucceeded, lock: fn (Event $event): string => $payment($event)['reference_id']);
 
 if (PHP_SAPI !== 'cli') {

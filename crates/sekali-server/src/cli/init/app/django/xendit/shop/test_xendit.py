@@ -20,6 +20,9 @@ class Xendit(TestCase):
         self.assertRaises(Wait, notify, "PAID", external_id="order-2")
         self.assertRaises(Reject, notify, "PAID", paid_amount=49999.99)
         self.assertRaises(Reject, notify, "PAID", currency="USD")
+        payment = {"reference_id": "order-1", "payment_id": "py-1", "status": "SUCCEEDED", "currency": "IDR"}
+        partial = {"request_amount": 50000, "captures": [{"capture_amount": 40000}]}
+        self.assertRaises(Reject, notify, "payment.capture", data={**payment, **partial})
         self.assertEqual(notify("EXPIRED", id="invoice-2"), ("pending", 10))
         self.assertEqual(notify("PAID"), ("paid", 8))
         self.assertEqual(notify("SETTLED"), ("paid", 8))

@@ -33,6 +33,10 @@ def test_an_order_is_paid_once_and_in_full() -> None:
         notify("PAID", paid_amount=49999.99)
     with pytest.raises(Reject):
         notify("PAID", currency="USD")
+    payment = {"reference_id": "order-1", "payment_id": "py-1", "status": "SUCCEEDED", "currency": "IDR"}
+    partial = {"request_amount": 50000, "captures": [{"capture_amount": 40000}]}
+    with pytest.raises(Reject):
+        notify("payment.capture", data={**payment, **partial})
     assert notify("EXPIRED", id="invoice-2") == ("pending", 10)
     assert notify("PAID") == ("paid", 8)
     assert notify("SETTLED") == ("paid", 8)

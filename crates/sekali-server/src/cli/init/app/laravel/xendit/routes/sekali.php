@@ -20,5 +20,7 @@ $referenceId = fn (Event $event): mixed => data_get($event->payload, 'data.refer
 $webhooks->each('xendit', 'payment.capture', function (Event $event): void {
     /** @var array{reference_id: string, payment_id: string, request_amount: numeric, currency: string} $paid */
     $paid = data_get($event->payload, 'data');
-    Orders::pay($paid['reference_id'], $paid['payment_id'], (string) $paid['request_amount'], $paid['currency']);
+    // A partial capture is less than was requested.
+    $amount = (string) data_get($paid, 'captures.0.capture_amount', $paid['request_amount']);
+    Orders::pay($paid['reference_id'], $paid['payment_id'], $amount, $paid['currency']);
 }, name: 'payRequest', when: $hasSucceeded, lock: $referenceId);

@@ -18,5 +18,6 @@ webhooks.each(
   "xendit",
   "payment.capture",
   { name: "payRequest", when: ({ payload }) => payload.data.status === "SUCCEEDED", lock: ({ payload }) => payload.data.reference_id },
-  ({ payload: { data } }) => payOrder(data.reference_id, data.payment_id, data.request_amount, data.currency),
+  // A partial capture is less than was requested.
+  ({ payload: { data } }) => payOrder(data.reference_id, data.payment_id, data.captures?.[0]?.capture_amount ?? data.request_amount, data.currency),
 );

@@ -20,6 +20,8 @@ test("an order is paid once and in full", LIMIT, async () => {
     await expect(notify("PAID", { external_id: "order-2" })).rejects.toThrow(Wait);
     await expect(notify("PAID", { paid_amount: 49999.99 })).rejects.toThrow(Reject);
     await expect(notify("PAID", { currency: "USD" })).rejects.toThrow(Reject);
+    const partial = { reference_id: "order-1", payment_id: "py-1", status: "SUCCEEDED", currency: "IDR", request_amount: 50000, captures: [{ capture_amount: 40000 }] };
+    await expect(notify("payment.capture", { data: partial })).rejects.toThrow(Reject);
     expect(await notify("EXPIRED", { id: "invoice-2" })).toEqual(["pending", 10]);
     expect(await notify("PAID")).toEqual(["paid", 8]);
     expect(await notify("SETTLED")).toEqual(["paid", 8]);

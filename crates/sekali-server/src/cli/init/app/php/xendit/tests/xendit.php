@@ -39,6 +39,9 @@ $notify = function (string $status, array $changes = []) use ($webhooks): mixed 
 assertThrows(Wait::class, fn (): mixed => $notify('PAID', ['external_id' => 'order-2']));
 assertThrows(Reject::class, fn (): mixed => $notify('PAID', ['paid_amount' => 49999.99]));
 assertThrows(Reject::class, fn (): mixed => $notify('PAID', ['currency' => 'USD']));
+$payment = ['reference_id' => 'order-1', 'payment_id' => 'py-1', 'status' => 'SUCCEEDED', 'currency' => 'IDR'];
+$partial = $payment + ['request_amount' => 50000, 'captures' => [['capture_amount' => 40000]]];
+assertThrows(Reject::class, fn (): mixed => $notify('payment.capture', ['data' => $partial]));
 assertSame(['pending', 10], $notify('EXPIRED', ['id' => 'invoice-2']));
 assertSame(['paid', 8], $notify('PAID'));
 assertSame(['paid', 8], $notify('SETTLED'));

@@ -46,6 +46,14 @@ final class XenditTest extends TestCase
         $this->notify('PAID', ['paid_amount' => 49999.99]);
     }
 
+    public function testAPartialCaptureIsRejected(): void
+    {
+        $payment = ['reference_id' => 'order-1', 'payment_id' => 'py-1', 'status' => 'SUCCEEDED', 'currency' => 'IDR'];
+        $partial = $payment + ['request_amount' => 50000, 'captures' => [['capture_amount' => 40000]]];
+        $this->expectException(Reject::class);
+        $this->notify('payment.capture', ['data' => $partial]);
+    }
+
     public function testAnotherCurrencyIsRejected(): void
     {
         $this->expectException(Reject::class);
