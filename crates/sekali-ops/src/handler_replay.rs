@@ -52,6 +52,8 @@ pub struct Plan {
     due: Vec<(i64, HandlerReport)>,
     /// How many of those have had the handler, and only wait for calls of tasks.
     pub with_pending_calls: usize,
+    /// How many of those are too old for Sekali to know whether a forced replay has run the handler.
+    pub with_pruned_history: usize,
     /// How many events of the handler's types are not sent, by reason.
     pub left_out: BTreeMap<LeftOut, usize>,
     /// The handlers that are gone without an explanation, and how many of the due events have had each.
@@ -171,6 +173,7 @@ impl<'r> HandlerReplay<'r> {
         let Recalled {
             mut event,
             forced_at,
+            is_history_pruned,
         } = match self.recall(past, index).await? {
             Ok(recalled) => recalled,
             Err(why) => {
@@ -203,6 +206,7 @@ impl<'r> HandlerReplay<'r> {
                 plan.due.push((seq, first));
             }
             Verdict::Run { gone } => {
+                plan.with_pruned_history += usize::from(is_history_pruned);
                 for name in gone {
                     *plan.gone.entry(name).or_default() += 1;
                 }

@@ -22,6 +22,8 @@ pub struct Recalled {
     pub event: AppEvent,
     /// The time of each forced replay that is still known. Each has a receipt of its own.
     pub forced_at: Vec<i64>,
+    /// Whether its first attempts were pruned, so that `forced_at` may lack a replay.
+    pub is_history_pruned: bool,
 }
 
 /// Why a stored event is not sent.
@@ -132,6 +134,10 @@ impl Transaction for Recall {
         };
         let mut event = self.prepared.for_app(placed, self.body.clone());
         event.message.attempt = 1;
-        Ok(Recalled { event, forced_at })
+        Ok(Recalled {
+            event,
+            forced_at,
+            is_history_pruned: attempts.first().is_none_or(|first| first.is_replay),
+        })
     }
 }

@@ -126,7 +126,7 @@ fn a_new_handler_runs_alone_and_once(store: &TestStore) {
     let plan = [
         "events that lack points: 3",
         "1 left out: they have no receipt",
-        "1 left out: the handler has had them",
+        "1 left out: the handler has already handled them",
         "1 left out: the handler's `when` is false",
         "1 left out: their bodies were erased",
         "repeat the command with --yes",
@@ -180,7 +180,11 @@ fn a_handler_that_is_gone_must_be_explained() {
             4,
             &["`--renamed-from pay`", "`--removed log`"],
         );
-        shop.replay("credit --yes --removed log", 4, &["pay is gone"]);
+        shop.replay(
+            "credit --yes --removed log",
+            4,
+            &["pay has handled 1 event"],
+        );
         shop.replay(
             "credit --yes --removed pay --renamed-from pay",
             1,
@@ -212,6 +216,14 @@ fn a_forced_replay_under_an_old_library_counts_as_a_run() {
             "update sekali_receipts set outcome = '{outcome}' where id in ('{first}') returning id"
         );
         assert_eq!(shop.query(&reset).len(), 2);
+        assert!(
+            !shop
+                .run(&format!("events replay --to {} --handler bonus", shop.to))
+                .1
+                .contains("was pruned")
+        );
+        store.run("delete from webhook_attempts where inbox_seq = (select seq from webhook_inbox where event_id = 'other')");
+        shop.replay("bonus", 1, &["the history of 1 event was pruned"]);
         shop.replay("bonus --yes", 0, &["1 ran"]);
         assert_eq!(shop.runs("bonus"), ["forced", "other"]);
     }

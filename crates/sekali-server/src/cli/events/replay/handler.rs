@@ -131,8 +131,15 @@ fn print_plan(plan: &Plan, handler: &str) {
     ));
     if plan.with_pending_calls > 0 {
         output::line(&format!(
-            "events that have had it, and whose calls of tasks are pending: {}",
+            "events that it has handled, but whose tasks have not run: {}",
             plan.with_pending_calls
+        ));
+    }
+    if plan.with_pruned_history > 0 {
+        output::note(&format!(
+            "warning: the history of {} was pruned. If you replayed them with --force while the application had a library of 0.1.2, \
+             {handler} may have run already and would run again. Leave them out with --since",
+            counted(plan.with_pruned_history, "event")
         ));
     }
     for (why, count) in &plan.left_out {
@@ -149,8 +156,10 @@ fn print_plan(plan: &Plan, handler: &str) {
 
 fn explain(why: LeftOut) -> &'static str {
     match why {
-        LeftOut::Done => "the handler has had them",
-        LeftOut::DoneUnderFormerName => "the handler has had them under an earlier name",
+        LeftOut::Done => "the handler has already handled them",
+        LeftOut::DoneUnderFormerName => {
+            "the handler has already handled them under an earlier name"
+        }
         LeftOut::Skipped => "the handler's `when` is false",
         LeftOut::NoReceipt => {
             "they have no receipt; a replay without --handler runs all of their handlers"
@@ -180,7 +189,7 @@ fn check_gone(plan: &Plan, handler: &str) -> Result<(), Error> {
     let question = |(name, count): (&String, &usize)| {
         let (events, word) = (counted(count, "event"), shell_word(name));
         format!(
-            "{name} is gone, and has had {events} among these. If {handler} is its new name, add `--renamed-from {word}`. \
+            "{name} has handled {events} among these, and is gone. If {handler} is its new name, add `--renamed-from {word}`. \
              If it did other work, add `--removed {word}`"
         )
     };
