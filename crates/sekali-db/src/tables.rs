@@ -177,14 +177,43 @@ impl Write {
         let outcome = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
-        if outcome
-            .as_ref()
-            .is_err_and(|error| error.is_about_value() || !error.kind().refuses_row())
-        {
-            // The table may have been altered since its types were read.
+        outcome.inspect_err(|error| self.doubt_types(error))
+    }
+
+    /// Inserts rows that this transaction has found absent. It changes no row that another has created since.
+    ///
+    /// Returns `false` if a row was in the way. Some of the others may then be inserted.
+    pub async fn insert_absent(
+        &self,
+        conn: &mut Conn<'_>,
+        rows: &[&ConvertedRow<'_>],
+    ) -> Result<bool, DbError> {
+        let inserted = match conn {
+            Conn::Postgres { db, types, wire } => {
+                let insert = async {
+                    let types = types.of(db, self.table()).await?;
+                    let write = postgres::PostgresWrite::new(self, false);
+                    Ok(write.insert(db, &types, rows).await? == rows.len() as u64)
+                };
+                wire.within(insert).await
+            }
+            Conn::MySql { db, wire } => wire.within(mysql::insert(self, db, rows)).await,
+            // There is only one writer.
+            Conn::Sqlite { .. } => {
+                for row in rows {
+                    self.run(conn, std::slice::from_ref(row), false).await?;
+                }
+                Ok(true)
+            }
+        };
+        inserted.inspect_err(|error| self.doubt_types(error))
+    }
+
+    /// Forgets the columns' types if an error may mean that the table was altered since they were read.
+    fn doubt_types(&self, error: &DbError) {
+        if error.is_about_value() || !error.kind().refuses_row() {
             self.targets.forget();
         }
-        outcome
     }
 
     async fn execute(

@@ -259,15 +259,24 @@ pub struct RowPlan<'s> {
 impl RowPlan<'_> {
     /// Returns whether its decision may need the values that its row has in guarded columns.
     pub fn may_be_guarded(&self) -> bool {
-        let lacks_money = |(_, planned): &(_, PlannedState)| {
-            !planned
-                .state
-                .as_ref()
-                .is_some_and(|(_, merit)| merit.has_money())
-        };
         self.guards
             .iter()
-            .any(|guard| !guard.keep.is_empty() || self.states.as_ref().is_some_and(lacks_money))
+            .any(|guard| !guard.keep.is_empty() || self.reports_no_money())
+    }
+
+    /// Returns whether a value in a guard's column may change a decision that was made while the row was absent.
+    pub fn may_be_stopped_by(&self, guard: &Guard, value: &str) -> bool {
+        self.values.guarded_text(&guard.column) != Some(value)
+            && (guard.keeps(value) || (self.reports_no_money() && guard.stops_unpaid(value)))
+    }
+
+    fn reports_no_money(&self) -> bool {
+        self.states.as_ref().is_some_and(|(_, planned)| {
+            planned
+                .state
+                .as_ref()
+                .is_none_or(|(_, merit)| !merit.has_money())
+        })
     }
 
     /// Returns the report of the event `origin`, if the effect has `states`.

@@ -63,7 +63,9 @@ pub use rules::sort_key::{SortKey, TiePlace, time_key};
 pub use rules::states::{Merit, OwnOrder, Report, Reports, States};
 pub use rules::tick::SequenceValue;
 pub use schema::{Gaps, List, ListParent, OrderedTable, Schema, Sequence, SourceRules, Table};
-pub use snapshot::facts::{Admission, EventSummary, Facts, PastAttempt, Payload, RECENT_EVENTS};
+pub use snapshot::facts::{
+    Admission, EventSummary, Facts, GuardedValues, PastAttempt, Payload, RECENT_EVENTS,
+};
 pub use snapshot::locks::Locks;
 pub use snapshot::need::{Need, Question, TableNeed, Undecided};
 pub use snapshot::past::{PastEvent, PastValue};

@@ -73,10 +73,24 @@ impl RowFinder {
                 Err(problem) => return Ok(Err(problem)),
             }
         }
+        match (self.find_converted(conn, &rows).await, &rows[..]) {
+            (Err(error), [row]) if error.is_about_value() => {
+                Ok(Err(row.explain(&error.to_string())))
+            }
+            (found, _) => found.map(Ok),
+        }
+    }
+
+    /// Does the same for the rows of a write that has its key.
+    pub async fn find_converted(
+        &self,
+        conn: &mut Conn<'_>,
+        rows: &[ConvertedRow<'_>],
+    ) -> Result<Vec<Option<Cell>>, DbError> {
         let rows: Vec<_> = rows.iter().collect();
         let write = &*self.write;
         let take = self.take();
-        let found = match conn {
+        match conn {
             _ if rows.is_empty() => Ok(Vec::new()),
             Conn::Sqlite { db, .. } => on_sqlite(write, take, db, &rows),
             Conn::MySql { db, wire } => {
@@ -88,12 +102,6 @@ impl RowFinder {
                 wire.within(write.find(db, types, take, self.locks, &rows))
                     .await
             }
-        };
-        match (found, &rows[..]) {
-            (Err(error), [row]) if error.is_about_value() => {
-                Ok(Err(row.explain(&error.to_string())))
-            }
-            (found, _) => found.map(Ok),
         }
     }
 

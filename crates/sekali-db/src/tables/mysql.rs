@@ -80,6 +80,25 @@ impl MySqlRowWriter {
     }
 }
 
+/// Inserts rows in one round trip. Returns `false` if a unique index refused one, which undoes only its statement.
+pub(super) async fn insert(
+    write: &Write,
+    db: &mut MySqlConnection,
+    rows: &[&ConvertedRow<'_>],
+) -> Result<bool, DbError> {
+    let inserts = rows
+        .iter()
+        .filter_map(|row| single(write, false).insert(row));
+    let statements = inserts
+        .map(|(sql, values)| rendered(&sql, &values))
+        .collect();
+    match run_several(db, statements).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.violates_unique() => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Deletes rows with few statements.
 async fn delete_together(
     write: &Write,

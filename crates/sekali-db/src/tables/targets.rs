@@ -304,7 +304,7 @@ impl<'c> ConvertedRow<'c> {
     }
 
     /// Returns whether the row may be inserted and has every required column.
-    pub(crate) fn is_insertable(&self) -> bool {
+    pub fn is_insertable(&self) -> bool {
         !self.must_exist && self.lacking().next().is_none()
     }
 

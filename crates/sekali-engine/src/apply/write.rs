@@ -5,6 +5,7 @@
 //! | `steps`                              | gives each write its values, converted to their columns |
 //! | `buffer`                             | groups the steps of a whole batch                       |
 //! | `rows`, `statements`, `transitions`  | run them                                                |
+//! | `unlocked`                           | protects a guarded row that was absent when it was read |
 //! | `messages`                           | builds the rows of the outbox                           |
 //! | `outcome`, `failures`                | say what became of a write, and whose fault that is     |
 
@@ -16,6 +17,7 @@ mod rows;
 mod statements;
 mod steps;
 mod transitions;
+mod unlocked;
 
 pub(crate) use buffer::{Writes, time_limit};
 pub(crate) use failures::{APPLY_STEP, blame_deferred_constraint, blame_query};

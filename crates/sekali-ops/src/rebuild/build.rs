@@ -16,6 +16,7 @@ use sekali_order::rebuild::{Kept, fold};
 use sekali_order::{Child, ListId, Origin, Reports, RowChange, RowOrigins, SharedRow};
 
 use super::clear::Clearer;
+use super::guards::GuardedColumns;
 use super::history::{EntityEvents, History, Known};
 use super::index::Index;
 use super::report::Report;
@@ -240,9 +241,9 @@ impl Pass<'_> {
             unborn: unborn(&folded, &later),
             has_left,
             adds_rows: self.build.adds_rows,
-            kept: Vec::new(),
+            guarded: GuardedColumns::default(),
         };
-        let guarded = match writer
+        writer.guarded = match writer
             .guarded_columns(conn, &mut self.loader, &current)
             .await
         {
@@ -250,7 +251,6 @@ impl Pass<'_> {
             // The write meets the same problem, and reports it.
             guarded => guarded.unwrap_or_default(),
         };
-        writer.kept = guarded.kept;
         let written = writer
             .write(conn, &mut self.loader, &mut self.built.report)
             .await?;
@@ -258,7 +258,7 @@ impl Pass<'_> {
             && written != Written::Refused
             && let Some(mut origins) = folded.origins()
         {
-            for column in &guarded.unwritten {
+            for column in &writer.guarded.unwritten {
                 origins.set_column(column, current.origins.of_column(column).cloned());
             }
             if had_guesses {

@@ -5,6 +5,7 @@ use sekali_engine::apply::stored::Loader;
 use sekali_order::SharedRow;
 use sekali_order::rebuild::Guarded;
 
+use super::Mode;
 use super::write::{Failed, RowWriter};
 
 /// The columns of a row that a rebuild must not write.
@@ -14,6 +15,8 @@ pub(super) struct GuardedColumns {
     pub(super) kept: Vec<String>,
     /// Those whose origins stay too, because no event has written their values.
     pub(super) unwritten: Vec<String>,
+    /// Whether a row that is rebuilt in place was absent, and so is not locked.
+    pub(super) is_unlocked: bool,
 }
 
 impl RowWriter<'_> {
@@ -43,6 +46,7 @@ impl RowWriter<'_> {
             let value = self
                 .read_original(conn, loader, &base, Some(column))
                 .await?;
+            columns.is_unlocked |= value.is_none() && self.job.mode == Mode::InPlace;
             let Some(value) = value.and_then(Cell::into_text) else {
                 continue;
             };

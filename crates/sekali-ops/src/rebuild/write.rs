@@ -5,6 +5,7 @@ use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
 use sekali_engine::apply::stored::{ComputedWrite, Loader, TableEvent};
 use sekali_order::RowChange;
 
+use super::guards::GuardedColumns;
 use super::history::History;
 use super::parents::Resolved;
 use super::report::Report;
@@ -60,8 +61,7 @@ pub(super) struct RowWriter<'r> {
     /// Whether a newer list lacks it.
     pub(super) has_left: bool,
     pub(super) adds_rows: bool,
-    /// The columns that keep their values because of a guard.
-    pub(super) kept: Vec<String>,
+    pub(super) guarded: GuardedColumns,
 }
 
 /// The write whose key and statements a row uses.
@@ -144,7 +144,7 @@ impl<'r> RowWriter<'r> {
             }
             return Ok(Written::Done);
         }
-        if !is_absent && self.kept.iter().any(|column| scope.has(column)) {
+        if !is_absent && self.guarded.kept.iter().any(|column| scope.has(column)) {
             report.guarded.add(|| self.describe(base));
         }
         let before = self.read_before(conn, loader, base).await?;
@@ -205,7 +205,7 @@ impl<'r> RowWriter<'r> {
         let mut existing = cells.clone();
         for (index, name) in write.columns().names().enumerate() {
             if kept.contains(&index)
-                || self.kept.contains(name)
+                || self.guarded.kept.contains(name)
                 || write.columns().insert_only.contains(name)
             {
                 existing[index] = Cell::Keep;
@@ -218,7 +218,8 @@ impl<'r> RowWriter<'r> {
             return Ok(Written::Done);
         }
         row.must_exist = true;
-        if update(conn, write, row).await? || !may_create || !self.adds_rows || is_orphan {
+        let exists = !self.guarded.is_unlocked && update(conn, write, row).await?;
+        if exists || !may_create || !self.adds_rows || is_orphan {
             return Ok(Written::Done);
         }
         // A new row would lack a state, or a value that statements gave it.
@@ -242,13 +243,23 @@ impl<'r> RowWriter<'r> {
                 Written::Done
             });
         }
-        match write.run(conn, &[row], false).await {
+        let created = if self.guarded.is_unlocked {
+            write.insert_absent(conn, &[&row]).await
+        } else {
+            write.run(conn, &[row], false).await.map(|_| true)
+        };
+        match created {
+            Ok(true) => Ok(Written::Done),
+            Ok(false) => Err(Failed::Refused(
+                "it was created during the rebuild, or another row has one of its unique values"
+                    .into(),
+            )),
             Err(error) if is_lacking && error.violates_not_null() => conn
                 .roll_back_to_savepoint()
                 .await
                 .map(|()| Written::Incomplete)
                 .map_err(Failed::from),
-            result => result.map(|_| Written::Done).map_err(Failed::from),
+            Err(error) => Err(error.into()),
         }
     }
 

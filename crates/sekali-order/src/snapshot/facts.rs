@@ -20,6 +20,9 @@ use crate::stored::shared::SharedRow;
 /// How many events count as recent.
 pub const RECENT_EVENTS: usize = 32;
 
+/// The value that a row has for each guard of a plan. `None` is null.
+pub type GuardedValues = Vec<Option<String>>;
+
 /// The answers to needs. They may go out of date, so they are dropped after each event.
 #[derive(Default)]
 pub struct Facts<'s> {
@@ -57,8 +60,8 @@ pub struct Facts<'s> {
     pub required: HashMap<usize, Vec<&'s str>>,
     /// By plan. `None` if the row is absent. The error names a value that does not fit its column.
     pub states: HashMap<usize, Result<Option<String>, String>>,
-    /// By plan, a value for each of its guards. `None` if the row is absent, or the value is null.
-    pub guarded: HashMap<usize, Vec<Option<String>>>,
+    /// By plan. `None` if the row is absent.
+    pub guarded: HashMap<usize, Option<GuardedValues>>,
     /// See [`TableNeed::Children`](crate::TableNeed::Children).
     pub children: HashMap<ListId, Vec<RowId>>,
 }

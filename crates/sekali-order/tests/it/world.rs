@@ -450,7 +450,7 @@ impl World {
                 let row = self.rows.get(plan.row(0).unwrap());
                 facts
                     .guarded
-                    .insert(index, vec![row.and_then(|row| row.get("status").cloned())]);
+                    .insert(index, row.map(|row| vec![row.get("status").cloned()]));
             }
             TableNeed::Children(list, _) => {
                 let is_foreign = |row: &BTreeMap<String, String>| {

@@ -108,7 +108,7 @@ impl PostgresWrite<'_> {
     }
 
     /// Returns how many rows were inserted.
-    async fn insert(
+    pub(in crate::tables) async fn insert(
         &self,
         db: &mut PgConnection,
         types: &TypesByColumn,

@@ -6,7 +6,7 @@
 use foldhash::HashSet;
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
-use sekali_order::{Action, RowChange};
+use sekali_order::{Action, GuardedValues, RowChange};
 
 use super::loader::Loader;
 use super::lookups::{resolve, unresolved};
@@ -16,24 +16,21 @@ use crate::sources::effect::{Effect, EffectAction, RowEffect};
 /// The plans of one effect whose guarded values can be read together. Each is an event's index in its batch, and the plan's.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;
 
-/// The values of one row, for each guard of its effect.
-type Values = Vec<Option<String>>;
-
 impl Loader<'_> {
-    /// Locks the row that an effect writes with these cells, and reads its guarded columns.
+    /// Locks the row that an effect writes with these cells, and reads its guarded columns. Returns `None` if it is absent.
     pub(super) async fn read_guarded(
         &self,
         conn: &mut Conn<'_>,
         effect: &RowEffect,
         cells: &[Cell],
         offset: Option<&str>,
-    ) -> Result<Values, DbError> {
+    ) -> Result<Option<GuardedValues>, DbError> {
         let key = effect.key(cells);
         let found = match resolve(conn, key, &unresolved(&effect.lookups, key), offset).await? {
             Ok(key) => self.read_rows(conn, effect, &[&key], offset).await?.pop(),
             Err(_) => None,
         };
-        Ok(found.unwrap_or_else(|| self.sources.tables().guards(effect).map(|_| None).collect()))
+        Ok(found.flatten())
     }
 
     /// Does the same for several plans, and keeps the values until their events are decided.
@@ -67,15 +64,18 @@ impl Loader<'_> {
         effect: &RowEffect,
         keys: &[&[Cell]],
         offset: Option<&str>,
-    ) -> Result<Vec<Values>, DbError> {
-        let mut rows = vec![Values::new(); keys.len()];
+    ) -> Result<Vec<Option<GuardedValues>>, DbError> {
+        let mut rows = vec![Some(GuardedValues::new()); keys.len()];
         let readers: Vec<_> = self.sources.tables().guards(effect).collect();
         for (_, reader) in readers {
             let Ok(found) = reader.find(conn, keys, offset).await? else {
                 return Ok(Vec::new());
             };
-            for (values, cell) in rows.iter_mut().zip(found) {
-                values.push(cell.and_then(Cell::into_text));
+            for (row, cell) in rows.iter_mut().zip(found) {
+                match (row.as_mut(), cell) {
+                    (Some(values), Some(cell)) => values.push(cell.into_text()),
+                    _ => *row = None,
+                }
             }
         }
         Ok(rows)

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use foldhash::HashMap;
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_order::{Snapshot, TableOwners};
+use sekali_order::{GuardedValues, Snapshot, TableOwners};
 
 use super::plans::LookedUp;
 use crate::apply::prepare::Prepared;
@@ -29,7 +29,7 @@ pub struct Loader<'s> {
     /// The values of the stored events that the snapshot's facts have, by their numbers.
     pub(super) past: HashMap<i64, (Prepared, LookedUp)>,
     /// The guarded values that were read for a whole batch, by their events' numbers and plans.
-    pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Vec<Option<String>>>>,
+    pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
     /// How often something was locked. A rollback to a savepoint releases the locks that were taken after it.
     pub(crate) lockings: usize,
 }

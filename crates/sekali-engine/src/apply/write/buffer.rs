@@ -62,6 +62,7 @@ impl<'e> Group<'e> {
         std::ptr::eq(first.write, step.write)
             && std::ptr::eq(other.effect, owner.effect)
             && first.is_guarded == step.is_guarded
+            && first.unlocked.is_some() == step.unlocked.is_some()
     }
 
     /// Returns whether a write of another event must not be run before it.

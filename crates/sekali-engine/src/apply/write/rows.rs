@@ -8,6 +8,7 @@ use sekali_order::IfAbsent;
 
 use super::outcome::{EffectResult, EventEffect, GroupError};
 use super::steps::RowWrite;
+use super::unlocked::{Unlocked, UnlockedPlan, insert_or_lock};
 use crate::apply::load::lookups::{Found, Unresolvable};
 
 /// Writes rows that have the same statement and guard, each for its owner.
@@ -23,15 +24,16 @@ pub(super) async fn run_rows<'e>(
         } = *first;
         let offset = owner.prepared.source.time_offset();
         let mut found = look_up(conn, &pending, offset).await?.into_iter();
-        let mut rows = Vec::with_capacity(pending.len());
-        let mut owners = Vec::with_capacity(pending.len());
+        let mut ready = ReadyRows::new(write, pending.len());
+        let mut unlocked = Vec::new();
         let mut rest = Vec::new();
         let mut absent = None;
         for (owner, mut step) in pending {
             match resolve(conn, &mut step, &mut found, offset).await? {
                 Resolved::Row => {
-                    owners.push((owner, step.if_absent));
-                    rows.push(step.row);
+                    ready.owners.push((owner, step.if_absent));
+                    ready.rows.push(step.row);
+                    unlocked.extend(step.unlocked);
                 }
                 Resolved::NoRow => results.push(EffectResult::absent(owner, step.if_absent)),
                 Resolved::AbsentInOwnTable(problem) => {
@@ -40,10 +42,16 @@ pub(super) async fn run_rows<'e>(
                 }
             }
         }
-        match absent {
-            Some(problem) if rows.is_empty() => return Err(problem.into()),
-            _ if rows.is_empty() => {}
-            _ => write_rows(conn, write, &rows, is_guarded, &owners, results).await?,
+        if let Some(problem) = absent
+            && ready.rows.is_empty()
+        {
+            return Err(problem.into());
+        }
+        if !unlocked.is_empty() {
+            ready = ready.insert_or_lock(conn, &unlocked, results).await?;
+        }
+        if !ready.rows.is_empty() {
+            ready.write(conn, is_guarded, results).await?;
         }
         pending = rest;
     }
@@ -105,35 +113,86 @@ async fn resolve(
     }
 }
 
-async fn write_rows(
-    conn: &mut Conn<'_>,
-    write: &Write,
-    rows: &[ConvertedRow<'_>],
-    is_guarded: bool,
-    owners: &[(EventEffect<'_>, IfAbsent)],
-    results: &mut Vec<EffectResult>,
-) -> Result<(), GroupError> {
-    let absent = match write.run(conn, rows, is_guarded).await {
-        Ok(WriteOutcome::Done { absent }) => absent,
-        Ok(WriteOutcome::BlockedByGuard) => return Err(GroupError::BlockedByGuard),
-        Err(error) => return Err(explain(error, rows, owners[0].0)),
-    };
-    for index in absent {
-        match owners[index] {
-            (owner, if_absent @ (IfAbsent::Skip | IfAbsent::SkipDeleted)) => {
-                results.push(EffectResult::absent(owner, if_absent))
-            }
-            (_, IfAbsent::Wait | IfAbsent::Refill) => {
-                let problem = format!(
-                    "there is no row in {} with {}",
-                    write.table(),
-                    rows[index].describe_key()
-                );
-                return Err(Unresolvable::Absent(problem).into());
-            }
+/// Rows whose lookups are resolved. Each has the owner with its index.
+struct ReadyRows<'e> {
+    write: &'e Write,
+    rows: Vec<ConvertedRow<'e>>,
+    owners: Vec<(EventEffect<'e>, IfAbsent)>,
+}
+
+impl<'e> ReadyRows<'e> {
+    fn new(write: &'e Write, capacity: usize) -> Self {
+        Self {
+            write,
+            rows: Vec::with_capacity(capacity),
+            owners: Vec::with_capacity(capacity),
         }
     }
-    Ok(())
+
+    /// Handles rows that their guards could not lock. Returns those that are still to be written.
+    async fn insert_or_lock(
+        self,
+        conn: &mut Conn<'_>,
+        plans: &[UnlockedPlan<'_>],
+        results: &mut Vec<EffectResult>,
+    ) -> Result<Self, GroupError> {
+        let states = insert_or_lock(conn, self.write, &self.rows, plans)
+            .await
+            .map_err(|error| explain(error, &self.rows, self.owners[0].0))?;
+        let mut rest = Self::new(self.write, 0);
+        for ((row, owner), state) in self.rows.into_iter().zip(self.owners).zip(states) {
+            match state {
+                Unlocked::Inserted => {}
+                Unlocked::Writable => {
+                    rest.rows.push(row);
+                    rest.owners.push(owner);
+                }
+                Unlocked::Absent => results.push(missed(self.write, &row, owner)?),
+                Unlocked::Outdated => {
+                    let problem = format!(
+                        "the row in {} with {} was created while the event was applied",
+                        self.write.table(),
+                        row.describe_key()
+                    );
+                    return Err(Unresolvable::Absent(problem).into());
+                }
+            }
+        }
+        Ok(rest)
+    }
+
+    async fn write(
+        &self,
+        conn: &mut Conn<'_>,
+        is_guarded: bool,
+        results: &mut Vec<EffectResult>,
+    ) -> Result<(), GroupError> {
+        let absent = match self.write.run(conn, &self.rows, is_guarded).await {
+            Ok(WriteOutcome::Done { absent }) => absent,
+            Ok(WriteOutcome::BlockedByGuard) => return Err(GroupError::BlockedByGuard),
+            Err(error) => return Err(explain(error, &self.rows, self.owners[0].0)),
+        };
+        for index in absent {
+            results.push(missed(self.write, &self.rows[index], self.owners[index])?);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the result of a write whose row had to exist and did not. Fails if its event needs that row.
+fn missed(
+    write: &Write,
+    row: &ConvertedRow<'_>,
+    (owner, if_absent): (EventEffect<'_>, IfAbsent),
+) -> Result<EffectResult, Unresolvable> {
+    match if_absent {
+        IfAbsent::Skip | IfAbsent::SkipDeleted => Ok(EffectResult::absent(owner, if_absent)),
+        IfAbsent::Wait | IfAbsent::Refill => Err(Unresolvable::Absent(format!(
+            "there is no row in {} with {}",
+            write.table(),
+            row.describe_key()
+        ))),
+    }
 }
 
 /// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.

@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn, ConvertedRow, Write};
 use sekali_model::error::Failure;
-use sekali_order::{self as order, IfAbsent, ListId, RowId, StatementsWrite, Value};
+use sekali_order::{self as order, Action, IfAbsent, ListId, RowId, StatementsWrite, Value};
 
 use super::failures::refused;
+use super::unlocked::UnlockedPlan;
 use crate::apply::load::lookups::{Unresolved, unresolved};
 use crate::apply::load::{Loader, Planned};
 use crate::sources::effect::{
@@ -40,6 +41,8 @@ pub(crate) struct RowWrite<'e> {
     pub(crate) if_absent: IfAbsent,
     /// Whether a list deletes it. Such a delete may run before the writes of earlier events to other rows.
     pub(crate) has_left_list: bool,
+    /// Set if its guards found no row to lock.
+    pub(crate) unlocked: Option<UnlockedPlan<'e>>,
 }
 
 /// One run of an effect's statements.
@@ -65,7 +68,7 @@ struct Unconverted<'e> {
 pub(crate) async fn steps<'e, 's: 'e>(
     conn: &mut Conn<'_>,
     loader: &Loader<'s>,
-    planned: &Planned<'e>,
+    planned: &'e Planned<'e>,
     writes: Vec<(usize, order::Write<'e>)>,
 ) -> Result<Result<Vec<(usize, Step<'e>)>, Failure>> {
     let prepared = planned.prepared;
@@ -111,10 +114,33 @@ pub(crate) async fn steps<'e, 's: 'e>(
             is_guarded: decided.is_guarded,
             if_absent: decided.if_absent.unwrap_or(IfAbsent::Skip),
             has_left_list,
+            // SQLite has one writer at a time.
+            unlocked: if conn.is_local() || has_left_list {
+                None
+            } else {
+                unlocked(loader, planned, index)
+            },
         };
         steps.push((index, Step::Row(step)));
     }
     Ok(Ok(steps))
+}
+
+/// Returns a plan if its guards were read, and its row was absent.
+fn unlocked<'e, 's: 'e>(
+    loader: &Loader<'s>,
+    planned: &'e Planned<'e>,
+    index: usize,
+) -> Option<UnlockedPlan<'e>> {
+    let values = loader.snapshot.facts.guarded.get(&index)?;
+    match &planned.event.plans[index].action {
+        Action::Row(plan) if values.is_none() => Some(UnlockedPlan {
+            plan,
+            effect: planned.row(index, 0)?.0,
+            tables: loader.sources.tables(),
+        }),
+        _ => None,
+    }
 }
 
 /// Collects the values of a write to one of a plan's rows.

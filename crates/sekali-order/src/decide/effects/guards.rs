@@ -15,7 +15,8 @@ impl<'a, 's> Decider<'a, 's> {
     /// Returns the value that the present plan's row has in the column of its guard with this index.
     fn guarded_value(&self, place: usize) -> Result<Option<&'a str>> {
         let need = || self.need(TableNeed::Guarded);
-        Ok(known(&self.facts.guarded, &self.index, need)?[place].as_deref())
+        let row = known(&self.facts.guarded, &self.index, need)?;
+        Ok(row.as_ref().and_then(|values| values[place].as_deref()))
     }
 
     /// Finds a column which shows that a row was paid, although Sekali did not write that. `row` is its order before the event.

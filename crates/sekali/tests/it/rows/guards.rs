@@ -220,20 +220,43 @@ async fn each_event_of_a_batch_sees_the_writes_of_the_earlier_ones() {
     assert_eq!(shop.rig.batches.rolled_back(), [0; 0]);
 }
 
-/// Marks an order as paid, signals the test, and waits for its signal before it commits.
-struct SlowClerk(Mutex<Option<(oneshot::Sender<()>, oneshot::Receiver<()>)>>);
+/// Runs a statement, signals the test, and waits for its signal before it commits.
+struct SlowClerk {
+    sql: &'static str,
+    signals: Mutex<Option<(oneshot::Sender<()>, oneshot::Receiver<()>)>>,
+}
 
 impl Transaction for SlowClerk {
     type Output = ();
     const STEP: &'static str = "mark an order as paid";
 
     async fn run(&self, conn: &mut Conn<'_>) -> sekali::Result<()> {
-        let sql = "update orders set status = 'PAID' where code = 'open'";
-        conn.execute(sql, &[]).await.unwrap();
-        let (written, commit) = self.0.lock().unwrap().take().unwrap();
+        conn.execute(self.sql, &[]).await.unwrap();
+        let (written, commit) = self.signals.lock().unwrap().take().unwrap();
         written.send(()).unwrap();
         commit.await.unwrap();
         Ok(())
+    }
+}
+
+impl Shop {
+    /// Starts `work` while a transaction has run `sql`. A moment later, it runs `meanwhile`, and commits that transaction.
+    async fn beside_clerk(&self, sql: &'static str, work: impl Future, meanwhile: Option<&str>) {
+        let (written, is_written) = oneshot::channel();
+        let (commit, commits) = oneshot::channel();
+        let store = self.rig.engine.store().clone();
+        let signals = Mutex::new(Some((written, commits)));
+        let clerk = tokio::spawn(async move { store.write(SlowClerk { sql, signals }).await });
+        is_written.await.unwrap();
+        tokio::join!(work, async {
+            tokio::time::sleep(Duration::from_millis(400)).await;
+            if let Some(sql) = meanwhile {
+                self.rig.script(sql).await.unwrap();
+            }
+            commit.send(()).unwrap();
+        });
+        clerk.await.unwrap().unwrap();
+        self.retry().await;
     }
 }
 
@@ -243,16 +266,78 @@ async fn the_guard_waits_for_a_transaction_that_is_writing_the_row() {
         return;
     }
     let shop = Shop::open(TABLES, PAYMENT).await;
-    let ((written, is_written), (commit, commits)) = (oneshot::channel(), oneshot::channel());
-    let store = shop.rig.engine.store().clone();
-    let clerk = SlowClerk(Mutex::new(Some((written, commits))));
-    let clerk = tokio::spawn(async move { store.write(clerk).await });
-    is_written.await.unwrap();
-    let body = json!({ "order": "open", "status": "EXPIRED" });
-    shop.admit(1, "payment", "a", body).await;
-    tokio::time::sleep(Duration::from_millis(400)).await;
-    commit.send(()).unwrap();
-    clerk.await.unwrap().unwrap();
-    shop.rig.drain().await;
-    assert_eq!(shop.shows("open").await, "PAID before");
+    let cases = [
+        (
+            "update orders set status = 'PAID' where code = 'open'",
+            "open",
+            "EXPIRED",
+            "PAID before",
+        ),
+        (
+            "insert into orders values ('a', 'PAID', 'own')",
+            "a",
+            "EXPIRED",
+            "PAID own",
+        ),
+        (
+            "insert into orders values ('b', 'SHIPPED', 'own')",
+            "b",
+            "PAID",
+            "SHIPPED b",
+        ),
+        (
+            "insert into orders values ('c', 'UNPAID', 'own')",
+            "c",
+            "EXPIRED",
+            "EXPIRED c",
+        ),
+    ];
+    for (sql, order, status, expected) in cases {
+        shop.beside_clerk(sql, shop.pay(1, order, order, status), None)
+            .await;
+        assert_eq!(shop.shows(order).await, expected, "{sql}");
+    }
+    shop.rig
+        .script("delete from orders where code = 'c'")
+        .await
+        .unwrap();
+    let rebuild = shop.rebuilding("orders", "orders").await;
+    let sql = "insert into orders values ('c', 'PAID', 'own')";
+    shop.beside_clerk(sql, rebuild.pass(None, |_| {}), None)
+        .await;
+    assert_eq!(shop.shows("c").await, "PAID own");
+}
+
+#[tokio::test]
+async fn a_row_that_appears_after_its_guard_was_read_is_not_overwritten() {
+    if store_name() == "sqlite" {
+        return;
+    }
+    // The first effect waits for the clerk, between the guard's read and the write.
+    let waits =
+        "kind = 'update', table = 'orders', key.code = 'literal:open', columns.reference = '/id'";
+    for kind in ["upsert", "update"] {
+        let effects = format!("{waits}\n{}", PAYMENT.replace("upsert", kind));
+        let shop = Shop::open(TABLES, &effects).await;
+        shop.beside_clerk(
+            "update orders set status = 'NEW' where code = 'open'",
+            shop.pay(1, "a", "a", "EXPIRED"),
+            Some("insert into orders values ('a', 'PAID', 'own')"),
+        )
+        .await;
+        assert_eq!(shop.shows("a").await, "PAID own", "{kind}");
+        assert_eq!(shop.state("e1").await, "processed", "{kind}");
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_effect_may_create_the_guarded_row() {
+    let creates = "kind = 'upsert', table = 'orders', key.code = '/order', columns.status = { from = 'literal:NEW', insert_only = true }";
+    for kind in ["upsert", "update"] {
+        let effects = format!("{creates}\n{}", PAYMENT.replace("upsert", kind));
+        let shop = Shop::open(TABLES, &effects).await;
+        shop.pay(1, "new", "a", "UNPAID").await;
+        assert_eq!(shop.shows("new").await, "UNPAID a", "{kind}");
+        assert_eq!(shop.rig.batches.rolled_back(), [0; 0]);
+    }
 }
