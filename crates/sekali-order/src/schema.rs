@@ -11,7 +11,7 @@ use crate::ids::{KeyShape, ListId, RowId, parent_digest};
 use crate::rules::compare::Rule;
 use crate::rules::guard::Guard;
 use crate::rules::states::OwnOrder;
-use crate::stored::shared::Child;
+use crate::stored::shared::{Child, Parents};
 
 /// How one source orders its events.
 #[derive(Clone, Copy, Debug)]
@@ -171,6 +171,19 @@ impl Schema {
     /// Returns the list that a row of a table belongs to: the one that wrote it, of the parent that it has now.
     pub fn list_of(&self, table: &str, child: &Child) -> Option<ListId> {
         self.list(table, child.list.as_ref()?)?.of(&child.parents)
+    }
+}
+
+impl Table {
+    /// Lists the lists with these parents that also delete rows which they never had.
+    pub fn clearing_lists(&self, parents: &Parents) -> Vec<ListId> {
+        let lists = self.lists.iter().filter(|list| list.deletes_unknown);
+        lists.filter_map(|list| list.of(parents)).collect()
+    }
+
+    /// Returns whether it has such a list. All of its rows are then shared, since a parent's event may delete any of them.
+    pub fn has_clearing_list(&self) -> bool {
+        self.lists.iter().any(|list| list.deletes_unknown)
     }
 }
 

@@ -156,6 +156,16 @@ impl<'s> Snapshot<'s> {
         })
     }
 
+    /// Returns whether a list certainly lacks a row. It may have it under another key, or in a spelling that the table ignores.
+    pub fn lacks(&self, id: &ListId, list: &SharedList, row: &RowId) -> bool {
+        let effect = self.schema.list(&id.table, &id.name);
+        let row = row.in_lower_case();
+        effect.is_some_and(|effect| effect.key_with(&row.shape.columns).is_some())
+            && self
+                .members(id, list)
+                .all(|member| member.shape == row.shape && member.in_lower_case() != row)
+    }
+
     /// Lists the lists whose parent is this row.
     pub fn lists_under(&self, id: &RowId) -> Result<Vec<ListId>> {
         let parents = self.list_parents.as_ref().ok_or(Need::ListParents)?;

@@ -34,6 +34,11 @@ pub(super) async fn decide<'e, 's: 'e>(
         };
         for (place, need) in loader.load(conn, undecided).await? {
             let owner = EventEffect::new(index, planned.prepared, place);
+            if let TableNeed::Children(list, _) = &need
+                && writes.may_add_unlisted(&list.table)
+            {
+                writes.flush(conn).await?;
+            }
             if matches!(need, TableNeed::State | TableNeed::Guarded) {
                 // The earlier events may write that row, and its lock may take long.
                 let began = writes.begin_unbuffered(conn, owner.effect).await?;

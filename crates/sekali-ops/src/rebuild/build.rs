@@ -24,6 +24,8 @@ use super::values::{EventWrite, Folded, RowEvent, Values, computed};
 use super::write::{Failed, RowWriter, Written};
 use super::{Job, Mode};
 
+mod lists;
+
 /// After this time a transaction starts no more entities, because workers wait for its locks.
 const BUDGET: Duration = Duration::from_millis(500);
 
@@ -233,7 +235,7 @@ impl Pass<'_> {
         );
         let schema = self.loader.snapshot.schema;
         let list = schema.list_of(&id.shape.table, &folded.child);
-        let has_left = self.has_left(conn, list.as_ref(), &folded).await?;
+        let has_left = self.has_left(conn, id, list.as_ref(), &folded).await?;
         let mut writer = RowWriter {
             job,
             history: &self.history,
@@ -304,6 +306,7 @@ impl Pass<'_> {
         let state = self.loader.snapshot.entities.get(key);
         let is_unshared = state.is_some_and(|state| !state.is_shared);
         Ok(!self.build.job.written().has_states
+            && !self.loader.snapshot.schema.tables[&id.shape.table].has_clearing_list()
             && !events.values().any(is_other_writer)
             && self.loader.find_owner(conn, id).await?.as_ref() == Some(key)
             && is_unshared)
@@ -379,51 +382,6 @@ impl Pass<'_> {
         presence.into_iter().chain(columns).collect()
     }
 
-    /// Returns whether a list of the row's parent is newer than the row's newest upsert.
-    async fn has_left(
-        &mut self,
-        conn: &mut Conn<'_>,
-        list: Option<&ListId>,
-        folded: &Folded<'_>,
-    ) -> Result<bool> {
-        let (Some(list), Some(_)) = (list, folded.presence()) else {
-            return Ok(false);
-        };
-        if self.build.job.mode == Mode::InPlace {
-            self.loader
-                .lock(conn, &[], std::slice::from_ref(list))
-                .await?;
-        }
-        let stored = self
-            .loader
-            .peek_list(conn, list)
-            .await?
-            .and_then(|list| list.newest.clone());
-        let mut newest = Vec::new();
-        for seq in self
-            .build
-            .index
-            .events(list)
-            .chain(stored.as_ref().map(|origin| origin.seq))
-        {
-            let known = self.history.event(conn, &mut self.loader, seq).await?;
-            newest.extend(
-                known
-                    .filter(|known| {
-                        known
-                            .writes
-                            .as_ref()
-                            .is_some_and(|writes| writes.lists.contains(list))
-                    })
-                    .map(|known| known.origin),
-            );
-        }
-        // A list is also emptied if its parent leaves another list, which no stored event says by itself.
-        newest.extend(stored);
-        newest.retain(|origin| self.build.job.includes(origin));
-        Ok(folded.has_left(&newest, &self.history.ranks))
-    }
-
     /// Stores the new origins of an own row, so that late events are compared with the rebuilt row.
     fn record_own(&mut self, key: &EntityKey, row: &RowOrigins<Arc<Origin>>) -> Result<()> {
         let Some((source, table)) = self.build.job.ordered_table(&key.source) else {
@@ -466,30 +424,6 @@ impl Pass<'_> {
                 .await?;
         }
         self.loader.snapshot.entries.set_row(id, row);
-        Ok(())
-    }
-
-    /// Stores the newest event of each of an entity's lists, so that a late event does not bring older rows back.
-    async fn record_lists(&mut self, conn: &mut Conn<'_>, events: &EntityEvents) -> Result<()> {
-        for (known, writes) in events
-            .events
-            .iter()
-            .filter_map(|known| Some((known, known.writes.as_ref()?)))
-        {
-            for list in &writes.lists {
-                let history = &self.history;
-                let change = self.loader.change_list(conn, list, |list| {
-                    if list
-                        .newest
-                        .as_ref()
-                        .is_none_or(|newest| history.ranks.is_newer(&known.origin, newest))
-                    {
-                        list.newest = Some(known.origin.clone());
-                    }
-                });
-                change.await?;
-            }
-        }
         Ok(())
     }
 

@@ -64,13 +64,17 @@ impl Snapshot<'_> {
         event: &'e Event<'_>,
         plan: &'e Plan<'_>,
     ) -> Result<()> {
-        let mut has_states = false;
+        let mut is_shared = false;
         match &plan.action {
             Action::List(list) => locks
                 .lists
                 .extend(list.values.iter().map(|list| list.id.clone())),
             Action::Row(row) => {
-                has_states = row.states.is_some();
+                is_shared = row.states.is_some();
+                if let Some(table) = self.schema.tables.get(&row.effect.key.shape.table) {
+                    is_shared |= table.has_clearing_list();
+                    locks.lists.extend(table.clearing_lists(&row.parents));
+                }
                 if let (RowChange::Delete, Some(id)) = (row.effect.change, &row.values.id) {
                     locks.lists.extend(self.lists_under(id)?);
                 }
@@ -87,7 +91,7 @@ impl Snapshot<'_> {
                 .and_then(|(owner, entity)| owner.row_of(entity));
             if own_row.as_ref() == Some(&id.values)
                 && event.possible_owner(plan).is_some()
-                && !has_states
+                && !is_shared
             {
                 locks.own.push((&event.entity, id));
                 continue;

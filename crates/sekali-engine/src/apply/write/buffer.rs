@@ -122,6 +122,18 @@ impl<'e> Writes<'e> {
         std::mem::take(&mut self.results)
     }
 
+    /// Returns whether a buffered write may give a parent a row in this table, without a list knowing of it.
+    pub(crate) fn may_add_unlisted(&self, table: &str) -> bool {
+        self.groups.iter().any(|group| match group {
+            Group::Rows(rows) => rows[0]
+                .0
+                .effect
+                .row()
+                .is_some_and(|row| row.key.shape.table == table),
+            Group::Statements(_) => true,
+        })
+    }
+
     /// Starts the next event. Flushes first if its entity may already have buffered writes.
     pub(crate) async fn begin(
         &mut self,

@@ -285,21 +285,25 @@ impl<'a, 's> Decider<'a, 's> {
         if row.origins.is_deleted {
             return Ok(Placed::Stays);
         }
-        let stays = if had_left {
-            Placed::Returns
-        } else {
-            Placed::Stays
+        let left = match list {
+            Some(list) => {
+                let has_left = self.has_left(list, row)?;
+                self.order
+                    .list(list)?
+                    .place(&id.shape.columns, &id.values, !has_left);
+                has_left.then(|| list.clone())
+            }
+            None => self.cleared_by(id, row)?,
         };
-        let Some(list) = list else {
-            return Ok(stays);
+        row.child.has_left = left.is_some();
+        let Some(list) = &left else {
+            return Ok(if had_left {
+                Placed::Returns
+            } else {
+                Placed::Stays
+            });
         };
-        row.child.has_left = self.has_left(list, row)?;
-        self.order
-            .list(list)?
-            .place(&id.shape.columns, &id.values, !row.child.has_left);
-        if !row.child.has_left {
-            return Ok(stays);
-        } else if had_left {
+        if had_left {
             return Ok(Placed::StaysAway);
         }
         let effect = self.snapshot.schema.list(&list.table, &list.name);
@@ -318,7 +322,7 @@ impl<'a, 's> Decider<'a, 's> {
     }
 
     /// Returns whether a list is newer than the row's newest upsert.
-    fn has_left(&mut self, list: &ListId, row: &SharedRow) -> Result<bool> {
+    pub(super) fn has_left(&mut self, list: &ListId, row: &SharedRow) -> Result<bool> {
         let (Some(newest), Some(presence)) =
             (self.order.list(list)?.newest.clone(), &row.origins.presence)
         else {

@@ -9,7 +9,7 @@ use crate::event::Plan;
 use crate::ids::{ListId, RowId};
 use crate::snapshot::facts::known;
 use crate::snapshot::need::{TableNeed, for_all};
-use crate::stored::shared::Parents;
+use crate::stored::shared::{Parents, SharedRow};
 
 impl Decider<'_, '_> {
     /// Deletes the unknown rows of a list of which the event is the newest, and returns their number. `parent` is set if
@@ -56,10 +56,21 @@ impl Decider<'_, '_> {
         Ok(deleted.into_iter().sum())
     }
 
+    /// Finds a list that would have deleted a row which no list had, if it had arrived after the row's newest upsert.
+    pub(super) fn cleared_by(&mut self, id: &RowId, row: &SharedRow) -> Result<Option<ListId>> {
+        let table = &self.snapshot.schema.tables[&id.shape.table];
+        for list in table.clearing_lists(&row.child.parents) {
+            if self.has_left(&list, row)? && self.snapshot.lacks(&list, self.order.list(&list)?, id)
+            {
+                return Ok(Some(list));
+            }
+        }
+        Ok(None)
+    }
+
     /// Returns whether a newer list of the row's parent would have deleted it as unknown. If it is absent, it will not come.
     pub(super) fn is_cleared(&mut self, row: Row<'_, '_>, parents: &Parents) -> Result<bool> {
-        let lists = row.table.lists.iter().filter(|list| list.deletes_unknown);
-        for list in lists.filter_map(|list| list.of(parents)) {
+        for list in row.table.clearing_lists(parents) {
             if self.newer_list(&list)?.is_some() {
                 return Ok(true);
             }

@@ -108,6 +108,59 @@ async fn an_update_neither_keeps_a_row_from_before_nor_waits_for_it() {
 }
 
 #[tokio::test]
+async fn a_newer_list_deletes_what_an_upsert_of_one_row_wrote_in_any_order() {
+    let parent =
+        "order_n = { from = 'literal:o', lookup = { table = 'orders', by = 'code', take = 'n' } }";
+    for (unique, part) in [
+        ("unique (order_n, sku)", "key"),
+        ("unique (sku)", "columns"),
+    ] {
+        let tables: &str = TABLES.replace("unique (order_n, sku)", unique).leak();
+        let effects = format!(
+            "{}\nkind = 'upsert', when = ['item'], table = 'items', key.sku = '/id', {part}.{parent}",
+            deleting_unknown()
+        );
+        // Without a worker, the events end up in one batch.
+        for (times, workers) in [
+            ([1, 2, 3], 1),
+            ([3, 2, 1], 1),
+            ([2, 1, 3], 1),
+            ([1, 3, 2], 0),
+        ] {
+            let mut shop = Shop::open(tables, &effects).await;
+            shop.rig
+                .script("insert into orders (code) values ('o')")
+                .await
+                .unwrap();
+            shop.rig.workers = workers;
+            shop = shop.reconfigure(|| app(&effects)).await;
+            for at in times {
+                match at {
+                    1 => shop.admit(at, "item", "older", json!({})).await,
+                    2 => shop.admit(at, "order", "o", items(&["a"])).await,
+                    _ => shop.admit(at, "item", "newer", json!({})).await,
+                };
+                if workers > 0 {
+                    shop.rig.drain().await;
+                }
+            }
+            shop.rig.workers = 1;
+            shop = shop.reconfigure(|| app(&effects)).await;
+            shop.rig.drain().await;
+            assert_eq!(shop.rows(ITEMS).await, "a 0, newer -", "{unique} {times:?}");
+            shop.rebuild("items").await;
+            assert_eq!(
+                shop.rows(ITEMS).await,
+                "a 0, newer -",
+                "{unique} {times:?}, rebuilt"
+            );
+            shop.send(4, "item", "older", json!({})).await;
+            assert_eq!(shop.rows(ITEMS).await, "a 0, newer -, older -");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_row_in_another_spelling_is_not_unknown() {
     let shop = Shop::open(TABLES, &deleting_unknown()).await;
     shop.rig.script(FROM_BEFORE).await.unwrap();

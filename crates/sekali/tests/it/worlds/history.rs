@@ -135,7 +135,7 @@ impl Shop<'_> {
     }
 
     fn happening(&mut self) -> Happening {
-        match self.rng.u8(..38) {
+        match self.rng.u8(..41) {
             0..6 => self.customer(),
             6..8 => self.delete("c", "customer.deleted"),
             8..11 => self.plan(),
@@ -145,6 +145,7 @@ impl Shop<'_> {
             23..25 => self.line(),
             25..29 => self.note(),
             29..32 => self.payment(),
+            32..35 => self.single_child(),
             _ => self.attempt(),
         }
     }
@@ -249,6 +250,19 @@ impl Shop<'_> {
             .lines
             .contains_key(&format!("{order} {sku}"))
             .then(|| ("line.changed", self.pick("l"), body))
+    }
+
+    /// Adds an item or a parcel to the first order, without its list.
+    fn single_child(&mut self) -> Happening {
+        let order = self.first("o");
+        self.now.orders.get(&order)?;
+        if self.rng.bool() {
+            let sku = self.rng.choice(["a", "d"]);
+            let body = json!({ "order": order, "sku": sku, "quantity": self.rng.u8(1..) });
+            return Some(("line.added", self.pick("l"), body));
+        }
+        let body = json!({ "order": order, "weight": self.rng.u8(1..) });
+        Some(("parcel.set", self.pick("x"), body))
     }
 
     /// A note belongs to the first order. Once that is deleted, it moves to an order that stays.

@@ -97,6 +97,15 @@ impl Tables {
                 event,
                 &["quantity"],
             ),
+            "line.added" => {
+                let key = format!("{} {}", text("order"), text("sku"));
+                self.lines.insert(key, event.clone());
+            }
+            "parcel.set" => copy(
+                self.parcels.entry(code).or_default(),
+                event,
+                &["order", "weight"],
+            ),
             "note.set" => copy(
                 self.notes.entry(code).or_default(),
                 event,
