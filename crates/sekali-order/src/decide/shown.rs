@@ -60,9 +60,18 @@ pub(super) fn place<'s>(
             is_replay,
             snapshot,
         };
+        if let Some(sort_key) = placing.key_in_later_order()? {
+            placement.by_states.push(StatePlacement {
+                destination: followed.destination.clone(),
+                sort_key,
+                resend: None,
+            });
+            continue;
+        }
         let mut entry = snapshot.row(&followed.entry)?;
+        let was_reported = entry.reports.find(&own).is_some();
         let resend = match placing.add_report(&mut entry.reports)? {
-            Some(arrived_by) => placing.show(&mut entry, arrived_by)?,
+            Some(arrived_by) => placing.show(&mut entry, arrived_by, was_reported)?,
             None => None,
         };
         if let Some(sort_key) = followed.key(&entry, &own, &placement.sort_key) {
@@ -94,6 +103,30 @@ struct Placing<'a, 's> {
 impl Placing<'_, '_> {
     fn last_event_id(&self) -> Option<&str> {
         Some(&self.last?.event_id)
+    }
+
+    /// Returns a key in the order of the entity's last event, if this one is late and from before the entity named an order.
+    ///
+    /// The library has that event's position under the order, so it would take this one for the entity's first.
+    fn key_in_later_order(&self) -> Result<Option<String>> {
+        let Some(last) = self.last_event_id() else {
+            return Ok(None);
+        };
+        if self.followed.spans_entities || !self.comparison.is_late() {
+            return Ok(None);
+        }
+        let past = self
+            .snapshot
+            .facts
+            .past_of(&EventRef::new(&self.event.entity, last))?;
+        let mut orders = past.into_iter().flat_map(|past| &past.followed);
+        let Some(order) = orders
+            .find(|order| order.spans_entities && order.destination == self.followed.destination)
+        else {
+            return Ok(None);
+        };
+        let entry = self.snapshot.row(&order.entry)?;
+        Ok(order.key(&entry, &self.own.origin, &self.placement.sort_key))
     }
 
     /// Adds the event's report. Returns the last arrival among the events that were added, or `None` if the event does not count.
@@ -207,11 +240,22 @@ impl Placing<'_, '_> {
     }
 
     /// Gives the event that is now shown the highest key, unless it has that. Returns the event that has to be sent again for it.
-    fn show(&self, entry: &mut SharedRow, arrived_by: i64) -> Result<Option<Resend>> {
+    ///
+    /// `was_reported` says whether the entry had this event's report before.
+    fn show(
+        &self,
+        entry: &mut SharedRow,
+        arrived_by: i64,
+        was_reported: bool,
+    ) -> Result<Option<Resend>> {
         let Self { event, own, .. } = self;
         let shown = entry.reports.shown().unwrap_or(own).clone();
         let before = entry.origins.newest.clone();
+        // It was then first sent while the effect followed no states, so its usual key may have passed the highest.
+        let was_unfollowed =
+            self.is_replay && !was_reported && entry.reports.find(&own.origin).is_some();
         if let Some(key) = entry.highest_key
+            && !was_unfollowed
             && before
                 .as_ref()
                 .is_some_and(|before| before.is(&shown.origin))

@@ -6,6 +6,7 @@ use foldhash::HashMap;
 
 use crate::event::{Action, Event, RowValues, StatementsPlan, TableWrite};
 use crate::ids::{ListId, RowId, table_identity};
+use crate::rules::followed::Followed;
 use crate::rules::row::RowChange;
 use crate::rules::states::Report;
 use crate::schema::OrderedTable;
@@ -19,6 +20,8 @@ pub struct PastEvent<'s> {
     rows: HashMap<RowId, Vec<PastWrite<'s>>>,
     /// What it reports about each row whose effect has `states`, and about each order that handlers follow.
     reports: HashMap<RowId, Report>,
+    /// The orders that handlers follow.
+    pub(crate) followed: Vec<Followed>,
     /// The lists that it has in full, each with the name of its effect.
     lists: Vec<(ListId, &'s str)>,
     /// Its statements, each with the name of its effect.
@@ -59,12 +62,13 @@ impl<'s> From<Event<'s>> for PastEvent<'s> {
             origin: Arc::new(event.origin()),
             rows: HashMap::default(),
             reports: HashMap::default(),
+            followed: event.followed,
             lists: Vec::new(),
             statements: Vec::new(),
         };
-        for followed in event.followed {
+        for followed in &past.followed {
             let report = followed.report(past.origin.clone(), is_timed);
-            past.reports.insert(followed.entry, report);
+            past.reports.insert(followed.entry.clone(), report);
         }
         for (index, plan) in event.plans.into_iter().enumerate() {
             match plan.action {

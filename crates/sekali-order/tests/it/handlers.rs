@@ -102,6 +102,24 @@ fn a_late_event_stays_late_if_the_state_of_a_newer_one_is_lost() {
 }
 
 #[test]
+fn a_late_event_from_before_its_entity_named_an_order_runs_no_handler() {
+    let late = e(1).reports("a", "paid").followed(None);
+    let world = World::after(&[step(e(2), "a", "refunded", true), late]);
+    assert_eq!(Vec::from_iter(world.latest.keys()), ["o"]);
+    assert_eq!(world.latest("o"), "e2");
+}
+
+#[test]
+fn a_replay_corrects_an_order_whose_states_were_not_followed_for_a_while() {
+    let events = story(&["a paid", "b expired"], false);
+    let mut world = World::after(&[events[0].clone(), unfollowed(&events[1])]);
+    assert_eq!(world.latest("o"), "e2");
+    world.reconfigure(&events);
+    world.replay_to_handlers("e2");
+    assert_eq!(world.latest("o"), "e1");
+}
+
+#[test]
 fn a_restore_does_not_turn_keys_back() {
     let tied = |id, state| step(at(1, id), "a", state, true);
     let events = [

@@ -125,6 +125,13 @@ impl World {
         Ended::Applied(status, reason)
     }
 
+    /// Sends a stored event again, without applying it.
+    pub(crate) fn replay_to_handlers(&mut self, id: &str) {
+        let event = self.inbox[self.index_of(id)].sent.event.clone();
+        let placement = self.transact(&event, Occasion::Replay).placement;
+        self.send(&event, placement.unwrap());
+    }
+
     /// Gives an application the keys that follow from an event. The only order with an id of its own is `o`.
     fn send(&mut self, event: &Event<'_>, mut placement: Placement) {
         let id = event.position.event_id.clone();
