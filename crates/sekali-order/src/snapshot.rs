@@ -183,7 +183,18 @@ impl<'s> Snapshot<'s> {
         inherited: Inherited<'_>,
     ) -> Result<SharedRow> {
         let mut row = row.clone();
-        if let Some(unrecorded) = self.unrecorded(id, inherited)? {
+        if let Some(mut unrecorded) = self.unrecorded(id, inherited)? {
+            // An entity takes its newest event for the writer, but the row may show an older payment attempt.
+            for report in &row.reports.0 {
+                let is_weighed = |origin: &Arc<Origin>| {
+                    report.origin.is(origin) || report.origin.is_newer(origin)
+                };
+                for column in &report.columns {
+                    if unrecorded.origins.of_column(column).is_some_and(is_weighed) {
+                        unrecorded.origins.set_column(column, None);
+                    }
+                }
+            }
             row.origins
                 .merge(&unrecorded.origins, |one, other| one.is_newer(other));
         }

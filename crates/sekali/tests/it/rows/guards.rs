@@ -168,6 +168,35 @@ async fn a_late_event_loses_after_the_states_column_was_renamed() {
 }
 
 #[tokio::test]
+async fn a_void_is_written_if_the_entity_takes_another_attempt_for_the_writer() {
+    // The order is the entity, and its newest event is not the one that the row shows.
+    let by_order = PAYMENT.replace("'/id'", "'/try'");
+    let second_key = "\nkind = 'update', when = ['other'], table = 'orders', key.reference = '/id', columns.status = '/status'";
+    for (effects, table) in [
+        (by_order.clone(), "sales"),
+        (by_order + second_key, "orders"),
+    ] {
+        let report = |attempt, status| json!({ "order": "o", "try": attempt, "status": status });
+        let mut shop = Shop::open(TABLES, &effects).await;
+        shop.send(5, "payment", "o", report("b", "EXPIRED")).await;
+        shop.send(1, "payment", "o", report("a", "PAID")).await;
+        if table == "sales" {
+            shop.rig
+                .script("alter table orders rename to sales")
+                .await
+                .unwrap();
+            shop = shop
+                .reconfigure(|| app(&effects.replace("orders", table)))
+                .await;
+            shop.rebuild(table).await;
+        }
+        shop.send(2, "payment", "o", report("a", "EXPIRED")).await;
+        let sql = format!("select status, reference from {table} where code = 'o'");
+        assert_eq!(shop.rows(&sql).await, "EXPIRED b", "{table}");
+    }
+}
+
+#[tokio::test]
 async fn a_rebuild_into_another_table_honours_the_guards() {
     let shop = Shop::open(TABLES, PAYMENT).await;
     shop.pay(1, "paid", "a", "EXPIRED").await;

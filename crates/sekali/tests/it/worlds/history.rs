@@ -300,8 +300,9 @@ impl Shop<'_> {
             (Some("PAID"), _) => &["PAID", "REFUND", "EXPIRED"],
             (Some(_), _) => return None,
         };
-        let body = json!({ "bill": bill, "state": self.rng.choice(next) });
-        Some(("attempt.set", code, body))
+        let body = json!({ "bill": bill, "attempt": code, "state": self.rng.choice(next) });
+        let entity = if bill == self.first("i") { bill } else { code };
+        Some(("attempt.set", entity, body))
     }
 
     fn payment(&mut self) -> Happening {

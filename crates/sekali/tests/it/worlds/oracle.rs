@@ -116,7 +116,7 @@ impl Tables {
                 copy(row, event, &["state", "amount"]);
                 row["shipped"] = i64::from(kind == "payment.set").into();
             }
-            "attempt.set" => self.attempt(code, event),
+            "attempt.set" => self.attempt(text("attempt"), event),
             other => panic!("{other}"),
         }
     }
@@ -143,7 +143,7 @@ impl Tables {
         let best = own
             .max_by_key(|attempt| (merit(attempt), attempt["at"].as_i64()))
             .unwrap();
-        *bill = json!({ "state": best["state"], "attempt": best["entity"] });
+        *bill = json!({ "state": best["state"], "attempt": best["attempt"] });
     }
 
     fn drop_lines(&mut self, order: &str) {
