@@ -218,6 +218,18 @@ impl Reports {
             .find_map(|report| report.state.as_ref())
     }
 
+    /// Returns whether a payment attempt has another state than `before`, or is seen paid for the first time.
+    pub(crate) fn has_news(&self, attempt: &str, before: &Self) -> bool {
+        self.state_of(attempt) != before.state_of(attempt)
+            || self.was_paid(attempt) != before.was_paid(attempt)
+    }
+
+    /// Returns whether a payment attempt is paid or refunded now.
+    pub(crate) fn has_money(&self, attempt: &str) -> bool {
+        self.state_of(attempt)
+            .is_some_and(|(_, merit)| merit.has_money())
+    }
+
     /// Returns whether a payment attempt has ended in a full refund, a chargeback or a void, and no other still has money.
     ///
     /// A refunded state is partial if its name has `part` in it. A void is a failed state of an attempt that was paid.

@@ -61,6 +61,34 @@ fn a_paid_state_may_be_written_between_two_events() {
 }
 
 #[test]
+fn a_replay_does_not_pass_a_guard() {
+    for story in ["x pending, x expired", "x paid, x expired"] {
+        for value in ["PAID", "SHIPPED"] {
+            let mut world = World::after(&reports(story));
+            world.set(row("orders", "o"), "status", value);
+            world.apply("e1");
+            world.apply("e2");
+            assert_eq!(
+                world.tables(),
+                format!("orders o: fee=e2 status={value}"),
+                "{story}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_late_event_of_a_voided_attempt_does_not_pass_a_guard() {
+    let events = reports("x pending, x paid, x expired, y expired");
+    for value in ["PAID", "SHIPPED"] {
+        let mut world = World::after(&events[1..3]);
+        world.set(row("orders", "o"), "status", value);
+        let tables = world.then(&events[3..]).then(&events[..1]).tables();
+        assert_eq!(tables, format!("orders o: fee=e3 status={value}"));
+    }
+}
+
+#[test]
 fn a_paid_state_that_another_effect_wrote_is_no_guard() {
     let marks = e(1).writes(RowChange::Upsert, "orders", "o", &["status"]);
     let mut world = World::after(&[

@@ -79,11 +79,15 @@ impl<'a, 's> Decider<'a, 's> {
         let is_own =
             |(_, origin): &Change<'_>| origin.as_ref().is_some_and(|origin| origin.is(&own.origin));
         let is_usual = shown.attempt == own.attempt && changes.iter().all(is_own);
-        // A reversal also replaces the application's own value.
-        let is_reversed = shared.reports.is_reversed(&own.attempt);
-        let keep = if is_reversed { &[] } else { &plan.guards[..] };
-        if !changes.is_empty()
-            && !shared.reports.was_paid(&own.attempt)
+        // A reversal passes the guards once. What the application writes after it stays against late events and replays.
+        let is_news = shared.reports.has_news(&own.attempt, &before.reports);
+        let reverses = is_news && shared.reports.is_reversed(&own.attempt);
+        let keep = if reverses { &[] } else { &plan.guards[..] };
+        let is_about_money = shared.reports.has_money(&own.attempt)
+            || (is_news && shared.reports.was_paid(&own.attempt));
+        let writes_again = before.origins.events().any(|origin| origin.is(&own.origin));
+        if (writes_again || !changes.is_empty())
+            && !is_about_money
             && let Some(column) = self.paid_elsewhere(&plan.guards, id, &before)?
         {
             decision.count_rows(0);
