@@ -172,6 +172,8 @@ pub enum WarningCode {
     ListElementsCollide,
     /// The provider is known to cut a list short, and the effect has no `incomplete_if`.
     IncompleteList,
+    /// A column seems to hold a payment's state, in a form that its guard does not know.
+    UnguardedState,
 }
 
 impl WarningCode {
@@ -236,7 +238,8 @@ impl WarningCode {
             | Self::OrderedByEntity
             | Self::LateMergeSkipped
             | Self::ListElementsCollide
-            | Self::IncompleteList => false,
+            | Self::IncompleteList
+            | Self::UnguardedState => false,
         }
     }
 }

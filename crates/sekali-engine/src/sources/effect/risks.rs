@@ -52,6 +52,9 @@ impl Effect {
             );
             warn(WarningCode::UnknownParent, message);
         }
+        if let Some(problem) = self.states().and_then(|rule| rule.blind_spot.clone()) {
+            warn(WarningCode::UnguardedState, problem);
+        }
         let Some(statements) = self.statements() else {
             return risks;
         };

@@ -1,7 +1,9 @@
-//! Finds the columns that an effect fills from its state.
+//! Finds the columns that an effect fills from its state. That takes guesses, so it also says where they may fail.
 
 use std::collections::BTreeMap;
 
+use sekali_model::pattern::matches_pattern;
+use sekali_order::States;
 use sekali_verify::{Piece, ValueSource};
 
 use super::{ColumnDefinition, ValueDefinition, ValuePath};
@@ -23,20 +25,85 @@ pub(super) fn columns_of(
 fn is_filled_from(name: &str, column: &[ValuePath], state: &[ValuePath]) -> bool {
     match (column, state) {
         _ if column.iter().any(|path| state.contains(path)) => true,
-        ([ValuePath::Jq(filter)], _) => {
-            // A filter such as `select(.status == "paid").time` reads the state too, so the column's name has to decide.
-            let name = name.to_ascii_lowercase();
-            let mut fields = state
-                .iter()
-                .flat_map(ValuePath::places)
-                .filter_map(|place| field_name(&place));
-            (name.contains("stat") || name.ends_with("paid"))
-                && fields.any(|field| has_word(filter.text(), &format!(".{field}")))
-        }
+        // A filter such as `select(.status == "paid").time` reads the state too, so the column's name has to decide.
+        ([ValuePath::Jq(filter)], _) => names_state(name) && reads_state(filter.text(), state),
         // If the state has a fallback, that is its essential part.
         ([column, ..], [state]) => is_part(column, state),
         _ => false,
     }
+}
+
+fn names_state(column: &str) -> bool {
+    let name = column.to_ascii_lowercase();
+    name.contains("status")
+        || (name.contains("state") && !name.contains("statement"))
+        || name.ends_with("paid")
+}
+
+fn reads_state(filter: &str, state: &[ValuePath]) -> bool {
+    let places = state.iter().flat_map(ValuePath::places);
+    places
+        .filter_map(|place| field_name(&place))
+        .any(|field| has_word(filter, &format!(".{field}")))
+}
+
+/// Describes why a payment that the application has recorded may not be seen, or its refund not be shown.
+pub(super) fn blind_spot(
+    state: &ValueDefinition,
+    states: &States,
+    columns: &BTreeMap<String, ColumnDefinition>,
+) -> Option<String> {
+    const RISK: &str =
+        "so a pending or failed attempt can overwrite a payment that your application has recorded";
+    if states.paid.is_empty() {
+        return None;
+    }
+    let guarded = columns_of(state, columns);
+    let state = &state.from.0[..];
+    if guarded.is_empty() {
+        let may_be_state = |path: &ValuePath| match path {
+            ValuePath::Jq(filter) => reads_state(filter.text(), state),
+            _ => state.contains(path),
+        };
+        let (name, _) = columns.iter().find(|(name, column)| {
+            !column.insert_only
+                && (names_state(name) || column.value.from.0.iter().any(may_be_state))
+        })?;
+        return Some(format!(
+            "cannot tell whether {name} holds the state, {RISK}; give states.state the same value as that column, and list its \
+             values as the states. Accept this if only Sekali writes it"
+        ));
+    }
+    let is_stored_whole = guarded
+        .iter()
+        .any(|name| columns[name].value.from.0 == state);
+    guarded.iter().find_map(|name| match (&columns[name].value.from.0[..], state) {
+        (own, _) if own == state => None,
+        ([ValuePath::Jq(filter)], _) => {
+            let is_flag = name.to_ascii_lowercase().ends_with("paid");
+            (!is_flag && lacks_word_for_paid(filter.text(), states)).then(|| format!(
+                "translates the states for {name}, but does not know your value for a payment, {RISK}; add that value to states.paid"
+            ))
+        }
+        (_, [ValuePath::Jq(_)]) if !is_stored_whole && !states.refunded.is_empty() => Some(format!(
+            "fills {name} from only a part of the state, so a refund may read like a payment there; give that column the filter of states.state"
+        )),
+        _ => None,
+    })
+}
+
+/// Returns whether a filter names one of the sender's states, but no value of its own that is known to mean paid.
+fn lacks_word_for_paid(filter: &str, states: &States) -> bool {
+    let is_senders = |word: &str| {
+        states
+            .order
+            .iter()
+            .any(|state| matches_pattern(state, word))
+    };
+    let words = || filter.split(|character: char| !character.is_alphanumeric() && character != '_');
+    let has_own_paid = states.paid.iter().any(|paid| !is_senders(paid));
+    let says_paid = words().any(|word| word.eq_ignore_ascii_case("paid") && !is_senders(word));
+    words().any(is_senders) && !has_own_paid && !says_paid
 }
 
 /// Returns whether a path is a field of the state's template, or one that the state's filter may return.

@@ -6,7 +6,7 @@ use sekali_model::error::Failure;
 use sekali_order::{PlannedState, States, digest};
 use serde::Deserialize;
 
-use super::state_column::columns_of;
+use super::state_column::{blind_spot, columns_of};
 use super::value::Reader;
 use super::{ColumnDefinition, ValueDefinition};
 
@@ -42,6 +42,8 @@ pub struct StateRule {
     /// The columns that the effect fills from the state, if their stored values can stop a write.
     pub(super) guarded_columns: Vec<String>,
     pub(super) keep: Vec<String>,
+    /// Why the guard may not work, as the end of a warning.
+    pub(super) blind_spot: Option<String>,
 }
 
 impl StateRule {
@@ -59,7 +61,7 @@ impl StateRule {
             failed,
             keep,
         } = config;
-        let columns = columns_of(&state, columns);
+        let guarded = columns_of(&state, columns);
         let classes = || paid.iter().chain(&refunded).chain(&failed);
         if order.is_empty() {
             return Err("states.order is empty; list the states in the order in which they can follow each other".into());
@@ -68,7 +70,7 @@ impl StateRule {
                 "states.attempt needs states.paid, which says which payment attempt the row shows"
                     .into(),
             );
-        } else if columns.is_empty() && !keep.is_empty() {
+        } else if guarded.is_empty() && !keep.is_empty() {
             return Err(format!(
                 "states.keep needs a column that is filled from the state, but none reads {}",
                 state.from
@@ -86,25 +88,27 @@ impl StateRule {
                 "the state {twice} is listed twice in paid, refunded and failed"
             ));
         }
+        let states = States {
+            order,
+            paid,
+            refunded,
+            failed,
+        };
         Ok(Self {
+            blind_spot: blind_spot(&state, &states, columns),
             // An event may change other fields and leave the state out.
             state: ValueDefinition {
                 optional: true,
                 ..state
             },
             attempt,
-            guarded_columns: if paid.is_empty() && keep.is_empty() {
+            guarded_columns: if states.paid.is_empty() && keep.is_empty() {
                 Vec::new()
             } else {
-                columns
+                guarded
             },
             keep,
-            states: States {
-                order,
-                paid,
-                refunded,
-                failed,
-            },
+            states,
         })
     }
 

@@ -250,3 +250,47 @@ fn a_unique_index_on_which_elements_collide_is_named(store: &TestStore) {
         assert_eq!(warning(&start, "list_elements_collide"), None);
     }
 }
+
+#[test]
+fn a_state_that_its_guard_cannot_read_is_named() {
+    let check = |state: &str, column: &str, own_paid: &str| {
+        let effect = format!(
+            "[[source.effect]]\nkind = 'upsert'\ntable = 'orders'\nkey.id = '/merchant_ref'\ncolumns.{column}\n\
+             states = {{ state = {state}, order = ['UNPAID', 'PAID', 'REFUND'], paid = ['PAID'{own_paid}], refunded = ['REFUND'] }}"
+        );
+        warning(&on_sqlite("tripay", &effect), "unguarded_state")
+    };
+    let path = "'/status'";
+    let filter = r#"{ jq = 'if .is_refunded then "REFUND" else .status end' }"#;
+    let translated = r#"status.jq = '{PAID: "LUNAS"}[.status]'"#;
+    for (state, column, said) in [
+        (
+            path,
+            "status = 'event:type'",
+            "whether status holds the state",
+        ),
+        (
+            path,
+            r#"total.jq = '.status == "PAID"'"#,
+            "whether total holds",
+        ),
+        (path, translated, "add that value to states.paid"),
+        (
+            filter,
+            "status = '/status'",
+            "a refund may read like a payment",
+        ),
+    ] {
+        assert_has(&check(state, column, "").expect(column), said);
+    }
+    for (state, column, own_paid) in [
+        (path, "status = '/status'", ""),
+        (path, "status.jq = '.status | ascii_downcase'", ""),
+        (path, "total = '/total_amount'", ""),
+        (path, &translated.replace("LUNAS", "paid"), ""),
+        (path, translated, ", 'LUNAS'"),
+        (filter, &format!("status = {filter}"), ""),
+    ] {
+        assert_eq!(check(state, column, own_paid), None, "{column}");
+    }
+}
