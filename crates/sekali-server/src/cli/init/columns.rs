@@ -11,6 +11,7 @@ use sekali_verify::FieldKind;
 use super::catalogue::{Catalogue, Reference};
 use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
+use super::states;
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
 
@@ -111,6 +112,22 @@ enum MatchStrength {
     ProviderPrefix,
 }
 
+/// Why a column may be the key, from the best reason to the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KeyKind {
+    /// The field with the order's id, in a table of orders.
+    OwnOrder,
+    /// Such as `stripe_id`.
+    ProviderId,
+    UniqueId,
+    Attempt,
+    OrderField,
+    Id,
+    Primary,
+    /// Such as `order_number`.
+    OrderByName,
+}
+
 /// Matches the columns of an existing table to the fields of an object.
 #[derive(Clone, Copy)]
 pub(super) struct Matcher<'a> {
@@ -157,7 +174,26 @@ impl Matcher<'_> {
                 },
             }
         }
+        self.show_refunds(&mut map);
         Ok(map)
+    }
+
+    /// Fills an order's status with the preset's filter for the state. The provider's own field does not change with a refund.
+    fn show_refunds(&self, map: &mut RowMap) {
+        let object = self.object;
+        if let (Some(key), Some(known), Some(status)) =
+            (&map.key, &object.states, object.field("status"))
+            && states::attempt(object, &key.from).is_some()
+            && let [filter] = &known.state[..]
+            && filter.starts_with('.')
+            && let Some(mapped) = map
+                .columns
+                .iter_mut()
+                .find(|mapped| mapped.from == status.path)
+        {
+            mapped.from.clone_from(filter);
+            mapped.is_computed = true;
+        }
     }
 
     fn map_key(&self, key: &TableColumn, is_chosen: bool) -> MappedColumn {
@@ -357,22 +393,36 @@ impl Matcher<'_> {
                 .states
                 .as_ref()
                 .and_then(|states| states.attempt.as_deref());
-            let rank = match self.names_id(column) {
-                Some(MatchStrength::ProviderPrefix) => 0,
-                Some(_) if name != "id" && is_unique(column) => 1,
+            let kind = match self.names_id(column) {
+                // An order exists before its payment attempts, whose column may be unique too.
+                None if self.holds_orders
+                    && is_unique(column)
+                    && field.is_some()
+                    && self.names_order(column) =>
+                {
+                    KeyKind::OwnOrder
+                }
+                Some(MatchStrength::ProviderPrefix) => KeyKind::ProviderId,
+                Some(_) if name != "id" && is_unique(column) => KeyKind::UniqueId,
                 // An upsert needs a unique index. If the entity's column has none, the rows may be its payment attempts, or its orders.
-                None if is_unique(column) && field.is_some() && field == attempt => 2,
-                None if is_unique(column) && field.is_some() && self.names_order(column) => 3,
+                None if is_unique(column) && field.is_some() && field == attempt => {
+                    KeyKind::Attempt
+                }
+                None if is_unique(column) && field.is_some() && self.names_order(column) => {
+                    KeyKind::OrderField
+                }
                 // Prefer `external_id` to the primary key, which the application then generates itself.
-                Some(_) if !column.is_primary => 4,
-                _ if column.is_primary && is_unique(column) && column.default.is_none() => 5,
-                _ if is_unique(column) && self.names_order(column) => 6,
+                Some(_) if !column.is_primary => KeyKind::Id,
+                _ if column.is_primary && is_unique(column) && column.default.is_none() => {
+                    KeyKind::Primary
+                }
+                _ if is_unique(column) && self.names_order(column) => KeyKind::OrderByName,
                 _ => return None,
             };
-            Some((rank, column))
+            Some((kind, column))
         });
         ranked
-            .min_by_key(|(rank, _)| *rank)
+            .min_by_key(|(kind, _)| *kind)
             .map(|(_, column)| column)
     }
 

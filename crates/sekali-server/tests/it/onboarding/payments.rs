@@ -161,6 +161,42 @@ fn paid_stays_paid_for_every_provider() {
     assert!(played.iter().sum::<usize>() >= 130, "{played:?}");
 }
 
+#[test]
+fn an_order_is_found_by_its_own_id_and_shows_its_refund() {
+    for (preset, columns, status) in [
+        (
+            "tripay",
+            "reference text unique, merchant_ref text unique",
+            "REFUND",
+        ),
+        ("stripe --object charge", "order_id text unique", "refunded"),
+        (
+            "square --object payment",
+            "order_id text unique",
+            "REFUNDED",
+        ),
+    ] {
+        let (folder, store) = (Start::new(""), TestStore::sqlite());
+        store.run(&format!(
+            "create table orders (n integer primary key, {columns}, status text)"
+        ));
+        let url = &store.url;
+        let run = |line: String| Ended::of(&folder, &Vec::from_iter(line.split(' ')));
+        run(format!(
+            "init shop.toml --preset {preset} --store {url} --table orders"
+        ))
+        .expect(0, &[]);
+        assert_has(&folder.read("shop.toml"), "states.attempt");
+        let ended = run(format!(
+            "test --config shop.toml --database {url} --scenario refund --json"
+        ));
+        assert_eq!(
+            ended.expect(0, &[]).json()["rows"]["orders"][0]["status"],
+            status
+        );
+    }
+}
+
 fn payment(number: i64, amount: i64, currency: &str, is_live: bool) -> String {
     let object = json!({ "id": format!("pi_{number}"), "object": "payment_intent", "status": "succeeded", "amount": amount, "amount_received": amount, "currency": currency });
     let mut event = stripe(number, "payment_intent.succeeded", &object);
