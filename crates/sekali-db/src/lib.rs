@@ -74,7 +74,7 @@ pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColu
 pub use tables::{
     Checked, ChildFinder, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller,
     ReadRow, RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome,
-    hand_over_sequences, is_same_table, quoted, read_left_behind, read_referrers,
+    hand_over_sequences, has_values, is_same_table, quoted, read_left_behind, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

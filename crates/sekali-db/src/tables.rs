@@ -41,7 +41,7 @@ pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
 pub use find::RowFinder;
-pub use read::ReadRow;
+pub use read::{ReadRow, has_values};
 pub use references::{ForeignKey, is_same_table, read_referrers};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;

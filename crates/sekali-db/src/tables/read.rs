@@ -138,6 +138,16 @@ impl Write {
     }
 }
 
+/// Returns whether a column has a value in any of a table's first rows.
+pub async fn has_values(conn: &mut Conn<'_>, table: &str, column: &str) -> Result<bool, DbError> {
+    const ROWS: usize = 100;
+    let [table, column] = [table, column].map(|name| quoted(name, quote(conn)));
+    let sql = format!(
+        "select 1 from (select t.{column} as v from {table} t limit {ROWS}) s where v is not null limit 1"
+    );
+    Ok(conn.fetch_one(&sql, &[], |_| Ok(())).await?.is_some())
+}
+
 /// Builds the expression that reads a column of the row `t` as text.
 pub(super) fn as_text(conn: &Conn<'_>, column: &str) -> String {
     let text = match conn {

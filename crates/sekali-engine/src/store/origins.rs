@@ -149,7 +149,7 @@ pub(crate) async fn mark_shared(
 }
 
 /// Reads a table's owner as JSON. The outer `None` means that no event has decided yet.
-pub(crate) async fn read_owner(
+pub async fn read_owner(
     conn: &mut Conn<'_>,
     (table, key): &EntryKey,
 ) -> Result<Option<Option<String>>> {

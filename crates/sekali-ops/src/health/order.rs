@@ -3,8 +3,10 @@
 //! The order is stored under those names, and nothing records a rename. So this module looks for its traces:
 //!
 //! 1. `suspects` reads a sample of the stored order, and keeps the events that are recorded under names which no effect has any more.
+//!    `statements` adds those that ran before their effect had an order.
 //! 2. `probe` asks what those events write today. If the table has such a row or value, and its order does not know the event, that
 //!    order is lost.
+//! 3. If none of those events can be read, `new_names` looks for values without an order.
 //!
 //! A dropped column or table ends at step 2, since its events write nothing new. So does a rename after a rebuild.
 
@@ -22,10 +24,14 @@ use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
 use crate::display::format::shell_word;
 use crate::event_types::{Dismissal, Dismissed, ReadDismissed};
 
+mod new_names;
 mod probe;
+mod statements;
 mod suspects;
 
+use new_names::FindNewNames;
 use probe::{Loss, Part};
+use statements::{FindUnordered, ordered_statements};
 use suspects::FindSuspects;
 
 /// For how long a process relies on a search that found nothing. Former names stay stored, so each search may read events.
@@ -37,39 +43,50 @@ pub struct LostOrder {
     source: Arc<str>,
     table: String,
     parts: BTreeSet<Part>,
+    remedy: Remedy,
+}
+
+/// What brings an order back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Remedy {
+    Rebuild,
+    FormerName,
 }
 
 impl LostOrder {
     /// Finds the tables, except those for which an operator has accepted the loss. It reads a bounded sample.
     pub async fn find(store: &Store, sources: &Sources) -> Result<Vec<Self>> {
-        let suspects =
-            if_granted(store.read(FindSuspects(sources.clone())).await)?.unwrap_or_default();
-        // The probe reads users' tables, and must not wait for a migration.
-        if suspects.is_empty() || matches!(find_table_lock(store, sources).await, Ok(Some(_))) {
-            return Ok(Vec::new());
-        }
-        let losses = probe::run(store, sources, suspects).await;
+        let losses = find_losses(store, sources).await?;
         if losses.is_empty() {
             return Ok(Vec::new());
         }
         let dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
         let mut by_table = BTreeMap::<_, BTreeSet<Part>>::new();
-        for Loss {
-            source,
-            table,
-            part,
-        } in losses
+        for (
+            Loss {
+                source,
+                table,
+                part,
+            },
+            remedy,
+        ) in losses
         {
             let accepted = dismissed.get(&*source);
             if accepted.is_none_or(|all| !all.contains(&part.dismissal(&table))) {
-                by_table.entry((source, table)).or_default().insert(part);
+                by_table
+                    .entry((source, table, remedy))
+                    .or_default()
+                    .insert(part);
             }
         }
-        let lost = by_table.into_iter().map(|((source, table), parts)| Self {
-            source,
-            table,
-            parts,
-        });
+        let lost = by_table
+            .into_iter()
+            .map(|((source, table, remedy), parts)| Self {
+                remedy,
+                source,
+                table,
+                parts,
+            });
         Ok(lost.collect())
     }
 
@@ -82,7 +99,7 @@ impl LostOrder {
     fn text(&self) -> String {
         let parts: BTreeSet<String> = self.parts.iter().map(Part::describe).collect();
         format!(
-            "table {} has lost the stored order of {}, as after a rename",
+            "table {} has lost the stored order of {}, as after a rename or a change of its effects",
             self.table,
             Vec::from_iter(parts).join(" and ")
         )
@@ -108,14 +125,61 @@ impl Part {
     }
 }
 
-fn advice(tables: &[&LostOrder]) -> String {
-    let commands = tables
+async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Remedy)>> {
+    let Some(mut suspects) = if_granted(store.read(FindSuspects(sources.clone())).await)? else {
+        return Ok(Vec::new());
+    };
+    let with_statements: Vec<_> = sources
         .iter()
-        .map(|lost| format!("`sekali rebuild {} --order-only`", shell_word(&lost.table)));
+        .filter(|source| !ordered_statements(source).is_empty())
+        .cloned()
+        .collect();
+    // The next steps read users' tables, and must not wait for a migration.
+    if (suspects.is_empty() && with_statements.is_empty())
+        || matches!(find_table_lock(store, sources).await, Ok(Some(_)))
+    {
+        return Ok(Vec::new());
+    }
+    // If one of them fails, an effect does not fit its table, which is a problem of its own.
+    for source in with_statements {
+        let find = FindUnordered {
+            sources: sources.clone(),
+            source,
+        };
+        suspects.extend(store.read(find).await.unwrap_or_default());
+    }
+    let found = probe::run(store, sources, suspects).await;
+    let mut losses =
+        BTreeMap::from_iter(found.losses.into_iter().map(|loss| (loss, Remedy::Rebuild)));
+    for (id, table) in found.unread {
+        let Some(source) = sources.get(&id).cloned() else {
+            continue;
+        };
+        for loss in store
+            .read(FindNewNames { source, table })
+            .await
+            .unwrap_or_default()
+        {
+            losses.entry(loss).or_insert(Remedy::FormerName);
+        }
+    }
+    Ok(Vec::from_iter(losses))
+}
+
+fn advice(tables: &[&LostOrder]) -> String {
+    let steps = tables.iter().map(|lost| match lost.remedy {
+        Remedy::Rebuild => format!(
+            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which writes none of your rows",
+            shell_word(&lost.table)
+        ),
+        Remedy::FormerName => format!(
+            "The events that wrote {} are pruned or have no entity, so no rebuild restores their order; go back to the former name if you need it",
+            lost.table
+        ),
+    });
     format!(
-        "a late event or a worse payment attempt can overwrite newer values, and rows that leave a list stay. Once every node has \
-         loaded this file, run {}, which writes none of your rows",
-        Vec::from_iter(commands).join(" and ")
+        "a late event or a worse payment attempt can overwrite newer values, and rows that leave a list stay. {}",
+        Vec::from_iter(steps).join(". ")
     )
 }
 

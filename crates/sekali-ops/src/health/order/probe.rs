@@ -50,8 +50,15 @@ enum Evidence {
     Has,
 }
 
-/// Returns what is lost.
-pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>) -> Vec<Loss> {
+/// What the suspects have shown.
+pub(super) struct Findings {
+    pub(super) losses: Vec<Loss>,
+    /// Each source, with a [table](Suspect::table), none of whose suspects has a body and an entity.
+    pub(super) unread: Vec<(Arc<str>, Option<String>)>,
+}
+
+pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>) -> Findings {
+    let mut is_read = BTreeMap::<_, bool>::new();
     let (mut found, mut seen) = (BTreeMap::new(), BTreeSet::new());
     let owners = Owners::default();
     for suspect in suspects {
@@ -62,6 +69,7 @@ pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>
         )) {
             continue;
         }
+        let place = (suspect.origin.entity.source.clone(), suspect.table.clone());
         let probe = Probe {
             sources: sources.clone(),
             owners: owners.clone(),
@@ -69,12 +77,20 @@ pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>
             proven: with_evidence(&found, |evidence| evidence == Evidence::Has),
         };
         // A damaged event, or an effect that does not fit its table, has its own problem. The other events still count.
-        for (loss, evidence) in store.read(probe).await.unwrap_or_default() {
+        let Ok(gaps) = store.read(probe).await else {
+            continue;
+        };
+        *is_read.entry(place).or_default() |= gaps.is_some();
+        for (loss, evidence) in gaps.into_iter().flatten() {
             let best = found.entry(loss).or_insert(evidence);
             *best = evidence.max(*best);
         }
     }
-    with_evidence(&found, |evidence| evidence != Evidence::Lacks)
+    is_read.retain(|_, is_read| !*is_read);
+    Findings {
+        losses: with_evidence(&found, |evidence| evidence != Evidence::Lacks),
+        unread: is_read.into_keys().collect(),
+    }
 }
 
 fn with_evidence(found: &BTreeMap<Loss, Evidence>, wanted: impl Fn(Evidence) -> bool) -> Vec<Loss> {
@@ -101,11 +117,13 @@ struct Gap<'e> {
 }
 
 impl Transaction for Probe {
-    type Output = Vec<(Loss, Evidence)>;
+    /// `None` if the event has no body or no entity.
+    type Output = Option<Vec<(Loss, Evidence)>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        const EVENT: &str = "select event_type, processing_status from webhook_inbox where seq = ? and entity_id <> ''";
+        const EVENT: &str = "select event_type, processing_status from webhook_inbox i join webhook_payloads p on p.seq = i.seq \
+            where i.seq = ? and entity_id <> ''";
         let (origin, mut found) = (&self.suspect.origin, Vec::new());
         let values = [origin.seq.into()];
         let event = conn.query_one(EVENT, &values, |row| {
@@ -114,12 +132,14 @@ impl Transaction for Probe {
                 row.get::<Option<Status>>("processing_status")?,
             ))
         });
+        let Some((event_type, status)) = event.await.step(STEP)? else {
+            return Ok(None);
+        };
         // A rebuild could not restore any other event.
-        let (Some((event_type, Some(Status::Processed))), Some(source)) = (
-            event.await.step(STEP)?,
-            self.sources.get(&origin.entity.source),
-        ) else {
-            return Ok(found);
+        let (Some(Status::Processed), Some(source)) =
+            (status, self.sources.get(&origin.entity.source))
+        else {
+            return Ok(Some(found));
         };
         let keys = source.effects_for(&event_type).filter_map(Effect::key);
         let tables: BTreeSet<&String> = keys
@@ -146,7 +166,7 @@ impl Transaction for Probe {
                 }
             }
         }
-        Ok(found)
+        Ok(Some(found))
     }
 }
 

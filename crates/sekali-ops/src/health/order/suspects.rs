@@ -16,7 +16,7 @@ const STEP: &str = "look for an order under former names";
 /// How many entries of a table are read. Their keys are digests, so the first ones are a random sample that traffic does not push out.
 const ENTRIES: i64 = 50;
 /// How many of a source's oldest events are read for their entities, and how many of its newest.
-const EVENTS: i64 = 15;
+pub(super) const EVENTS: i64 = 15;
 
 /// An event that is stored under a former name.
 pub(super) struct Suspect {
@@ -71,8 +71,6 @@ impl FindSuspects {
         keys: &[String],
         suspects: &mut Vec<Suspect>,
     ) -> Result<()> {
-        const SAMPLE: &str =
-            "select origins from webhook_origins where table_name = ? order by row_key limit ?";
         let written = self.0.tables().get(table);
         // An entry does not show by which key it was written.
         let has_former_key = written.is_some_and(|written| {
@@ -86,14 +84,7 @@ impl FindSuspects {
                 .collect();
             keys.iter().any(|key| !today.contains(key))
         });
-        let values = [Value::Text(table), ENTRIES.into()];
-        // A damaged entry is reported by the events that need it.
-        let entries = conn.query(SAMPLE, &values, |row| Ok(row.get::<String>("origins").ok()));
-        for json in entries.await.step(STEP)?.into_iter().flatten() {
-            let alike = || Some(SharedList::decode(&json).ok()?.1?.state);
-            let Some(row) = SharedRow::decode(&json).ok().or_else(alike) else {
-                continue;
-            };
+        for row in sample(conn, table).await? {
             let origins = match written {
                 Some(_) if !has_former_key => {
                     under_former_names(&row, table, &self.0.tables().schema)
@@ -108,6 +99,26 @@ impl FindSuspects {
         }
         Ok(())
     }
+}
+
+/// Reads the order of some of a table's shared rows.
+pub(super) async fn sample(conn: &mut Conn<'_>, table: &str) -> Result<Vec<SharedRow>> {
+    const SAMPLE: &str =
+        "select origins from webhook_origins where table_name = ? order by row_key limit ?";
+    let values = [Value::Text(table), ENTRIES.into()];
+    // A damaged entry is reported by the events that need it.
+    let entries = conn.query(SAMPLE, &values, |row| Ok(row.get::<String>("origins").ok()));
+    let decode = |json: String| {
+        let alike = || Some(SharedList::decode(&json).ok()?.1?.state);
+        SharedRow::decode(&json).ok().or_else(alike)
+    };
+    Ok(entries
+        .await
+        .step(STEP)?
+        .into_iter()
+        .flatten()
+        .filter_map(decode)
+        .collect())
 }
 
 /// Lists the events that a row has for a former column or list.

@@ -9,6 +9,8 @@ on_each_store! {
     a_renamed_column_of_a_shared_row_gets_its_order_back;
     a_renamed_table_gets_its_payment_attempts_back;
     a_list_with_a_renamed_parent_gets_its_rows_back;
+    a_rename_is_reported_although_its_events_are_pruned;
+    statements_that_ran_without_an_order_of_rows_get_one;
 }
 
 const USERS: &str = r#"
@@ -17,6 +19,16 @@ kind = "upsert"
 table = "users"
 key.customer = "/customer"
 columns.status = "/status"
+"#;
+const STATEMENT: &str = r#"
+[[source.effect]]
+kind = "sql"
+order = "latest_wins"
+no_row = "wait"
+table = "users"
+key.customer = "/customer"
+statements = ["update users set status = :status where customer = :customer"]
+parameters = { status = "/status", customer = "/customer" }
 "#;
 const USERS_TABLE: &str = "create table users (customer varchar(99) primary key, status text)";
 
@@ -114,16 +126,6 @@ fn a_late_event_that_has_won_does_not_end_the_problem() {
 
 #[test]
 fn a_table_that_only_statements_write_gets_its_order_back() {
-    const STATEMENT: &str = r#"
-[[source.effect]]
-kind = "sql"
-order = "latest_wins"
-no_row = "wait"
-table = "users"
-key.customer = "/customer"
-statements = ["update users set status = :status where customer = :customer"]
-parameters = { status = "/status", customer = "/customer" }
-"#;
     let store = TestStore::sqlite();
     let shop = Shop::open(
         &store,
@@ -283,4 +285,61 @@ fn a_dismissal_covers_only_the_present_loss() {
     store.run("alter table users rename to people");
     shop.edit("users", "people");
     shop.assert_lost("people", "its rows");
+}
+
+fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
+    let shop = cancelled_user(store);
+    store.run("delete from webhook_payloads; alter table users add note text");
+    shop.edit("columns.status", "columns.note");
+    shop.assert_nothing_is_lost();
+    for (change, old, new, part) in [
+        (
+            "rename column status to plan",
+            "columns.note",
+            "columns.plan",
+            "users has lost the stored order of the column plan",
+        ),
+        (
+            "rename column customer to id",
+            "key.customer",
+            "key.id",
+            "users has lost the stored order of its rows",
+        ),
+        (
+            "rename to people",
+            "users",
+            "people",
+            "people has lost the stored order of its rows",
+        ),
+    ] {
+        store.run(&format!("alter table users {change}"));
+        shop.edit(old, new);
+        for said in [
+            shop.succeeds("check"),
+            shop.succeeds("reload"),
+            shop.fails("status"),
+        ] {
+            assert_has(&said, part);
+            assert_has(&said, "no rebuild restores");
+        }
+    }
+    shop.succeeds("sources dismiss orders order_lost");
+    shop.assert_nothing_is_lost();
+}
+
+fn statements_that_ran_without_an_order_of_rows_get_one(store: &TestStore) {
+    let before = STATEMENT.replace("latest_wins", "none");
+    let tables = format!("{USERS_TABLE}; insert into users values ('ada', 'new'), ('bob', 'new')");
+    let shop = Shop::open(store, &before, &tables);
+    shop.send("s2", 20, json!({ "customer": "ada", "status": "canceled" }));
+    shop.assert_nothing_is_lost();
+    shop.edit("\"none\"", "\"latest_wins\"");
+    shop.assert_lost("users", "its rows");
+    shop.send("s3", 30, json!({ "customer": "bob", "status": "canceled" }));
+    shop.assert_lost("users", "its rows");
+    shop.repair("users");
+    assert_eq!(
+        shop.after_late_event("select distinct status from users"),
+        "canceled"
+    );
 }

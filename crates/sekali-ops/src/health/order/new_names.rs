@@ -1,0 +1,107 @@
+//! Guesses what a former name has become, if its events cannot say: they are pruned or erased, or have no entity.
+//!
+//! The sign is a table, key, list or column that has values, although no order is stored under its name. It ends once events
+//! have been stored there, so it mainly serves `check` and `reload`.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, has_values};
+use sekali_engine::sources::effect::{Effect, RowKey};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::origins::read_owner;
+
+use super::probe::{Loss, Part};
+use super::suspects::sample;
+
+const STEP: &str = "look for values without an order";
+
+pub(super) struct FindNewNames {
+    pub(super) source: Arc<Source>,
+    /// The table in which a name has changed. `None` if that of a table has.
+    pub(super) table: Option<String>,
+}
+
+impl Transaction for FindNewNames {
+    type Output = Vec<Loss>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Loss>> {
+        let mut losses = Vec::new();
+        for effect in &self.source.effects {
+            let key = match (effect.list(), effect.key()) {
+                (Some(list), _) => &list.rows(conn).await.step(STEP)?.upsert.key,
+                (None, Some(key)) if effect.row().is_some() || effect.needs_position() => key,
+                (None, _) => continue,
+            };
+            if self
+                .table
+                .as_ref()
+                .is_some_and(|table| *table != key.shape.table)
+            {
+                continue;
+            }
+            for part in self.unordered(conn, effect, key).await? {
+                let column = match &part {
+                    Part::Column { name } => name,
+                    Part::Rows { .. } | Part::List { .. } => &key.columns[0].0,
+                };
+                if has_values(conn, key.table(), column).await.step(STEP)? {
+                    losses.push(Loss {
+                        source: self.source.id.clone(),
+                        table: key.table().to_owned(),
+                        part,
+                    });
+                }
+            }
+        }
+        Ok(losses)
+    }
+}
+
+impl FindNewNames {
+    /// Lists the parts of what an effect writes that have no stored order.
+    async fn unordered(
+        &self,
+        conn: &mut Conn<'_>,
+        effect: &Effect,
+        key: &RowKey,
+    ) -> Result<Vec<Part>> {
+        let shape = &key.shape;
+        if read_owner(conn, &(shape.table.clone(), shape.digest()))
+            .await?
+            .is_none()
+        {
+            return Ok(vec![Part::Rows {
+                key: shape.columns.clone(),
+            }]);
+        }
+        let mut parts = Vec::new();
+        let rows = sample(conn, &shape.table).await?;
+        if self.table.is_none() || rows.is_empty() {
+            return Ok(parts);
+        }
+        if let Some(list) = effect.list()
+            && rows
+                .iter()
+                .all(|row| row.child.list.as_deref() != Some(list.name()))
+        {
+            parts.push(Part::List {
+                name: list.name().into(),
+            });
+        }
+        for name in effect
+            .any_row()
+            .into_iter()
+            .flat_map(|row| row.ordered_columns())
+        {
+            let mut named = rows.iter().flat_map(|row| row.origins.named_columns());
+            if key.columns.iter().all(|(own, _)| own != name) && named.all(|other| other != name) {
+                parts.push(Part::Column {
+                    name: name.to_owned(),
+                });
+            }
+        }
+        Ok(parts)
+    }
+}
