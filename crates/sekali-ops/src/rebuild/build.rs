@@ -235,7 +235,7 @@ impl Pass<'_> {
         );
         let schema = self.loader.snapshot.schema;
         let list = schema.list_of(&id.shape.table, &folded.child);
-        let has_left = self.has_left(conn, id, list.as_ref(), &folded).await?;
+        let has_left = self.has_left(conn, id, &current.child, &folded).await?;
         let mut writer = RowWriter {
             job,
             history: &self.history,

@@ -258,6 +258,19 @@ impl<'w, V: Copy> Folded<'w, V> {
         }
     }
 
+    /// Returns whether an update, or a write whose values are unknown, may have given the row another parent than its upserts.
+    pub fn may_have_moved(&self) -> bool {
+        let mut writes = self
+            .child
+            .parents
+            .keys()
+            .filter_map(|column| self.of_column(column));
+        writes.any(|write| match &write.values {
+            Values::Computed(write, _) => write.effect.change == RowChange::Update,
+            Values::Kept(_) => true,
+        })
+    }
+
     /// Returns whether the row has left its list, given the events that had that list.
     pub fn has_left(&self, lists: &[Arc<Origin>], ranks: &Ranks) -> bool {
         self.presence().is_some_and(|RowEvent { origin, .. }| {

@@ -2,7 +2,7 @@
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_order::{ListId, RowId};
+use sekali_order::{Child, ListId, RowId};
 
 use super::Pass;
 use crate::rebuild::Mode;
@@ -10,18 +10,21 @@ use crate::rebuild::history::EntityEvents;
 use crate::rebuild::values::Folded;
 
 impl Pass<'_> {
-    /// Returns whether a row has left its `own` list. One that no list had is compared with those that have `delete_unknown`.
+    /// Returns whether a row has left its list. One that no list had is compared with those that have `delete_unknown`.
     pub(super) async fn has_left(
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
-        own: Option<&ListId>,
+        stored: &Child,
         folded: &Folded<'_>,
     ) -> Result<bool> {
-        if let Some(list) = own {
-            return self.has_newer_list(conn, list, folded).await;
+        let schema = self.loader.snapshot.schema;
+        if let Some(list) = schema.list_of(&id.shape.table, &folded.child) {
+            return self.has_newer_list(conn, &list, folded).await;
+        } else if folded.may_have_moved() && !stored.has_left {
+            return Ok(false);
         }
-        let table = &self.loader.snapshot.schema.tables[&id.shape.table];
+        let table = &schema.tables[&id.shape.table];
         for list in table.clearing_lists(&folded.child.parents) {
             if self.has_newer_list(conn, &list, folded).await? {
                 let stored = self.loader.peek_list(conn, &list).await?.cloned();

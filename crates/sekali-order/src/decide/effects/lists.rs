@@ -262,7 +262,17 @@ impl<'a, 's> Decider<'a, 's> {
                 } else {
                     self.snapshot.schema.list_of(&id.shape.table, &shared.child)
                 };
-            self.place(&id, list.as_ref(), &mut shared, was_there)?
+            // Without a list, only the table knows the row's parent, unless this upsert writes it.
+            let is_written = |name: &String| {
+                row.effect.key.columns.contains(name) || permit.extent.columns.contains(&&**name)
+            };
+            let names_parent = permit.extent.change == RowChange::Upsert
+                && shared.child.parents.keys().all(is_written);
+            if list.is_some() || names_parent || shared.child.has_left {
+                self.place(&id, list.as_ref(), &mut shared, was_there)?
+            } else {
+                Placed::Stays
+            }
         } else if shared.child.has_left {
             // The row has left its list. Comparing those two events again could break their tie the other way.
             Placed::StaysAway

@@ -161,6 +161,23 @@ async fn a_newer_list_deletes_what_an_upsert_of_one_row_wrote_in_any_order() {
 }
 
 #[tokio::test]
+async fn a_list_does_not_delete_an_unknown_row_that_has_moved_away() {
+    let tables = "create table items (sku varchar(20) primary key, cart varchar(20), place bigint)";
+    let effects = "
+kind = 'upsert', when = ['cart'], table = 'items', each = '/items/data', delete_unknown = true, parent.cart = '/id', key.sku = 'item:'
+kind = 'upsert', when = ['item'], table = 'items', key.sku = '/id', columns.cart = { from = '/cart', missing = 'keep' }, columns.place = '/place'
+kind = 'sql', when = ['move'], order = 'latest_wins', no_row = 'wait', table = 'items', key.sku = '/id', statements = [\"update items set cart = 'b' where sku = :id\"], parameters.id = '/id'";
+    let shop = Shop::open(tables, effects).await;
+    shop.send(2, "item", "x", json!({ "cart": "a", "place": 2 }))
+        .await;
+    shop.send(3, "move", "x", json!({})).await;
+    shop.send(5, "cart", "a", items(&[])).await;
+    shop.send(4, "item", "x", json!({ "place": 4 })).await;
+    shop.rebuild("items").await;
+    assert_eq!(shop.rows("select * from items").await, "x b 4");
+}
+
+#[tokio::test]
 async fn a_row_in_another_spelling_is_not_unknown() {
     let shop = Shop::open(TABLES, &deleting_unknown()).await;
     shop.rig.script(FROM_BEFORE).await.unwrap();
