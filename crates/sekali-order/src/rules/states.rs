@@ -137,6 +137,10 @@ impl<O> Report<O> {
             .is_some_and(|(_, merit)| merit.has_money())
     }
 
+    pub(crate) fn is_refund(&self) -> bool {
+        matches!(self.state, Some((_, Merit::Refunded(_))))
+    }
+
     /// Identifies the event in another way.
     pub(crate) fn with_origin<P>(&self, origin: P) -> Report<P> {
         Report {

@@ -78,6 +78,19 @@ fn a_replay_does_not_pass_a_guard() {
 }
 
 #[test]
+fn a_refund_passes_the_guards_although_the_row_shows_another() {
+    let events = reports("x refunded, y refunded");
+    for value in ["PAID", "SHIPPED"] {
+        let mut world = World::after(&events[1..]);
+        world.set(row("orders", "o"), "status", value);
+        assert_eq!(
+            world.then(&events[..1]).tables(),
+            "orders o: fee=e2 status=e2"
+        );
+    }
+}
+
+#[test]
 fn a_late_event_of_a_voided_attempt_does_not_pass_a_guard() {
     let events = reports("x pending, x paid, x expired, y expired");
     for value in ["PAID", "SHIPPED"] {

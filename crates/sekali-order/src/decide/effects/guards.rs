@@ -50,6 +50,20 @@ impl<'a, 's> Decider<'a, 's> {
         Ok(None)
     }
 
+    /// Lists the columns that have a paid state or one of the application's own values.
+    pub(super) fn showing_payment(&self, guards: &[&'s Guard]) -> Result<Vec<&'s str>> {
+        let mut columns = Vec::new();
+        for (place, guard) in guards.iter().enumerate() {
+            if self
+                .guarded_value(place)?
+                .is_some_and(|value| guard.is_paid(value) || guard.keeps(value))
+            {
+                columns.push(&*guard.column);
+            }
+        }
+        Ok(columns)
+    }
+
     /// Takes the columns that have one of the application's own values out of a write.
     pub(super) fn keep(
         &self,

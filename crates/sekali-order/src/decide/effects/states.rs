@@ -75,13 +75,25 @@ impl<'a, 's> Decider<'a, 's> {
             .insert(own.clone(), |other| !is_newer(&other.origin));
 
         let shown = shared.reports.shown().unwrap_or(&own).clone();
-        let changes = changes(&shared, &shown, &row.table.columns, is_known);
+        let mut changes = changes(&shared, &shown, &row.table.columns, is_known);
+        // What the application writes after a reversal stays against the other events of that attempt.
+        let is_news = shared.reports.has_news(&own.attempt, &before.reports);
+        let reverses = (is_news || own.is_refund()) && shared.reports.is_reversed(&own.attempt);
+        // The order says that the row shows another refund already, but the application may have written over that.
+        if reverses
+            && is_news
+            && own.is_refund()
+            && shown.attempt != own.attempt
+            && changes.is_empty()
+        {
+            for column in self.showing_payment(&plan.guards)? {
+                let origin = shared.reports.origin_of(&shown.attempt, column);
+                changes.extend(origin.map(|origin| (column, Some(origin.clone()))));
+            }
+        }
         let is_own =
             |(_, origin): &Change<'_>| origin.as_ref().is_some_and(|origin| origin.is(&own.origin));
         let is_usual = shown.attempt == own.attempt && changes.iter().all(is_own);
-        // A reversal passes the guards once. What the application writes after it stays against late events and replays.
-        let is_news = shared.reports.has_news(&own.attempt, &before.reports);
-        let reverses = is_news && shared.reports.is_reversed(&own.attempt);
         let keep = if reverses { &[] } else { &plan.guards[..] };
         let is_about_money = shared.reports.has_money(&own.attempt)
             || (is_news && shared.reports.was_paid(&own.attempt));
