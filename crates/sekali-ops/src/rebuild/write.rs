@@ -243,17 +243,25 @@ impl<'r> RowWriter<'r> {
                 Written::Done
             });
         }
-        let created = if self.guarded.is_unlocked {
-            write.insert_absent(conn, &[&row]).await
-        } else {
-            write.run(conn, &[row], false).await.map(|_| true)
-        };
-        match created {
-            Ok(true) => Ok(Written::Done),
-            Ok(false) => Err(Failed::Refused(
-                "it was created during the rebuild, or another row has one of its unique values"
-                    .into(),
-            )),
+        let mut is_created = Ok(false);
+        if self.guarded.is_unlocked {
+            is_created = write.insert_absent(conn, &[&row]).await;
+            if matches!(is_created, Ok(false))
+                && self
+                    .read_original(conn, loader, base, None)
+                    .await?
+                    .is_some()
+            {
+                return Err(Failed::Refused(
+                    "it was created during the rebuild; run that again".into(),
+                ));
+            }
+        }
+        if let Ok(false) = is_created {
+            is_created = write.run(conn, &[row], false).await.map(|_| true);
+        }
+        match is_created {
+            Ok(_) => Ok(Written::Done),
             Err(error) if is_lacking && error.violates_not_null() => conn
                 .roll_back_to_savepoint()
                 .await
