@@ -50,6 +50,7 @@ pub struct LostOrder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Remedy {
     Rebuild,
+    /// The events cannot be read, so the loss is only a guess.
     FormerName,
 }
 
@@ -98,8 +99,12 @@ impl LostOrder {
 
     fn text(&self) -> String {
         let parts: BTreeSet<String> = self.parts.iter().map(Part::describe).collect();
+        let has = match self.remedy {
+            Remedy::Rebuild => "has",
+            Remedy::FormerName => "may have",
+        };
         format!(
-            "table {} has lost the stored order of {}, as after a rename or a change of its effects",
+            "table {} {has} lost the stored order of {}, as after a rename or a change of its effects",
             self.table,
             Vec::from_iter(parts).join(" and ")
         )
@@ -173,7 +178,7 @@ fn advice(tables: &[&LostOrder]) -> String {
             shell_word(&lost.table)
         ),
         Remedy::FormerName => format!(
-            "The events that wrote {} are pruned or have no entity, so no rebuild restores their order; go back to the former name if you need it",
+            "If you have renamed {} or a part of it, only the former name restores that order, because its events are pruned or have no entity",
             lost.table
         ),
     });
@@ -209,7 +214,9 @@ impl WatchedOrder {
         if intact_at().is_some_and(|at| at.elapsed() < RECHECK) {
             return Ok(Vec::new());
         }
-        let lost = LostOrder::find(store, &self.sources).await?;
+        let mut lost = LostOrder::find(store, &self.sources).await?;
+        // A guess may arise from pruning alone, and must raise no alert.
+        lost.retain(|lost| lost.remedy == Remedy::Rebuild);
         *intact_at() = lost.is_empty().then(Instant::now);
         Ok(lost)
     }

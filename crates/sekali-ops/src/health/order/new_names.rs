@@ -1,7 +1,7 @@
 //! Guesses what a former name has become, if its events cannot say: they are pruned or erased, or have no entity.
 //!
 //! The sign is a table, key, list or column that has values, although no order is stored under its name. It ends once events
-//! have been stored there, so it mainly serves `check` and `reload`.
+//! have been stored there. A name that no event has written yet looks the same, so this gives only a warning.
 
 use std::sync::Arc;
 

@@ -58,7 +58,7 @@ impl Shop<'_> {
     #[track_caller]
     fn assert_nothing_is_lost(&self) {
         let said = self.succeeds("check") + &self.succeeds("reload") + &self.succeeds("status");
-        assert!(!said.contains("order-only"), "{said}");
+        assert!(!said.contains("lost the stored order"), "{said}");
     }
 
     /// Restores the order of a table, and expects its rows to stay as they are.
@@ -297,34 +297,29 @@ fn a_rename_is_reported_although_its_events_are_pruned(store: &TestStore) {
             "rename column status to plan",
             "columns.note",
             "columns.plan",
-            "users has lost the stored order of the column plan",
+            "users may have lost the stored order of the column plan",
         ),
         (
             "rename column customer to id",
             "key.customer",
             "key.id",
-            "users has lost the stored order of its rows",
+            "users may have lost the stored order of its rows",
         ),
         (
             "rename to people",
             "users",
             "people",
-            "people has lost the stored order of its rows",
+            "people may have lost the stored order of its rows",
         ),
     ] {
         store.run(&format!("alter table users {change}"));
         shop.edit(old, new);
-        for said in [
-            shop.succeeds("check"),
-            shop.succeeds("reload"),
-            shop.fails("status"),
-        ] {
+        for said in [shop.succeeds("check"), shop.succeeds("reload")] {
             assert_has(&said, part);
-            assert_has(&said, "no rebuild restores");
+            assert_has(&said, "only the former name");
         }
     }
-    shop.succeeds("sources dismiss orders order_lost");
-    shop.assert_nothing_is_lost();
+    shop.succeeds("status");
 }
 
 fn statements_that_ran_without_an_order_of_rows_get_one(store: &TestStore) {
