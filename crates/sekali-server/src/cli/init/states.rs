@@ -46,6 +46,10 @@ pub(super) fn rule(object: &Object, key: &str) -> String {
                 let _ = writeln!(text, "states.{name} = {}", list(states));
             }
         }
+        text.push_str(
+            "# If your application writes values of its own into the state's column, list them. Otherwise any event overwrites them.\n\
+             # states.keep = [\"SHIPPED\"]\n",
+        );
     }
     text
 }
