@@ -174,6 +174,8 @@ pub enum WarningCode {
     IncompleteList,
     /// A column seems to hold a payment's state, in a form that its guard does not know.
     UnguardedState,
+    /// An update sets the column that names the parent of a list's rows.
+    MovedByUpdate,
 }
 
 impl WarningCode {
@@ -239,7 +241,8 @@ impl WarningCode {
             | Self::LateMergeSkipped
             | Self::ListElementsCollide
             | Self::IncompleteList
-            | Self::UnguardedState => false,
+            | Self::UnguardedState
+            | Self::MovedByUpdate => false,
         }
     }
 }

@@ -104,6 +104,36 @@ pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Opt
     different_keys(one, other)
         .or_else(|| twin_lists(one, other))
         .or_else(|| is_same_source.then(within_source)?)
+        .or_else(|| moved_by_update(one, other))
+        .or_else(|| moved_by_update(other, one))
+}
+
+/// Finds an update that gives a list's row another parent. Only an upsert shows a list that a row is there.
+fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
+    let list = of_list.list()?;
+    let sets = |column: &str| match update.row() {
+        Some(row) => {
+            row.change() == RowChange::Update
+                && row.key.shape.table == list.parent.shape.table
+                && row.ordered_columns().any(|name| name == column)
+        }
+        None => update
+            .all_statements()
+            .filter_map(|statements| statements.write_to(list.parent.table()))
+            .any(|write| {
+                write
+                    .columns
+                    .iter()
+                    .any(|name| name.eq_ignore_ascii_case(column))
+            }),
+    };
+    let (column, _) = list.parent_columns().find(|(column, _)| sets(column))?;
+    let message = format!(
+        "{} sets {column}, the parent of the list of {}, so a list can delete a row that has moved; move rows with an upsert, or \
+         leave that column out",
+        update.name, of_list.name
+    );
+    Some(Warning::new(WarningCode::MovedByUpdate, message).about(&update.name))
 }
 
 /// Finds two lists of one parent whose rows nothing keeps apart.

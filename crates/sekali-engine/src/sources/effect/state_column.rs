@@ -79,9 +79,11 @@ pub(super) fn blind_spot(
         .any(|name| columns[name].value.from.0 == state);
     guarded.iter().find_map(|name| match (&columns[name].value.from.0[..], state) {
         (own, _) if own == state => None,
-        ([ValuePath::Jq(filter)], _) => {
-            let is_flag = name.to_ascii_lowercase().ends_with("paid");
-            (!is_flag && lacks_word_for_paid(filter.text(), states)).then(|| format!(
+        ([own @ ValuePath::Jq(filter)], _) => {
+            let names_paid = states.paid.iter().any(|paid| words(filter.text()).any(|word| matches_pattern(paid, word)));
+let passes_paid_on = !names_paid && state.iter().any(|path| is_part(path, own));
+let is_flag = name.to_ascii_lowercase().ends_with("paid");
+            (!is_flag && !passes_paid_on && lacks_word_for_paid(filter.text(), states)).then(|| format!(
                 "translates the states for {name}, but does not know your value for a payment, {RISK}; add that value to states.paid"
             ))
         }
@@ -100,10 +102,14 @@ fn lacks_word_for_paid(filter: &str, states: &States) -> bool {
             .iter()
             .any(|state| matches_pattern(state, word))
     };
-    let words = || filter.split(|character: char| !character.is_alphanumeric() && character != '_');
     let has_own_paid = states.paid.iter().any(|paid| !is_senders(paid));
-    let says_paid = words().any(|word| word.eq_ignore_ascii_case("paid") && !is_senders(word));
-    words().any(is_senders) && !has_own_paid && !says_paid
+    let says_paid =
+        words(filter).any(|word| word.eq_ignore_ascii_case("paid") && !is_senders(word));
+    words(filter).any(is_senders) && !has_own_paid && !says_paid
+}
+
+fn words(filter: &str) -> impl Iterator<Item = &str> {
+    filter.split(|character: char| !character.is_alphanumeric() && character != '_')
 }
 
 /// Returns whether a path is a field of the state's template, or one that the state's filter may return.

@@ -287,10 +287,36 @@ fn a_state_that_its_guard_cannot_read_is_named() {
         (path, "status = '/status'", ""),
         (path, "status.jq = '.status | ascii_downcase'", ""),
         (path, "total = '/total_amount'", ""),
+        (
+            path,
+            r#"status.jq = 'if .status == "UNPAID" then "NEW" else .status end'"#,
+            "",
+        ),
         (path, &translated.replace("LUNAS", "paid"), ""),
         (path, translated, ", 'LUNAS'"),
         (filter, &format!("status = {filter}"), ""),
     ] {
         assert_eq!(check(state, column, own_paid), None, "{column}");
     }
+}
+
+#[test]
+fn an_update_that_moves_a_row_to_another_list_is_named() {
+    let check = |keys: &str| {
+        let effects = format!(
+            "[[source.effect]]\nkind = 'upsert'\ntable = 'variants'\neach = '/variants'\nparent.product_id = '/id'\nkey.id = 'item:/id'\n\
+             [[source.effect]]\nname = 'move'\nwhen = ['variants/in_stock']\ntable = 'variants'\nkey.id = '/id'\n{keys}"
+        );
+        warning(&on_sqlite("shopify", &effects), "moved_by_update")
+    };
+    for keys in [
+        "kind = 'update'\ncolumns.product_id = '/product_id'",
+        "kind = 'sql'\norder = 'latest_wins'\nno_row = 'wait'\nparameters.id = '/id'\nstatements = ['update variants set product_id = 1 where id = :id']",
+    ] {
+        assert_has(&check(keys).unwrap(), "move sets product_id");
+    }
+    assert_eq!(
+        check("kind = 'upsert'\ncolumns.product_id = '/product_id'"),
+        None
+    );
 }
