@@ -125,7 +125,8 @@ impl Placing<'_, '_> {
         else {
             return Ok(None);
         };
-        let entry = self.snapshot.row(&order.entry)?;
+        // Its highest key only rises, so a key below it needs no lock.
+        let entry = self.snapshot.peek(&order.entry)?;
         Ok(order.key(&entry, &self.own.origin, &self.placement.sort_key))
     }
 
