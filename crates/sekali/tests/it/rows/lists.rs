@@ -92,6 +92,34 @@ async fn a_rebuild_deletes_the_rows_from_before_once_the_list_may() {
 }
 
 #[tokio::test]
+async fn a_rebuild_names_an_unknown_row_that_it_cannot_delete_without_private_values() {
+    let tables = TABLES.to_owned()
+        + "; create table notes (item_n bigint, foreign key (item_n) references items (n))";
+    let shop = Shop::open(tables.leak(), EFFECTS).await;
+    shop.rig
+        .script(&format!(
+            "{FROM_BEFORE}; insert into notes select n from items"
+        ))
+        .await
+        .unwrap();
+    shop.send(1, "order", "o", items(&["a"])).await;
+    let hiding = || {
+        app(&deleting_unknown())
+            .remove(0)
+            .hiding(vec!["/items/data".parse().unwrap()])
+    };
+    let shop = shop.reconfigure(|| vec![hiding()]).await;
+    let rebuild = shop.rebuilding("items", "items").await;
+    rebuild.write_all(None, |_| {}).await.unwrap();
+    let refused = rebuild.report().refused.examples;
+    assert!(
+        refused.len() == 1 && !refused[0].contains("gone"),
+        "{refused:?}"
+    );
+    assert_eq!(shop.rows(ITEMS).await, "a 0, gone 9, theirs 9");
+}
+
+#[tokio::test]
 async fn an_update_neither_keeps_a_row_from_before_nor_waits_for_it() {
     let update = "\nkind = 'update', when = ['item'], table = 'items', key = { sku = '/id', order_n = { from = 'literal:o', lookup = { table = 'orders', by = 'code', take = 'n' } } }, columns.place = '/at'";
     let shop = Shop::open(TABLES, &format!("{EFFECTS}{update}")).await;
