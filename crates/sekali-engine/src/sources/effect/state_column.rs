@@ -77,25 +77,37 @@ pub(super) fn blind_spot(
     let is_stored_whole = guarded
         .iter()
         .any(|name| columns[name].value.from.0 == state);
-    guarded.iter().find_map(|name| match (&columns[name].value.from.0[..], state) {
-        (own, _) if own == state => None,
-        ([own @ ValuePath::Jq(filter)], _) => {
-            let names_paid = states.paid.iter().any(|paid| words(filter.text()).any(|word| matches_pattern(paid, word)));
-let passes_paid_on = !names_paid && state.iter().any(|path| is_part(path, own));
-let is_flag = name.to_ascii_lowercase().ends_with("paid");
-            (!is_flag && !passes_paid_on && lacks_word_for_paid(filter.text(), states)).then(|| format!(
-                "translates the states for {name}, but does not know your value for a payment, {RISK}; add that value to states.paid"
-            ))
+    for name in &guarded {
+        match (&columns[name].value.from.0[..], state) {
+            (own, _) if own == state => {}
+            ([own @ ValuePath::Jq(filter)], _) => {
+                let is_flag = name.to_ascii_lowercase().ends_with("paid");
+                let returns_state = state.iter().any(|path| is_part(path, own));
+                if !is_flag && hides_paid(filter.text(), returns_state, states) {
+                    return Some(format!(
+                        "translates the states for {name}, but does not know your value for a payment, {RISK}; add that value to states.paid"
+                    ));
+                }
+            }
+            (_, [ValuePath::Jq(_)]) if !is_stored_whole && !states.refunded.is_empty() => {
+                return Some(format!(
+                    "fills {name} from only a part of the state, so a refund may read like a payment there; give that column the filter of states.state"
+                ));
+            }
+            _ => {}
         }
-        (_, [ValuePath::Jq(_)]) if !is_stored_whole && !states.refunded.is_empty() => Some(format!(
-            "fills {name} from only a part of the state, so a refund may read like a payment there; give that column the filter of states.state"
-        )),
-        _ => None,
-    })
+    }
+    None
 }
 
-/// Returns whether a filter names one of the sender's states, but no value of its own that is known to mean paid.
-fn lacks_word_for_paid(filter: &str, states: &States) -> bool {
+/// Returns whether a filter seems to turn a paid state into a value that is not known to mean paid.
+///
+/// `returns_state` says whether it leaves the states that it does not name as they are, as with `else .status`.
+fn hides_paid(filter: &str, returns_state: bool, states: &States) -> bool {
+    let is_paid = |word: &str| states.paid.iter().any(|paid| matches_pattern(paid, word));
+    if returns_state && !words(filter).any(is_paid) {
+        return false;
+    }
     let is_senders = |word: &str| {
         states
             .order
