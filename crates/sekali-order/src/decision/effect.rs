@@ -180,6 +180,16 @@ impl<'s> EffectDecision<'s> {
         self.note = Some(note.into());
     }
 
+    /// Adds to its note. The rows of one list may each have something to say.
+    pub(crate) fn add_note(&mut self, note: impl Into<String>) {
+        let note = note.into();
+        match &mut self.note {
+            Some(earlier) if earlier.contains(&note) => {}
+            Some(earlier) => earlier.extend(["; ", &note]),
+            None => self.note = Some(note),
+        }
+    }
+
     /// Returns its note, after the effect's name.
     pub fn explanation(&self) -> Option<String> {
         Some(format!("{}: {}", self.effect, self.note.as_ref()?))

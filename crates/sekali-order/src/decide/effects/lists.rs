@@ -103,7 +103,7 @@ impl<'a, 's> Decider<'a, 's> {
         self.order.record_with_entity(&by_entity, true);
         let stored = self.order.list(&list.id)?;
         if stored.key != plan.effect.key.shape.columns && !stored.rows.is_empty() {
-            decision.note(LEFT_OVER);
+            decision.add_note(LEFT_OVER);
         }
         let ids: HashSet<&RowId> = list.rows.iter().filter_map(|row| row.id.as_ref()).collect();
         let mut changed = 0;
@@ -138,11 +138,11 @@ impl<'a, 's> Decider<'a, 's> {
             _ => decision.count_rows(changed),
         }
         if let Some(table) = lacking {
-            decision.note(format!(
+            decision.add_note(format!(
                 "rows were left out, because the row in {table} that they look up was deleted"
             ));
         } else if list.is_cut_short {
-            decision.note("the provider cut the list short, so no row was deleted");
+            decision.add_note("the provider cut the list short, so no row was deleted");
         }
         Ok(())
     }
@@ -177,7 +177,7 @@ impl<'a, 's> Decider<'a, 's> {
             let permit = self.order.permit_by_row(id, &request, |_| None)?;
             let former_list = permit.row().and_then(|row| row.child.list.as_ref());
             if former_list.is_some_and(|name| schema.list(&list.id.table, name).is_none()) {
-                decision.note(LEFT_OVER);
+                decision.add_note(LEFT_OVER);
             }
             let row = Row {
                 effect: &plan.effect,

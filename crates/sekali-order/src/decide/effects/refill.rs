@@ -61,7 +61,7 @@ impl<'a, 's> Decider<'a, 's> {
             }
         }
         if !lost.is_empty() {
-            decision.note(format!(
+            decision.add_note(format!(
                 "the row was created without the stored values of {}, whose events are no longer stored",
                 lost.join(", ")
             ));

@@ -106,7 +106,7 @@ impl<'a, 's> Decider<'a, 's> {
             match self.drop_deleted(row, &mut draft)? {
                 Lookups::Resolvable => write = Some(draft.write),
                 Lookups::Kept(lookup) => {
-                    decision.note(format!(
+                    decision.add_note(format!(
                         "{} was left as it is, because the row in {} that it looks up was deleted",
                         lookup.name, lookup.table
                     ));

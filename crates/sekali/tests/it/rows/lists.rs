@@ -120,6 +120,28 @@ async fn a_rebuild_names_an_unknown_row_that_it_cannot_delete_without_private_va
 }
 
 #[tokio::test]
+async fn a_list_that_is_cut_short_still_says_that_a_value_is_lost() {
+    let update = "\nkind = 'update', when = ['item'], no_row = 'skip', table = 'items', key = { sku = '/id', order_n = { from = 'literal:o', lookup = { table = 'orders', by = 'code', take = 'n' } } }, columns.place = '/at'";
+    let shop = Shop::open(TABLES, &format!("{EFFECTS}{update}")).await;
+    let newer = shop.send(2, "item", "a", json!({})).await;
+    let seq = shop.rig.event(&newer).await.seq;
+    shop.rig
+        .engine
+        .store()
+        .write(sekali::store::Erase { seq })
+        .await
+        .unwrap();
+    let cut = json!({ "items": { "data": ["a"], "has_more": true } });
+    let list = shop.send(1, "order", "o", cut).await;
+    assert_names(
+        &shop.rig.story(&list).await.attempts[0]
+            .decisions
+            .to_string(),
+        &["no longer stored", "cut the list short"],
+    );
+}
+
+#[tokio::test]
 async fn an_update_neither_keeps_a_row_from_before_nor_waits_for_it() {
     let update = "\nkind = 'update', when = ['item'], table = 'items', key = { sku = '/id', order_n = { from = 'literal:o', lookup = { table = 'orders', by = 'code', take = 'n' } } }, columns.place = '/at'";
     let shop = Shop::open(TABLES, &format!("{EFFECTS}{update}")).await;
