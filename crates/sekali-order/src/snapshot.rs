@@ -184,7 +184,7 @@ impl<'s> Snapshot<'s> {
     ) -> Result<SharedRow> {
         let mut row = row.clone();
         if let Some(mut unrecorded) = self.unrecorded(id, inherited)? {
-            // An entity takes its newest event for the writer, but the row may show an older payment attempt.
+            // An entity assumes that its newest event wrote the row, but the row may show an older payment attempt.
             for report in &row.reports.0 {
                 let is_weighed = |origin: &Arc<Origin>| {
                     report.origin.is(origin) || report.origin.is_newer(origin)

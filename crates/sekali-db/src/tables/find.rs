@@ -81,7 +81,7 @@ impl RowFinder {
         }
     }
 
-    /// Does the same for the rows of a write that has its key.
+    /// Finds rows whose values are converted already. Their write must have the same key columns.
     pub async fn find_converted(
         &self,
         conn: &mut Conn<'_>,

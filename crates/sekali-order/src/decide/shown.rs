@@ -105,9 +105,9 @@ impl Placing<'_, '_> {
         Some(&self.last?.event_id)
     }
 
-    /// Returns a key in the order of the entity's last event, if this one is late and from before the entity named an order.
+    /// Returns the key of a late event that has no order id, if its entity's newest event has one.
     ///
-    /// The library has that event's position under the order, so it would take this one for the entity's first.
+    /// The library stores the newest event's position under that id. Under the entity, it would find none, and run `latest`.
     fn key_in_later_order(&self) -> Result<Option<String>> {
         let Some(last) = self.last_event_id() else {
             return Ok(None);
@@ -252,7 +252,7 @@ impl Placing<'_, '_> {
         let Self { event, own, .. } = self;
         let shown = entry.reports.shown().unwrap_or(own).clone();
         let before = entry.origins.newest.clone();
-        // It was then first sent while the effect followed no states, so its usual key may have passed the highest.
+        // A replayed event whose report is new was first sent without `follow_states`. That key may be above the highest one.
         let was_unfollowed =
             self.is_replay && !was_reported && entry.reports.find(&own.origin).is_some();
         if let Some(key) = entry.highest_key

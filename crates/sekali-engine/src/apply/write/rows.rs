@@ -113,7 +113,7 @@ async fn resolve(
     }
 }
 
-/// Rows whose lookups are resolved. Each has the owner with its index.
+/// Rows whose lookups are resolved. `owners[i]` belongs to `rows[i]`.
 struct ReadyRows<'e> {
     write: &'e Write,
     rows: Vec<ConvertedRow<'e>>,

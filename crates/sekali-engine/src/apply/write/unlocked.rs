@@ -2,7 +2,7 @@
 //!
 //! The application may create such a row before it is written, perhaps as a paid order. So the write first only inserts. If
 //! a row is in the way, its guarded columns are read, now under its lock. An earlier effect or a trigger may have created it
-//! too, so only a value that a guard protects has the event decided again.
+//! too, so the event is decided again only if the row has a value that a guard protects.
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, ConvertedRow, Write};
@@ -31,7 +31,7 @@ pub(super) enum Unlocked {
     Outdated,
 }
 
-/// Inserts or locks the rows of one effect. Each has the plan with its index.
+/// Inserts or locks the rows of one effect. `plans[i]` belongs to `rows[i]`.
 pub(super) async fn insert_or_lock(
     conn: &mut Conn<'_>,
     write: &Write,

@@ -18,7 +18,7 @@ const STEP: &str = "look for values without an order";
 
 pub(super) struct FindNewNames {
     pub(super) source: Arc<Source>,
-    /// The table in which a name has changed. `None` if that of a table has.
+    /// The table that has a former key, list or column. `None` if a whole table may have been renamed.
     pub(super) table: Option<String>,
 }
 

@@ -79,7 +79,7 @@ impl<'a, 's> Decider<'a, 's> {
         // What the application writes after a reversal stays against the other events of that attempt.
         let is_news = shared.reports.has_news(&own.attempt, &before.reports);
         let reverses = (is_news || own.is_refund()) && shared.reports.is_reversed(&own.attempt);
-        // The order says that the row shows another refund already, but the application may have written over that.
+        // Another attempt's refund was written already, but the application may have overwritten it since.
         if reverses
             && is_news
             && own.is_refund()
