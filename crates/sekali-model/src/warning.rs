@@ -176,13 +176,31 @@ pub enum WarningCode {
     UnguardedState,
     /// An update sets the column that names the parent of a list's rows.
     MovedByUpdate,
+    /// The file still has a mark by which `init` asks for a guess to be confirmed.
+    Guess,
+    /// A type in `when` is not in the provider's complete list.
+    UnknownType,
+    /// A path names a field that the provider's object does not have.
+    UnknownPath,
+    /// A state seems to be a misspelling of one of the provider's.
+    UnknownState,
+    /// An upsert takes several kinds of object into one table.
+    MixedObjects,
+    /// The rows of an object have the id of an event as their key.
+    EventIdAsKey,
+    /// An amount in minor units goes into a column with decimals, and is not converted.
+    UnconvertedAmount,
+    /// An effect writes the status of a payment without `states`.
+    MissingStates,
+    /// A statement adds to a column for several types that report one payment.
+    CountedTwice,
 }
 
 impl WarningCode {
     /// Returns whether `check --strict` fails on it.
     ///
     /// People start with `check --strict && serve`, so both lists are frozen: the codes of 0.1.1, and with edition 2 those of 0.1.2.
-    /// A newer code would stop a file that worked, so only `--strict=all` fails on it.
+    /// A newer code would stop a file that worked, so only `--strict=all` fails on it. No such file has the mark of a guess.
     #[doc(hidden)]
     pub fn is_strict(self, edition: Edition) -> bool {
         match self {
@@ -211,7 +229,8 @@ impl WarningCode {
             | Self::LateEventSkipped
             | Self::TransitionRace
             | Self::UnusedConcurrency
-            | Self::LongApplyBudget => true,
+            | Self::LongApplyBudget
+            | Self::Guess => true,
             Self::NumberAgainstText
             | Self::UnparsedStatement
             | Self::ImplicitOrder
@@ -242,7 +261,15 @@ impl WarningCode {
             | Self::ListElementsCollide
             | Self::IncompleteList
             | Self::UnguardedState
-            | Self::MovedByUpdate => false,
+            | Self::MovedByUpdate
+            | Self::UnknownType
+            | Self::UnknownPath
+            | Self::UnknownState
+            | Self::MixedObjects
+            | Self::EventIdAsKey
+            | Self::UnconvertedAmount
+            | Self::MissingStates
+            | Self::CountedTwice => false,
         }
     }
 }

@@ -71,9 +71,9 @@ pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
 pub use preset::{
     AnswerRules, Claim, Customers, EntityNaming, Environment, EnvironmentMark, FieldKind,
-    FieldValues, MapRule, Missing, PayloadObject, PayloadStates, Payloads, Preset, PresetRules,
-    Progress, Repeats, Retries, RetryTimestamp, Revision, SettingRule, ShownFields, Tick, Unusable,
-    Vectors, Verb, signs_places, singular,
+    FieldValues, MapRule, Missing, PayloadForm, PayloadObject, PayloadStates, Payloads, Preset,
+    PresetRules, Progress, Repeats, Retries, RetryTimestamp, Revision, SettingRule, ShownFields,
+    Tick, Unusable, Vectors, Verb, signs_places, singular,
 };
 pub use problem::{SignatureProblem, TimestampProblem};
 pub use rejection::Rejection;

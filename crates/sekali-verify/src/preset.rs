@@ -30,7 +30,9 @@ mod rules;
 pub use entities::{EntityNaming, singular};
 pub use environment::{Environment, EnvironmentMark};
 use files::FILES;
-pub use payloads::{FieldKind, Missing, PayloadObject, PayloadStates, Payloads, ShownFields};
+pub use payloads::{
+    FieldKind, Missing, PayloadForm, PayloadObject, PayloadStates, Payloads, ShownFields,
+};
 pub use rules::{Claim, Customers, FieldValues, MapRule, PresetRules, Progress, Repeats, Revision};
 
 /// Everything that is known about a provider.

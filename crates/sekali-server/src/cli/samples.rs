@@ -48,6 +48,8 @@ pub(super) struct Sample {
     pub(super) place: String,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
+    /// Only a scenario knows it.
+    pub(super) ending: Option<scenarios::Ending>,
 }
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
@@ -244,11 +246,11 @@ fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     let Some(envelope) =
         envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
     else {
-        let (headers, body) = (HeaderMap::new(), text);
         return Ok(Sample {
             place,
-            headers,
-            body,
+            headers: HeaderMap::new(),
+            body: text,
+            ending: None,
         });
     };
     let body = match (envelope.body, envelope.body_base64) {
@@ -269,6 +271,7 @@ fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         place,
         headers,
         body,
+        ending: None,
     })
 }
 

@@ -1,6 +1,7 @@
 //! Describes a provider's payloads: the main objects, their fields, and the maximum body size.
 //!
-//! `sekali init` matches columns to these fields, and a customer's page shows some. They play no part in reading deliveries.
+//! `sekali init` matches columns to these fields, `sekali check` compares effects with them, and a customer's page shows some. They play
+//! no part in reading deliveries.
 //! To describe another provider, add a file to `src/payloads` and its name to the list here. List only fields that you saw in its API
 //! description, SDK or samples.
 
@@ -102,6 +103,12 @@ pub struct Payloads {
     pub currencies: BTreeMap<String, String>,
     /// The paths of the fields that are known to name or reach a person, written as `admin.private` takes them.
     pub personal: Vec<String>,
+    /// Every event type of every API version, or nothing if no complete list is known. `*` matches any text.
+    pub types: Vec<String>,
+    /// The event types that can each report the same successful payment.
+    pub paid_types: Vec<String>,
+    /// The members of the envelope, in the form of [`PayloadObject::members`].
+    pub members: BTreeMap<String, Vec<String>>,
     /// The main objects, by their names in the singular.
     pub objects: BTreeMap<String, PayloadObject>,
 }
@@ -142,9 +149,20 @@ pub struct PayloadObject {
     pub changed: Vec<String>,
     /// The event types that delete it. A new state, such as cancelled, counts as a change instead.
     pub ended: Vec<String>,
+    /// A jq filter that is true for this object, if its event types also carry others.
+    pub condition: Option<String>,
+    /// The events that report it with other fields.
+    #[serde(rename = "form")]
+    pub forms: Vec<PayloadForm>,
+    /// Whether a table holds this object unless its name suggests another. That is implied if all events carry it.
+    pub is_default: bool,
+    /// What a table of these objects does not show.
+    pub limits: Vec<String>,
+    /// Maps a prefix such as `/data/object/` to every name that can follow it in any API version. A prefix without a complete list is left out.
+    pub members: BTreeMap<String, Vec<String>>,
     /// Maps alternative column names to fields.
     pub aliases: BTreeMap<String, String>,
-    /// The numbers that only some of these objects have, as a metered item has no quantity.
+    /// The fields that are left out if they have no value, as a metered item has no quantity.
     pub occasional: Vec<String>,
     /// Maps the name of a boolean column that no field fills to a jq filter that computes it.
     pub flags: BTreeMap<String, String>,
@@ -170,6 +188,27 @@ pub struct PayloadObject {
     boolean: Vec<String>,
     time: Vec<String>,
     json: Vec<String>,
+}
+
+/// Another shape in which some event types report an object, as a refund's event reports its payment. It needs an effect of its own.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct PayloadForm {
+    /// A short name for its events, such as `refunds`.
+    pub name: String,
+    /// The event types that have this form. The object's own list has none of them.
+    pub changed: Vec<String>,
+    /// A jq filter that is true if such an event changes the object.
+    pub condition: Option<String>,
+    /// The object's fields that these events have in the usual place.
+    pub same: Vec<String>,
+    /// Maps further fields of the object to a value source, or to a jq filter, which starts with a dot.
+    pub read: BTreeMap<String, String>,
+    /// Replaces [`PayloadStates::state`]. It gives one of the object's states.
+    pub state: Option<String>,
+    /// Replaces [`PayloadStates::attempt`].
+    pub attempt: Option<String>,
 }
 
 /// The fields of an object that a customer's page shows.
@@ -225,6 +264,15 @@ pub enum FieldKind {
 }
 
 impl PayloadObject {
+    /// Lists the patterns of all event types that change or delete it, in any form.
+    pub fn types(&self) -> impl Iterator<Item = &str> {
+        let of_forms = self.forms.iter().flat_map(|form| &form.changed);
+        let named = self.changed.iter().chain(&self.ended).chain(of_forms);
+        named
+            .map(String::as_str)
+            .chain(self.changed.is_empty().then_some("*"))
+    }
+
     /// Lists the fields. A nested one is named like `address/city`, and one in the elements of a list like `items/0/sku`.
     pub fn fields(&self) -> impl Iterator<Item = (&str, FieldKind)> {
         [
@@ -279,6 +327,8 @@ mod tests {
                     .chain(object.current.keys())
                     .chain(object.current.values())
                     .chain(&object.occasional)
+                    .chain(object.forms.iter().flat_map(|form| &form.same))
+                    .chain(object.forms.iter().flat_map(|form| form.read.keys()))
                     .chain(object.replaced_by.keys())
                     .chain(object.incomplete_if.keys())
                     .chain(&object.shown.amount)

@@ -201,6 +201,7 @@ mod tests {
 
     fn set(assignment: &str, bodies: &[&'static str]) -> Result<String, String> {
         let sample = |body: &&'static str| Sample {
+            ending: None,
             place: String::new(),
             headers: http::HeaderMap::new(),
             body: (*body).into(),

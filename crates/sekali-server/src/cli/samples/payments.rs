@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 
-use super::scenarios::{Scenario, ScenarioEvent};
+use super::scenarios::{Ending, Scenario, ScenarioEvent};
 
 /// The `[payments]` of a scenario file.
 ///
@@ -24,6 +24,8 @@ pub(super) struct Payments {
 }
 
 type Variables = BTreeMap<String, String>;
+/// The number of a payment attempt, the state that it reaches, and what that means for the order.
+type Step<'p> = (u8, Option<&'p Variables>, Option<Ending>);
 
 /// The variables that are empty unless a state gives them a value.
 const OPTIONAL: [&str; 2] = ["$MORE", "$FIRST"];
@@ -33,63 +35,79 @@ impl Payments {
         let [pending, failed, refunded] =
             [&self.pending, &self.failed, &self.refunded].map(Option::as_ref);
         let paid = Some(&self.paid);
-        let two_payments = if refunded.is_some() {
-            "an order is paid twice, and the second payment is refunded"
+        let last = Some(Ending::Final);
+        let (two_payments, second) = if refunded.is_some() {
+            (
+                "an order is paid twice, and the second payment is refunded",
+                Some(Ending::Refunded),
+            )
         } else {
-            "an order is paid twice"
+            ("an order is paid twice", last)
         };
         let mut all = vec![
             self.scenario(
                 "two-attempts",
                 "the first payment attempt of an order is paid, and the second is abandoned",
-                &[(1, pending), (2, pending), (1, paid), (2, failed)],
+                &[
+                    (1, pending, None),
+                    (2, pending, None),
+                    (1, paid, last),
+                    (2, failed, None),
+                ],
             ),
             self.scenario(
                 "two-payments",
                 two_payments,
-                &[(1, paid), (2, paid), (2, refunded)],
+                &[(1, paid, last), (2, paid, second), (2, refunded, None)],
             ),
         ];
         all.extend(refunded.map(|_| {
             self.scenario(
                 "refund",
                 "an order is paid, and then refunded",
-                &[(1, pending), (1, paid), (1, refunded)],
+                &[
+                    (1, pending, None),
+                    (1, paid, Some(Ending::Refunded)),
+                    (1, refunded, last),
+                ],
             )
         }));
         all
     }
 
-    /// `steps` has the number of a payment attempt, and the state that it reaches.
-    fn scenario(&self, name: &str, about: &str, steps: &[(u8, Option<&Variables>)]) -> Scenario {
+    fn scenario(&self, name: &str, about: &str, steps: &[Step<'_>]) -> Scenario {
         let steps = steps
             .iter()
-            .filter_map(|(attempt, state)| Some((attempt, (*state)?)));
-        let events = (1_u8..).zip(steps).map(|(number, (attempt, state))| {
-            let fill = |text: &String| {
-                let own = state.iter().fold(text.clone(), |text, (name, value)| {
-                    text.replace(&format!("${name}"), value)
-                });
-                let rest = OPTIONAL
-                    .iter()
-                    .fold(own, |text, name| text.replace(name, ""));
-                rest.replace("$EVENT", &number.to_string())
-                    .replace("$ATTEMPT", &attempt.to_string())
-            };
-            ScenarioEvent {
-                like: None,
-                headers: self
-                    .headers
-                    .iter()
-                    .map(|(name, value)| (name.clone(), fill(value)))
-                    .collect(),
-                body: fill(state.get("body").unwrap_or(&self.body)),
-            }
-        });
+            .filter_map(|(attempt, state, ending)| Some((attempt, (*state)?, *ending)));
+        let events = (1_u8..)
+            .zip(steps)
+            .map(|(number, (attempt, state, ending))| {
+                let fill = |text: &String| {
+                    let own = state.iter().fold(text.clone(), |text, (name, value)| {
+                        text.replace(&format!("${name}"), value)
+                    });
+                    let rest = OPTIONAL
+                        .iter()
+                        .fold(own, |text, name| text.replace(name, ""));
+                    rest.replace("$EVENT", &number.to_string())
+                        .replace("$ATTEMPT", &attempt.to_string())
+                };
+                ScenarioEvent {
+                    like: None,
+                    ending,
+                    headers: self
+                        .headers
+                        .iter()
+                        .map(|(name, value)| (name.clone(), fill(value)))
+                        .collect(),
+                    body: fill(state.get("body").unwrap_or(&self.body)),
+                }
+            });
         Scenario {
             name: name.to_owned(),
             about: about.to_owned(),
             tests: self.tests.clone(),
+            shaped_after: None,
             event: events.collect(),
         }
     }

@@ -4,11 +4,13 @@
 //! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
 //! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
 //!
+//! One event of each entity has an `ending`. For the payment attempts of an order, only the event that the order should show has one.
+//!
 //! A released scenario never changes, because users' expected files hold its values. Put a fuller story into a new one.
 //!
 //! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::Context as _;
 use http::HeaderMap;
@@ -92,7 +94,9 @@ pub(in crate::cli) struct Scenario {
     pub(in crate::cli) about: String,
     /// The objects for whose tables `init` suggests it.
     #[serde(default)]
-    pub(super) tests: Vec<String>,
+    pub(in crate::cli) tests: Vec<String>,
+    /// The public sample or SDK type that its events were compared with. The objects in `tests` then count as checked.
+    pub(in crate::cli) shaped_after: Option<String>,
     pub(super) event: Vec<ScenarioEvent>,
 }
 
@@ -104,6 +108,19 @@ pub(super) struct ScenarioEvent {
     #[serde(default)]
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
+    pub(super) ending: Option<Ending>,
+}
+
+/// What an event says about the end of its story.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(in crate::cli) enum Ending {
+    /// It holds the final state of its entity.
+    Final,
+    /// It deletes its entity for good.
+    Gone,
+    /// It is a payment that the next event refunds. An effect that ignores the refund may take it for final.
+    Refunded,
 }
 
 /// Lists the scenarios of a preset.
@@ -131,8 +148,18 @@ pub(in crate::cli) fn of(preset: &Preset) -> Vec<Scenario> {
 
 /// Finds the scenario for a table that holds one of the preset's objects.
 pub(in crate::cli) fn for_object(preset: &Preset, object: &str) -> Option<Scenario> {
-    let mut all = of(preset).into_iter();
-    all.find(|scenario| scenario.tests.iter().any(|name| name == object))
+    of(preset)
+        .into_iter()
+        .find(|scenario| scenario.is_about(object))
+}
+
+/// Lists the objects of a preset whose tables are checked.
+pub(in crate::cli) fn checked_objects(preset: &Preset) -> BTreeSet<String> {
+    of(preset)
+        .into_iter()
+        .filter(|scenario| scenario.shaped_after.is_some())
+        .flat_map(|scenario| scenario.tests)
+        .collect()
 }
 
 pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenario> {
@@ -156,7 +183,11 @@ pub(super) fn offer(preset: Option<&Preset>) -> String {
 }
 
 impl Scenario {
-    pub(super) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
+    fn is_about(&self, object: &str) -> bool {
+        self.tests.iter().any(|name| name == object)
+    }
+
+    pub(in crate::cli) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
         let sample = |(number, event): (usize, &ScenarioEvent)| {
             let body = match &event.like {
                 Some(like) => {
@@ -172,6 +203,7 @@ impl Scenario {
                 place: format!("event {number}"),
                 headers: HeaderMap::try_from(&event.headers)?,
                 body: body.into(),
+                ending: event.ending,
             })
         };
         (1..).zip(&self.event).map(sample).collect()

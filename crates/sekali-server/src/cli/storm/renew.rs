@@ -283,6 +283,7 @@ impl<'s> Renewer<'s> {
             Err(_) => replace_in_form(&sample.body, places, new),
         };
         Sample {
+            ending: None,
             place: sample.place.clone(),
             headers,
             body: body.map_or_else(|| sample.body.clone(), Into::into),
