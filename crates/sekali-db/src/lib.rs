@@ -70,7 +70,9 @@ pub use sql::{ChangeKind, Loss, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
-pub use tables::{Check, CheckAll, ListTables, ReadTable, Setup, Table, TableColumn, UniqueIndex};
+pub use tables::{
+    Check, CheckAll, ListTables, ReadTable, SampleValues, Setup, Table, TableColumn, UniqueIndex,
+};
 pub use tables::{
     Checked, ChildFinder, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller,
     ReadRow, RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome,

@@ -39,7 +39,7 @@ pub use attached::{hand_over_sequences, read_left_behind};
 pub use children::ChildFinder;
 pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
-pub use describe::{ListTables, ReadTable, Table, TableColumn, UniqueIndex};
+pub use describe::{ListTables, ReadTable, SampleValues, Table, TableColumn, UniqueIndex};
 pub use find::RowFinder;
 pub use read::{ReadRow, has_values};
 pub use references::{ForeignKey, is_same_table, read_referrers};

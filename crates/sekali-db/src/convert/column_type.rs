@@ -117,6 +117,11 @@ impl ColumnType {
         }
     }
 
+    /// Returns whether a column of this type holds digits after the point. `declared` has its sizes.
+    pub(crate) fn has_decimals(&self, declared: &str) -> bool {
+        matches!(self, Self::Number { .. }) && !declared.replace(' ', "").contains(",0)")
+    }
+
     /// Returns whether the column holds numbers. A boolean is one on MySQL and SQLite.
     pub fn is_numeric(&self) -> bool {
         matches!(

@@ -94,8 +94,7 @@ pub struct TableColumn {
 impl TableColumn {
     /// Returns whether it holds numbers with digits after the point.
     pub fn has_decimals(&self) -> bool {
-        matches!(self.column_type, ColumnType::Number { .. })
-            && !self.declared.replace(' ', "").contains(",0)")
+        self.column_type.has_decimals(&self.declared)
     }
 
     /// Returns whether a new row needs a value for it.
@@ -390,6 +389,37 @@ impl Transaction for ListTables {
             }
         };
         conn.query_column::<String>(sql, &[]).await.step(Self::STEP)
+    }
+}
+
+/// Reads some of the distinct values in a column, as text. It looks at a bounded number of rows.
+#[derive(Clone, Debug)]
+pub struct SampleValues {
+    /// The table.
+    pub table: String,
+    /// Its column.
+    pub column: String,
+}
+
+impl Transaction for SampleValues {
+    type Output = Vec<String>;
+    const STEP: &'static str = "read the values of a column";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<String>> {
+        const MAX_ROWS: usize = 100_000;
+        const MAX_VALUES: usize = 50;
+        let (quote, text) = match conn {
+            Conn::Sqlite { .. } | Conn::Postgres { .. } => ('"', "text"),
+            Conn::MySql { .. } => ('`', "char"),
+        };
+        let [table, column] = [&self.table, &self.column].map(|name| quoted(name, quote));
+        let sql = format!(
+            "select distinct cast(one as {text}) from (select {column} as one from {table} limit {MAX_ROWS}) part \
+             where one is not null order by 1 limit {MAX_VALUES}"
+        );
+        conn.query_column::<String>(&sql, &[])
+            .await
+            .step(Self::STEP)
     }
 }
 

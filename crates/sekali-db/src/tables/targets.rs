@@ -90,32 +90,45 @@ impl TargetColumn {
         )
     }
 
-    fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> bool {
-        let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample;
-        match (
-            &self.column_type,
-            converter.convert(cell, &self.column_type),
-        ) {
-            // The sample is only an example. A real value may be shorter, or a valid enum label.
-            (ColumnType::Text { .. } | ColumnType::Enum(_), _)
-                if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
-            {
-                false
-            }
-            (ColumnType::Enum(labels), Conversion::Doubtful) => !labels.iter().any(|label| {
-                cell.to_text()
-                    .is_some_and(|text| text.eq_ignore_ascii_case(label))
-            }),
-            (
-                ColumnType::Integer(_)
-                | ColumnType::Number { .. }
-                | ColumnType::Boolean
-                | ColumnType::Flag(_),
-                Conversion::Doubtful,
-            )
-            | (_, Conversion::Refused(_)) => true,
-            _ => false,
-        }
+    /// Returns whether its type and name say that it holds amounts such as 19.99.
+    fn holds_main_units(&self) -> bool {
+        let name = self.name.to_ascii_lowercase();
+        self.column_type.has_decimals(&self.declared)
+            && !name.contains("cents")
+            && !name.contains("minor")
+    }
+
+    /// Returns `None` if the sample has no type.
+    fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> Option<bool> {
+        let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample else {
+            return None;
+        };
+        Some(
+            match (
+                &self.column_type,
+                converter.convert(cell, &self.column_type),
+            ) {
+                // The sample is only an example. A real value may be shorter, or a valid enum label.
+                (ColumnType::Text { .. } | ColumnType::Enum(_), _)
+                    if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
+                {
+                    false
+                }
+                (ColumnType::Enum(labels), Conversion::Doubtful) => !labels.iter().any(|label| {
+                    cell.to_text()
+                        .is_some_and(|text| text.eq_ignore_ascii_case(label))
+                }),
+                (
+                    ColumnType::Integer(_)
+                    | ColumnType::Number { .. }
+                    | ColumnType::Boolean
+                    | ColumnType::Flag(_),
+                    Conversion::Doubtful,
+                )
+                | (_, Conversion::Refused(_)) => true,
+                _ => false,
+            },
+        )
     }
 }
 
@@ -126,6 +139,8 @@ pub enum ExpectedValue {
     Constant(Cell),
     /// A value of this kind.
     Like(Cell),
+    /// An amount in minor units, such as cents. That says nothing about its type.
+    MinorUnits,
 }
 
 /// The targets of a write, in the order of a row's values.
@@ -475,7 +490,7 @@ impl Write {
         Ok(fresh)
     }
 
-    /// Warns about each column that accepts none of its samples. A column without samples may get any value.
+    /// Warns about each column that accepts none of its samples, or would misread them. A column without samples may get any value.
     pub(super) async fn type_mismatches(
         &self,
         conn: &mut Conn<'_>,
@@ -487,27 +502,33 @@ impl Write {
         };
         let mut warnings = Vec::new();
         for (target, samples) in self.read_targets(conn).await?.columns.iter().zip(samples) {
-            let advice = if target.column_type == ColumnType::Computed {
-                "the database computes the column, so remove it from the effect"
-            } else if !samples.is_empty()
+            let from = &target.value_source;
+            let column = format!(
+                "{}.{} ({})",
+                self.columns.table, target.name, target.declared
+            );
+            if target.holds_main_units()
                 && samples
                     .iter()
-                    .all(|sample| target.never_accepts(converter, sample))
+                    .any(|sample| matches!(sample, ExpectedValue::MinorUnits))
             {
+                let message = format!(
+                    "{from} is in minor units such as cents, so {column} gets 1999 for 19.99; add minor_units with the path of the currency"
+                );
+                warnings.push(Warning::new(WarningCode::UnconvertedAmount, message));
+            }
+            let refusals: Vec<bool> = samples
+                .iter()
+                .filter_map(|sample| target.never_accepts(converter, sample))
+                .collect();
+            let advice = if target.column_type == ColumnType::Computed {
+                "the database computes the column, so remove it from the effect"
+            } else if !refusals.is_empty() && !refusals.contains(&false) {
                 "map another field, or change the column's type"
             } else {
                 continue;
             };
-            let TargetColumn {
-                name,
-                declared,
-                value_source,
-                ..
-            } = target;
-            let message = format!(
-                "{value_source} never fits {}.{name} ({declared}); {advice}",
-                self.columns.table
-            );
+            let message = format!("{from} never fits {column}; {advice}");
             warnings.push(Warning::new(WarningCode::TypeMismatch, message));
         }
         Ok(warnings)

@@ -35,17 +35,20 @@ mod list;
 mod message;
 pub(crate) mod money;
 mod needs;
+mod object_risks;
 mod parameter;
 mod path;
 mod plan;
 mod privacy;
 mod readable;
+mod reading;
 mod remedy;
 mod risks;
 mod row;
 mod samples;
 mod shape;
 mod source_risks;
+mod spelling;
 mod state_column;
 mod statements;
 mod states;
@@ -70,6 +73,7 @@ pub(crate) use message::{MessageEffect, PlannedMessage};
 pub(crate) use needs::{SourceEffects, check_needs};
 pub use path::{ValuePath, ValuePaths};
 pub use plan::Plan;
+pub use reading::{NeededRow, Reading};
 pub use remedy::Disorder;
 pub(crate) use risks::between as risk_between;
 pub use row::{NoRow, PlannedRow, RowEffect};
@@ -78,6 +82,7 @@ pub use sekali_model::pattern::matches_pattern;
 pub use sekali_order::{KeyShape, OrderedTable, RowId, TableWrite, table_identity};
 pub use sekali_verify::Missing;
 pub use shape::Shape;
+pub use spelling::UnknownName;
 pub use statements::{PlannedStatements, Statements};
 pub use states::StateRule;
 pub use stored_rows::{ListReader, StoredChild};
@@ -338,7 +343,8 @@ impl Effect {
     }
 
     /// Returns whether it follows the order of events.
-    pub(crate) fn is_ordered(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_ordered(&self) -> bool {
         self.order == EffectOrder::LatestWins
     }
 
@@ -392,7 +398,9 @@ impl Effect {
                 .any(|path| path.places().iter().any(has_text))
     }
 
-    fn condition(&self) -> Option<&str> {
+    /// Returns the text of its condition.
+    #[doc(hidden)]
+    pub fn condition(&self) -> Option<&str> {
         self.condition.as_ref().map(Filter::text)
     }
 

@@ -281,6 +281,11 @@ impl Mapping {
         })
     }
 
+    /// Returns whether it reads event types from other places than its preset does.
+    pub(crate) fn has_own_types(&self) -> bool {
+        self.event_type != self.rules.type_places
+    }
+
     pub(crate) fn has_entity(&self) -> bool {
         !self.entity_id.is_empty()
     }

@@ -12,7 +12,7 @@ use http::Method;
 use sekali_db::error::{DbError, Error, Result};
 use sekali_db::{Cell, Check, Conn, ConvertedRow, Write};
 use sekali_model::edition::Edition;
-use sekali_model::event::Sender;
+use sekali_model::event::{ClaimedEvent, Sender};
 use sekali_model::facts::KeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, Tie};
@@ -22,11 +22,13 @@ use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::{Gaps, OwnOrder, RULES, Rule, SourceRules};
 use sekali_verify::{
-    Handshake, KeyDocuments, MapRule, Pointer, Preset, Rejection, Request, Revision, Scheme,
-    Settings, Verified, Verifier, Verify, Window, signs_places,
+    Handshake, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection, Request, Revision,
+    Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
 };
 
-use crate::sources::effect::{ContextPaths, Effect, OrderedTable, RowEffect, ordered_tables};
+use crate::sources::effect::{
+    ContextPaths, Effect, OrderedTable, Reading, RowEffect, ordered_tables,
+};
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
 use crate::sources::mapping::{Lookup, Mapping};
@@ -529,9 +531,34 @@ impl Source {
             })
     }
 
+    /// Returns what its preset knows of its events. If the source reads types in its own way, the preset does not know them.
+    #[doc(hidden)]
+    pub fn payloads(&self) -> Payloads {
+        let mut payloads = self.preset.map(Preset::payloads).unwrap_or_default();
+        if self.mapping.has_own_types() {
+            payloads.types.clear();
+        }
+        payloads
+    }
+
+    /// Returns what each effect finds in an event, or `None` for one that does not match its type.
+    #[doc(hidden)]
+    pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<Reading>> {
+        let body = event.body.clone().unwrap_or_default().into();
+        let headers = sekali_model::headers::read(&event.headers);
+        self.mapping.look(&headers, &body, |lookup| {
+            let read = |effect: &Effect| {
+                effect
+                    .matches(&event.event_type)
+                    .then(|| effect.reading(event, &lookup))
+            };
+            self.effects.iter().map(read).collect()
+        })
+    }
+
     /// Lists the risks of its effects and its forward that need no database to be seen.
     pub(crate) fn risks(&self) -> impl Iterator<Item = Warning> {
-        let payloads = self.preset.map(Preset::payloads).unwrap_or_default();
+        let payloads = self.payloads();
         let mut states = payloads
             .objects
             .values()
@@ -545,24 +572,29 @@ impl Source {
                 of an order that another has paid; send them as a message with follow_states = true, or act on payments in `each` handlers";
             Warning::new(WarningCode::HandlersIgnoreStates, problem)
         });
-        let of_effects = self.effects.iter().flat_map(move |effect| {
-            let unreadable = effect
-                .unreadable_paths(&self.mapping, &self.kept_headers)
-                .into_iter()
-                .map(|problem| {
-                    Warning::new(
-                        WarningCode::UnreadablePath,
-                        format!("{}: {problem}", effect.name()),
-                    )
-                    .about(effect.name())
-                });
-            let of_source = effect.source_risks(&self.mapping, &payloads);
-            effect
-                .risks()
-                .into_iter()
-                .chain(of_source)
-                .chain(unreadable)
-        });
+        let of_effects = self
+            .effects
+            .iter()
+            .enumerate()
+            .flat_map(move |(index, effect)| {
+                let unreadable = effect
+                    .unreadable_paths(&self.mapping, &self.kept_headers)
+                    .into_iter()
+                    .map(|problem| {
+                        Warning::new(
+                            WarningCode::UnreadablePath,
+                            format!("{}: {problem}", effect.name()),
+                        )
+                        .about(effect.name())
+                    });
+                let of_source =
+                    effect.source_risks(&self.effects[..index], &self.mapping, &payloads);
+                effect
+                    .risks()
+                    .into_iter()
+                    .chain(of_source)
+                    .chain(unreadable)
+            });
         of_effects.chain(of_forward)
     }
 

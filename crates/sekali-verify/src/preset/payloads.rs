@@ -263,7 +263,46 @@ pub enum FieldKind {
     Json,
 }
 
+impl PayloadForm {
+    /// Returns where its events have what those of `object` have at a value source. Returns `None` if they lack that field.
+    pub fn place(&self, object: &PayloadObject, usual: &str) -> Option<String> {
+        let field = usual.strip_prefix(&object.at)?;
+        if self.same.iter().any(|same| same == field) {
+            Some(usual.to_owned())
+        } else {
+            self.read.get(field).cloned()
+        }
+    }
+
+    /// Returns the states of `object`, as its events report them.
+    pub fn states(&self, object: &PayloadObject) -> Option<PayloadStates> {
+        let mut states = object.states.clone()?;
+        let places = states
+            .state
+            .iter_mut()
+            .chain(&mut states.attempt)
+            .chain(&mut states.order_id);
+        for place in places {
+            if let Some(own) = self.place(object, place) {
+                *place = own;
+            }
+        }
+        if let Some(state) = &self.state {
+            states.state = vec![state.clone()];
+        }
+        states.attempt = self.attempt.clone().or(states.attempt);
+        Some(states)
+    }
+}
+
 impl PayloadObject {
+    /// Returns whether it has a state in which money has arrived.
+    pub fn is_payment(&self) -> bool {
+        self.states
+            .as_ref()
+            .is_some_and(|states| !states.paid.is_empty())
+    }
+
     /// Lists the patterns of all event types that change or delete it, in any form.
     pub fn types(&self) -> impl Iterator<Item = &str> {
         let of_forms = self.forms.iter().flat_map(|form| &form.changed);

@@ -37,6 +37,8 @@ pub(super) struct FollowedObject {
     changed: Vec<String>,
     /// Those of the types that delete it.
     ended: Vec<String>,
+    /// Tells it from other objects that those types carry.
+    condition: Option<ValueDefinition>,
     state: ValueDefinition,
     attempt: Option<ValueDefinition>,
     /// `None` if the entity is the order.
@@ -112,6 +114,13 @@ impl FollowedObject {
             name: name.to_owned(),
             changed: object.changed.clone(),
             ended: object.ended.clone(),
+            condition: value(
+                object
+                    .condition
+                    .as_ref()
+                    .map(|filter| format!(". | select({filter}) | true"))
+                    .as_ref(),
+            )?,
             state: preset_value(&states.state)?,
             attempt: value(states.attempt.as_ref())?,
             order_id,
@@ -133,6 +142,7 @@ impl FollowedObject {
         self.attempt
             .iter()
             .chain(&self.order_id)
+            .chain(&self.condition)
             .chain([&self.state])
     }
 
@@ -156,6 +166,11 @@ impl FollowedObject {
             Some(value) => Ok::<_, Failure>(reader.setting(name, value)?.into_text()),
             None => Ok(None),
         };
+        if self.condition.is_some()
+            && read("the kind of object", self.condition.as_ref())?.is_none()
+        {
+            return Ok(None);
+        }
         // A deletion is ordered by its time alone, as for a row.
         let state = read("the state", (!is_ended).then_some(&self.state))?;
         let attempt = read("the payment attempt", self.attempt.as_ref())?;

@@ -42,6 +42,14 @@ impl ValuePath {
         outer.all().cloned().collect()
     }
 
+    /// Spells it as the payloads of a preset do.
+    pub(super) fn as_in_preset(&self) -> String {
+        match self {
+            Self::Jq(computed) => computed.text().to_owned(),
+            _ => self.to_string(),
+        }
+    }
+
     /// Returns whether it reads an element of a list.
     pub(super) fn reads_item(&self) -> bool {
         match self {

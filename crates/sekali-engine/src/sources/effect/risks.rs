@@ -17,13 +17,16 @@ pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may s
     no_row = \"skip\" if there may be nothing to change, as with `delete from items where order_id = :order`";
 
 impl Effect {
+    /// Creates a warning about it. `problem` follows its name.
+    pub(super) fn warning(&self, code: WarningCode, problem: &str) -> Warning {
+        Warning::new(code, format!("{} {problem}", self.name)).about(&self.name)
+    }
+
     /// Lists the risks of this effect alone.
     #[doc(hidden)]
     pub fn risks(&self) -> Vec<Warning> {
         let mut risks = Vec::new();
-        let mut warn = |code, message: String| {
-            risks.push(Warning::new(code, format!("{} {message}", self.name)).about(&self.name))
-        };
+        let mut warn = |code, message: String| risks.push(self.warning(code, &message));
         let adds = self
             .statements()
             .is_some_and(|sql| sql.changes().any(|change| change.adds_to_a_column));

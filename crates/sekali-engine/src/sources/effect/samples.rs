@@ -28,11 +28,32 @@ pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> 
             ValuePath::Item(_) | ValuePath::Jq(_) => Vec::new(),
         })
         .collect();
-    if by_source.iter().any(Vec::is_empty) {
+    let mut samples = if by_source.iter().any(Vec::is_empty) {
         Vec::new()
     } else {
         by_source.concat()
+    };
+    if payloads.is_some_and(|payloads| {
+        column
+            .from
+            .0
+            .iter()
+            .any(|path| is_in_minor_units(path, payloads))
+    }) {
+        samples.push(ExpectedValue::MinorUnits);
     }
+    samples
+}
+
+fn is_in_minor_units(path: &ValuePath, payloads: &Payloads) -> bool {
+    let text = path.to_string();
+    let mut steps = text.rsplit('/');
+    let is_amount = steps
+        .next()
+        .is_some_and(|name| payloads.minor_units.iter().any(|amount| amount == name));
+    // The merchant chooses the units of what it stores at the provider.
+    is_amount
+        && !steps.any(|step| ["metadata", "meta_data", "custom_data", "notes"].contains(&step))
 }
 
 fn source_samples(source: &FieldRef, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {

@@ -10,8 +10,13 @@ use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 use crate::sources::mapping::Mapping;
 
 impl Effect {
-    /// Lists the risks of this effect in a source with this mapping and these payloads.
-    pub(crate) fn source_risks(&self, mapping: &Mapping, payloads: &Payloads) -> Vec<Warning> {
+    /// Lists the risks of this effect in a source with this mapping and these payloads. `earlier` has the effects before it.
+    pub(crate) fn source_risks(
+        &self,
+        earlier: &[Self],
+        mapping: &Mapping,
+        payloads: &Payloads,
+    ) -> Vec<Warning> {
         let objects = || payloads.objects.values();
         let risks = [
             (
@@ -30,11 +35,34 @@ impl Effect {
                 WarningCode::HandlersIgnoreStates,
                 self.ignored_states(mapping, payloads),
             ),
+            (
+                WarningCode::UnknownState,
+                objects().find_map(|object| self.misspelled_state(object)),
+            ),
+            (
+                WarningCode::MixedObjects,
+                self.mixed_objects(mapping, payloads),
+            ),
+            (
+                WarningCode::EventIdAsKey,
+                self.event_id_as_key(mapping, payloads),
+            ),
+            (
+                WarningCode::MissingStates,
+                (payloads.objects.iter())
+                    .find_map(|(name, object)| self.missing_states(mapping, name, object)),
+            ),
+            (
+                WarningCode::CountedTwice,
+                self.counted_twice(earlier, payloads),
+            ),
         ];
-        let warn = |(code, problem): (_, Option<String>)| {
-            Some(Warning::new(code, format!("{} {}", self.name, problem?)).about(&self.name))
-        };
-        risks.into_iter().filter_map(warn).collect()
+        let unknown = self.unknown_names(payloads).into_iter();
+        risks
+            .into_iter()
+            .filter_map(|(code, problem)| Some(self.warning(code, &problem?)))
+            .chain(unknown.map(|name| name.warning))
+            .collect()
     }
 
     /// Describes a statement that is ordered within one entity, although several entities may write its row.

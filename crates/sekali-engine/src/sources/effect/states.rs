@@ -35,7 +35,7 @@ pub(crate) struct StatesDefinition {
 /// The validated `states` of an effect.
 #[derive(Clone, Debug)]
 pub struct StateRule {
-    state: ValueDefinition,
+    pub(super) state: ValueDefinition,
     attempt: Option<ValueDefinition>,
     /// The sender's states.
     pub states: States,

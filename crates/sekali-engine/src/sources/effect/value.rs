@@ -322,7 +322,7 @@ impl<'r, 'a> Reader<'r, 'a> {
     }
 }
 
-fn in_document<T>(
+pub(super) fn in_document<T>(
     document: &Json<'_>,
     path: &Path,
     take: impl Take<T>,
@@ -347,6 +347,10 @@ fn found<T>(json: &Json<'_>, take: impl Take<T>) -> Result<Found<T>, Problem> {
 }
 
 impl ValueDefinition {
+    pub(super) fn is_computed(&self) -> bool {
+        matches!(self.from.0[..], [ValuePath::Jq(_)])
+    }
+
     pub(super) fn reads_body(&self) -> bool {
         use ValueSource::{Body, Form, Inner, Key, Xml};
         let mut places = self.from.0.iter().filter_map(ValuePath::place);

@@ -56,9 +56,8 @@ impl<'s> PaymentReader<'s> {
             .mapping
             .look(&headers::read(headers), body, |lookup| {
                 let carried = self.payloads.objects.values().filter(|object| {
-                    let mut types = object.changed.iter().chain(&object.ended);
-                    object.changed.is_empty()
-                        || types.any(|pattern| matches_pattern(pattern, event_type))
+                    let mut types = object.types();
+                    types.any(|pattern| matches_pattern(pattern, event_type))
                 });
                 // A refund's event may also carry the payment. The entity says which of them it is about.
                 let object = carried

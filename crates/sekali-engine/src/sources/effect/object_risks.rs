@@ -1,0 +1,168 @@
+//! Finds effects that mistake what the provider's events report: which object, which payment, or which state.
+
+use sekali_db::ChangeKind;
+use sekali_order::RowChange;
+use sekali_verify::{PayloadObject, Payloads, singular};
+
+use super::{Effect, EventField, FieldRef, RowEffect, ValueDefinition, ValuePath};
+use crate::sources::mapping::Mapping;
+
+impl Effect {
+    fn upsert(&self) -> Option<&RowEffect> {
+        self.row().filter(|row| row.change() == RowChange::Upsert)
+    }
+
+    /// Describes an upsert that gives objects of different kinds a row each, with nothing to tell them apart.
+    pub(super) fn mixed_objects(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
+        let row = self.upsert()?;
+        let names_kind = |path: &&ValuePath| {
+            path.place()
+                .is_some_and(|place| mapping.entity_type.contains(place))
+        };
+        if self.condition.is_some()
+            || self.reads(EventField::EntityType)
+            || self.paths().iter().any(names_kind)
+        {
+            return None;
+        }
+        let objects: Vec<_> = (payloads.objects.iter())
+            .filter(|(_, object)| row.key.values().any(|key| is_id_of(key, object)))
+            .filter(|(_, object)| !self.types_of(object).is_empty())
+            .collect();
+        let (name, meant) = objects
+            .iter()
+            .find(|(name, _)| is_named_for(row, name))
+            .or(objects.first())?;
+        let (other, stray) = objects.iter().find_map(|(other, object)| {
+            let mut types = self.types_of(object).into_iter();
+            let stray =
+                types.find(|types| !meant.types().any(|own| super::matches_pattern(own, types)))?;
+            (object.at == meant.at).then_some((other, stray))
+        })?;
+        Some(format!(
+            "also takes {stray}, so {} gets a row for each {other} as well as for each {name}; for the {name} alone, write when = {:?}",
+            row.key.table(),
+            meant.changed
+        ))
+    }
+
+    /// Describes an upsert into a table of objects that adds a row for each event.
+    pub(super) fn event_id_as_key(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
+        let row = self.upsert()?;
+        let key = row.key.values().find(|key| is_event_id(key, mapping))?;
+        // An object is created or paid once, so one such type gives it one row.
+        if matches!(&self.when[..], [only] if !only.contains('*') && !only.contains("update")) {
+            return None;
+        }
+        let described = (payloads.objects.iter())
+            .filter(|(_, object)| !self.types_of(object).is_empty())
+            .flat_map(|(name, object)| object.names.iter().chain([name]).map(String::as_str));
+        let in_types = self
+            .when
+            .iter()
+            .filter_map(|types| types.rsplit('.').nth(1));
+        let name = described
+            .chain(in_types)
+            .find(|name| is_named_for(row, name) && !name.ends_with("event"))?;
+        Some(format!(
+            "has the event's id ({}) as its key, so each change of a {name} adds another row; use the id of the {name}, such as event:entity_id",
+            key.from
+        ))
+    }
+
+    /// Describes an effect that writes a payment's status in the order of time alone.
+    pub(super) fn missing_states(
+        &self,
+        mapping: &Mapping,
+        name: &str,
+        object: &PayloadObject,
+    ) -> Option<String> {
+        let known = object
+            .states
+            .as_ref()
+            .filter(|states| !states.paid.is_empty())?;
+        let types = self.types_of(object);
+        let updates = |kind: &ChangeKind| matches!(kind, ChangeKind::Update(_));
+        let overwrites = self.row().is_some()
+            || self
+                .statements()?
+                .changes()
+                .any(|change| updates(&change.kind));
+        if !overwrites || self.states().is_some() || types.is_empty() {
+            return None;
+        }
+        let is_status = |path: &&ValuePath| {
+            let text = path.as_in_preset();
+            known.state.contains(&text) || text.strip_prefix(&object.at) == Some("status")
+        };
+        let status = self.paths().into_iter().find(is_status)?;
+        let has_one_state = matches!(types[..], [only] if !only.contains('*'))
+            && (object.changed.len() != 1 || known.failed.is_empty());
+        let id = format!("{}{}", object.at, object.id);
+        let is_safe_key = |key: &ValueDefinition| {
+            let is_attempt = is_id_of(key, object)
+                && known.attempt.as_ref().is_none_or(|attempt| *attempt == id);
+            is_event_id(key, mapping)
+                || key.from.0.contains(status)
+                || (is_attempt && mapping.orders_ties_by_state(name))
+        };
+        if has_one_state || self.key().is_some_and(|key| key.values().any(is_safe_key)) {
+            return None;
+        }
+        Some(format!(
+            "writes a payment's status from {status} without states, so an attempt that fails or expires later, or an earlier state \
+             with the same time, can overwrite a payment; use an upsert or update with states, as `sekali init` writes it"
+        ))
+    }
+
+    /// Describes statements that add to a column for two types which report one payment. `earlier` has the effects before this one.
+    pub(super) fn counted_twice(&self, earlier: &[Self], payloads: &Payloads) -> Option<String> {
+        let sum = self.unguarded_sum()?;
+        let adding = || {
+            earlier
+                .iter()
+                .chain([self])
+                .filter(|effect| effect.unguarded_sum() == Some(sum))
+        };
+        let own = payloads.paid_types.iter().find(|paid| self.matches(paid))?;
+        let other = (payloads.paid_types.iter())
+            .find(|paid| *paid != own && adding().any(|effect| effect.matches(paid)))?;
+        Some(format!(
+            "adds to {} for {own}, and {other} does too. The provider sends both for one payment, so it counts twice; keep one type, \
+             or first insert the payment's id into a ledger, with only_if_changed = true",
+            sum.0
+        ))
+    }
+
+    /// Returns the table to which it adds for every event, and how.
+    fn unguarded_sum(&self) -> Option<(&str, &ChangeKind)> {
+        let statements = self.statements()?;
+        // A statement before the sum may be the ledger that guards it.
+        let change = statements.changes().next()?;
+        let is_guarded = self.condition.is_some() || change.guards_itself;
+        (change.adds_to_a_column && !is_guarded).then_some((&change.table, &change.kind))
+    }
+}
+
+fn is_id_of(key: &ValueDefinition, object: &PayloadObject) -> bool {
+    match key.from.0.first() {
+        Some(ValuePath::Field(FieldRef::Event(EventField::EntityId))) => !object.is_part,
+        Some(path) => path.to_string().strip_prefix(&object.at) == Some(&object.id),
+        None => false,
+    }
+}
+
+fn is_event_id(key: &ValueDefinition, mapping: &Mapping) -> bool {
+    match key.from.0.first() {
+        Some(ValuePath::Field(FieldRef::Event(field))) => *field == EventField::Id,
+        Some(ValuePath::Field(FieldRef::Place(place))) => {
+            mapping.id_places().contains(place) && !mapping.entity_places("*").contains(&place)
+        }
+        _ => false,
+    }
+}
+
+fn is_named_for(row: &RowEffect, object: &str) -> bool {
+    let plain = |name: &str| name.to_lowercase().replace('_', "");
+    !object.is_empty() && singular(&plain(row.key.table())).ends_with(&plain(object))
+}

@@ -1,0 +1,298 @@
+//! Finds types, paths and states that the provider does not have, and suggests the nearest that it has.
+//!
+//! Only a list that the preset declares complete can show that a type or a field does not exist.
+
+use sekali_model::pattern::{matches_pattern, patterns_overlap};
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_verify::{PayloadObject, Payloads};
+
+use super::{Effect, ValueDefinition, ValuePath};
+
+/// A name that differs from a known one by more edits than this is no typo of it.
+const MAX_TYPOS: usize = 2;
+
+/// A type or path of an effect that its provider does not have.
+#[derive(Clone, Debug)]
+pub struct UnknownName {
+    /// The pattern, the paths or the condition, as written.
+    pub written: String,
+    /// What `check` says about it.
+    pub warning: Warning,
+    /// Whether it exists in no API version, and the effect cannot do without it.
+    pub is_fatal: bool,
+}
+
+/// The objects that an effect's events carry.
+struct Carried<'p> {
+    payloads: &'p Payloads,
+    objects: Vec<&'p PayloadObject>,
+    /// Whether the effect takes no event of another shape.
+    is_complete: bool,
+}
+
+impl Effect {
+    /// Lists the patterns of its `when`, without those that only add a type's actions.
+    #[doc(hidden)]
+    pub fn written_types(&self) -> impl Iterator<Item = &str> {
+        let is_added = |pattern: &str| self.when.iter().any(|bare| is_actions_of(pattern, bare));
+        self.when
+            .iter()
+            .map(String::as_str)
+            .filter(move |pattern| !is_added(pattern))
+    }
+
+    /// Returns whether one of its written patterns takes any of these types.
+    #[doc(hidden)]
+    pub fn takes_by(&self, written: &str, types: &str) -> bool {
+        self.when
+            .iter()
+            .filter(|pattern| *pattern == written || is_actions_of(pattern, written))
+            .any(|pattern| patterns_overlap(pattern, types))
+    }
+
+    /// Lists its types and paths that the provider does not have.
+    #[doc(hidden)]
+    pub fn unknown_names(&self, payloads: &Payloads) -> Vec<UnknownName> {
+        let mut unknown = Vec::new();
+        for pattern in self.written_types() {
+            if !payloads
+                .types
+                .iter()
+                .any(|known| self.takes_by(pattern, known))
+                && let Some(near) = nearest_type(pattern, &payloads.types)
+            {
+                let problem = format!(
+                    "takes the type {pattern}, which the provider does not have; did you mean {near}?"
+                );
+                unknown.push(UnknownName {
+                    written: pattern.to_owned(),
+                    warning: self.warning(WarningCode::UnknownType, &problem),
+                    is_fatal: true,
+                });
+            }
+        }
+        let carried = self.carried(payloads);
+        let mut add = |written: String, problem: String, is_required: bool| {
+            unknown.push(UnknownName {
+                warning: self.warning(
+                    WarningCode::UnknownPath,
+                    &format!("reads {written}, but {problem}"),
+                ),
+                is_fatal: is_required && carried.is_complete,
+                written,
+            });
+        };
+        for value in self.own_values() {
+            // A fallback may be there for an API version or an event that the preset does not know.
+            let problems: Option<Vec<String>> = (value.from.0.iter())
+                .map(|path| self.unknown_in(path, &carried))
+                .collect();
+            if let Some(problem) = problems.into_iter().flatten().next() {
+                add(
+                    value.from.to_string(),
+                    problem,
+                    !value.optional && !value.is_computed(),
+                );
+            }
+        }
+        if let Some(condition) = self.condition()
+            && let Some(problem) = carried.unknown_in_filter(condition)
+        {
+            add(format!("the condition {condition}"), problem, false);
+        }
+        unknown
+    }
+
+    /// Lists the values that its configuration names. Those of a message come from the preset.
+    pub(super) fn own_values(&self) -> Vec<&ValueDefinition> {
+        if self.message().is_some() {
+            Vec::new()
+        } else {
+            self.values()
+        }
+    }
+
+    fn unknown_in(&self, path: &ValuePath, carried: &Carried<'_>) -> Option<String> {
+        match path {
+            ValuePath::Jq(filter) => carried.unknown_in_filter(filter.text()),
+            ValuePath::Item(within) => {
+                let list = self.list()?.from().from.to_string();
+                // A wrong list has a warning of its own.
+                if carried.unknown_step(&list).is_some() {
+                    return None;
+                }
+                carried.unknown_step(&format!("{list}/0{within}"))
+            }
+            _ => path
+                .places()
+                .iter()
+                .find_map(|place| carried.unknown_step(&place.to_string())),
+        }
+    }
+
+    fn carried<'p>(&self, payloads: &'p Payloads) -> Carried<'p> {
+        let objects: Vec<_> = (payloads.objects.values())
+            .filter(|object| !self.types_of(object).is_empty())
+            .collect();
+        let is_described = |types: &String| {
+            let mut changed = objects.iter().flat_map(|object| &object.changed);
+            changed.any(|known| matches_pattern(known, types))
+        };
+        // A pattern stands for the provider's types that it matches.
+        let is_covered = |pattern: &String| {
+            let mut taken = payloads
+                .types
+                .iter()
+                .filter(|known| patterns_overlap(pattern, known));
+            is_described(pattern) || (!payloads.types.is_empty() && taken.all(is_described))
+        };
+        Carried {
+            is_complete: !self.when.is_empty()
+                && !objects.is_empty()
+                && self.when.iter().all(is_covered),
+            payloads,
+            objects,
+        }
+    }
+
+    /// Describes a state that is nearly one of the provider's, in a list that lacks the provider's spelling.
+    pub(super) fn misspelled_state(&self, object: &PayloadObject) -> Option<String> {
+        let (rule, known) = self.states().zip(object.states.as_ref())?;
+        let is_providers = |path: &ValuePath| known.state.contains(&path.as_in_preset());
+        if self.types_of(object).is_empty() || !rule.state.from.0.iter().any(is_providers) {
+            return None;
+        }
+        let theirs = || {
+            known
+                .order
+                .iter()
+                .chain(&known.paid)
+                .chain(&known.refunded)
+                .chain(&known.failed)
+        };
+        let own = &rule.states;
+        for (key, list) in [
+            ("order", &own.order),
+            ("paid", &own.paid),
+            ("refunded", &own.refunded),
+            ("failed", &own.failed),
+        ] {
+            let lacking = || {
+                theirs()
+                    .map(|state| state.trim_end_matches('*'))
+                    .filter(|state| !list.iter().any(|own| patterns_overlap(own, state)))
+            };
+            for state in list {
+                let bare = state.trim_end_matches('*');
+                // The preset's `expire*` also matches the mistake `expired`.
+                let is_known =
+                    theirs().any(|known| matches_pattern(state, known.trim_end_matches('*')));
+                if !is_known
+                    && let Some(near) = nearest(bare, lacking())
+                    && typos(bare, near) <= MAX_TYPOS
+                {
+                    return Some(format!(
+                        "has {state} in states.{key}, but the provider's state is spelled {near}"
+                    ));
+                }
+            }
+        }
+        None
+    }
+}
+
+impl Carried<'_> {
+    /// Describes the first step of a path that none of the objects has.
+    fn unknown_step(&self, path: &str) -> Option<String> {
+        let (start, steps) = path.split_at(path.find(['/', ':'])? + 1);
+        let mut prefix = start.to_owned();
+        for step in steps.split('/') {
+            let is_index = step == "*" || step.parse::<i64>().is_ok();
+            let members = self.members(&prefix);
+            if !is_index
+                && !members.iter().any(|known| matches_pattern(known, step))
+                && let Some(near) = nearest(step, members)
+            {
+                let problem = format!(
+                    "the provider sends no {prefix}{step} in these events; did you mean {}?",
+                    self.elsewhere(path).unwrap_or(format!("{prefix}{near}"))
+                );
+                // Among events of unknown shapes, only a slip of one letter is suspect.
+                let is_slip = !self.objects.is_empty() && typos(step, near) <= 1;
+                return (self.is_complete || is_slip).then_some(problem);
+            }
+            prefix.extend([if is_index { "0" } else { step }, "/"]);
+        }
+        None
+    }
+
+    /// Finds a described field that a path only fails to reach, as `/data/status` fails to reach `/data/object/status`.
+    fn elsewhere(&self, path: &str) -> Option<String> {
+        let name = path.rsplit('/').next()?;
+        self.objects.iter().find_map(|object| {
+            let field = object.aliases.get(name).map_or(name, String::as_str);
+            let is_known = object.fields().any(|(known, _)| known == field);
+            let is_nested = path
+                .strip_prefix(&object.at)
+                .is_some_and(|rest| rest != name);
+            (is_known && !is_nested).then(|| format!("{}{field}", object.at))
+        })
+    }
+
+    /// Lists all names that can follow a prefix, or nothing if the preset does not know them all.
+    fn members(&self, prefix: &str) -> Vec<&str> {
+        let mut lists = Vec::from_iter(self.payloads.members.get(prefix));
+        for object in &self.objects {
+            match object.members.get(prefix) {
+                Some(list) => lists.push(list),
+                None if prefix.starts_with(&object.at) => return Vec::new(),
+                None => {}
+            }
+        }
+        lists.into_iter().flatten().map(String::as_str).collect()
+    }
+
+    fn unknown_in_filter(&self, filter: &str) -> Option<String> {
+        // After a pipe or within a function, a path may start anywhere, and `//` gives it a fallback.
+        if filter.contains(['|', '(']) || filter.contains("//") {
+            return None;
+        }
+        paths_in_filter(filter).find_map(|path| self.unknown_step(&path))
+    }
+}
+
+/// Lists the plain paths in a jq filter as JSON pointers: `/a/b` for `.a.b == "c"`.
+pub(super) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
+    let outside_strings = filter.split('"').step_by(2);
+    outside_strings
+        .flat_map(|code| code.split([' ', '\n', '(']))
+        .filter(|word| word.starts_with('.'))
+        .filter_map(|word| {
+            word.split(|next: char| !next.is_alphanumeric() && !"._".contains(next))
+                .next()
+        })
+        .map(|path| path.trim_end_matches('.').replace('.', "/"))
+}
+
+fn is_actions_of(pattern: &str, bare: &str) -> bool {
+    !bare.contains('.') && pattern.strip_suffix(".*") == Some(bare)
+}
+
+/// Prefers a type that only has more in front, as `customer.subscription.updated` has for `subscription.updated`.
+fn nearest_type<'k>(pattern: &str, known: &'k [String]) -> Option<&'k str> {
+    let all = || known.iter().map(String::as_str);
+    let longer = format!("*.{pattern}");
+    nearest(
+        pattern,
+        all().filter(|known| matches_pattern(&longer, known)),
+    )
+    .or_else(|| nearest(pattern, all()))
+}
+
+fn nearest<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
+    known.into_iter().min_by_key(|known| typos(name, known))
+}
+
+fn typos(one: &str, other: &str) -> usize {
+    strsim::damerau_levenshtein(&one.to_lowercase(), &other.to_lowercase())
+}
