@@ -15,13 +15,13 @@ use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::edition::Edition;
 use sekali_model::error::chain;
-use sekali_model::warning::Warning;
+use sekali_model::warning::{Warning, WarningCode};
 use sekali_ops::health::LostOrder;
 use sekali_ops::reports::row_order_warnings;
 use serde_json::{Value, json};
 
 use super::{ConfigArgs, DONE, output};
-use crate::config::{CheckConfig, Config};
+use crate::config::{CheckConfig, Config, GUESS_MARK};
 use crate::{run, telemetry};
 
 #[derive(Debug, Args)]
@@ -203,6 +203,12 @@ impl Report {
     }
 
     fn require_accepted(&self, strict: Strict, edition: Edition) -> anyhow::Result<()> {
+        anyhow::ensure!(
+            self.shown
+                .iter()
+                .all(|warning| warning.code != WarningCode::Guess),
+            "--strict allows no guesses; check each line that begins with `{GUESS_MARK}`, and then delete it"
+        );
         let codes: BTreeSet<String> = self
             .shown
             .iter()

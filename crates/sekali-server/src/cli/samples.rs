@@ -104,11 +104,47 @@ impl SampleArgs {
         source: &Source,
     ) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
         let ids = IdLocation::from_sources(source.mapping.all_id_places());
-        let samples = self.load(files, source.preset, &ids)?.into_iter();
-        samples
-            .map(|sample| sample.events(source).map(|events| (sample, events)))
-            .collect()
+        let mut loaded = with_events(self.load(files, source.preset, &ids)?, source)?;
+        if !self.is_whole_story(&loaded, source) {
+            loaded
+                .iter_mut()
+                .for_each(|(sample, _)| sample.ending = None);
+        }
+        Ok(loaded)
     }
+
+    /// Returns whether the events still tell the scenario's story. Further events, or other types or times, may end it otherwise.
+    fn is_whole_story(&self, loaded: &[(Sample, Vec<NewEvent>)], source: &Source) -> bool {
+        let outline = |all: &[(Sample, Vec<NewEvent>)]| -> Vec<_> {
+            let events = all.iter().flat_map(|(_, events)| events);
+            events
+                .map(|event| {
+                    (
+                        event.event_type.clone(),
+                        event.position.version,
+                        event.position.occurred_at,
+                    )
+                })
+                .collect()
+        };
+        let unedited = |name| with_events(scenarios::find(source.preset, name)?.samples()?, source);
+        (self.scenario.as_deref()).is_some_and(|name| {
+            unedited(name).is_ok_and(|story| outline(&story) == outline(loaded))
+        })
+    }
+}
+
+/// Gives samples the headers that a source needs, and reads their events.
+pub(super) fn with_events(
+    samples: Vec<Sample>,
+    source: &Source,
+) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
+    let ids = IdLocation::from_sources(source.mapping.all_id_places());
+    let read = |mut sample: Sample| {
+        sample.complete(&ids)?;
+        sample.events(source).map(|events| (sample, events))
+    };
+    samples.into_iter().map(read).collect()
 }
 
 impl Sample {
@@ -236,7 +272,7 @@ struct Envelope {
 }
 
 /// Takes the headers and the body out of an envelope. Anything else is a body.
-fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
+pub(super) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     const KEYS: [&str; 5] = ["method", "url", "headers", "body", "body_base64"];
     let has_only_known_keys = || {
         matches!(Json::parse(&text), Ok(Json::Object(members))

@@ -1,7 +1,8 @@
 //! `sekali test`: applies events to a test database in many orders and with duplicates, and compares the rows.
 //!
 //! [`runner`] applies one order, [`rows`] makes the results of two runs comparable, [`search`] finds and shortens the orders
-//! that end differently, and [`explain`] words the report. Nothing is sent anywhere, and nothing is committed.
+//! that end differently, and [`explain`] words the report. [`ending`] compares the rows with a scenario's ending, and [`unused`] lists
+//! what never happened. Nothing is sent anywhere, and nothing is committed.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -13,19 +14,23 @@ use sekali_model::clock::Clock;
 
 use super::ConfigArgs;
 use super::samples::SampleArgs;
-use super::trial::{Report, ReportArgs, orders, unless_interrupted};
+use super::trial::{Case, CaseResult, Report, ReportArgs, orders, unless_interrupted};
 use crate::config::{files, parse_database};
 
 mod diff;
+mod ending;
 mod expect;
 mod explain;
 mod keys;
+mod preview;
 mod rows;
 mod runner;
 mod search;
 mod subject;
 mod tables;
+mod unused;
 
+pub(super) use preview::preview;
 use runner::Runner;
 use search::Search;
 use subject::Subject;
@@ -54,7 +59,7 @@ pub(crate) struct Test {
     /// Compare the final rows and messages with this TOML file
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
-    /// Write the --expect file instead, if there is no fault
+    /// Write the --expect file instead, if there is no fault but in the ending
     #[arg(long, requires = "expect")]
     update: bool,
     /// Leave a table or a column out of the comparison (repeatable)
@@ -110,13 +115,32 @@ impl Test {
         let runner = Runner::start(subject, sandbox, &self.ignore).await?;
         let found = Search::run(runner, &orders).await?;
         explain::report(subject, &found, report);
+        unused::report(subject, &found, report);
+        report
+            .prominent_notes
+            .extend(ending::notes(subject, &found));
+        let guesses = subject.config.guesses(Some(&subject.source.id));
+        report.cases.extend(
+            guesses
+                .into_iter()
+                .map(|guess| Case::new("guess", CaseResult::Fault, guess.message)),
+        );
+        // They join the report last, because they must not keep `--update` from writing the file that accepts them.
+        let mut wrong_endings = ending::faults(subject, &found);
         if let Some(path) = &self.expect {
             let case = match expected {
                 Some(expected) => expect::compare(path, &expected, &found),
                 None => expect::update(path, &found, report)?,
             };
+            if case.result == CaseResult::Ok && !self.update {
+                let meant = wrong_endings.drain(..);
+                report.notes.extend(
+                    meant.map(|fault| format!("{}, as {} expects", fault.verdict, path.display())),
+                );
+            }
             report.cases.push(case);
         }
+        report.cases.extend(wrong_endings);
         Ok(())
     }
 }

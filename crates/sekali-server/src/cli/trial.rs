@@ -36,6 +36,11 @@ pub(super) struct Report {
     pub(super) cases: Vec<Case>,
     /// What is worth knowing, but is no fault.
     pub(super) notes: Vec<String>,
+    /// What is wrong unless the user means it.
+    pub(super) prominent_notes: Vec<String>,
+    /// The lines that show the result. The JSON has it among the facts.
+    #[serde(skip)]
+    pub(super) result: Vec<String>,
     /// What was run, as the last line says it.
     pub(super) summary: String,
     /// Further members of the JSON.
@@ -111,6 +116,7 @@ impl Report {
     }
 
     fn print(&self, is_complete: bool, took: Duration) {
+        self.result.iter().for_each(|line| output::line(line));
         for case in &self.cases {
             output::line(&format!(
                 "{:6}{:12}{}",
@@ -124,13 +130,20 @@ impl Report {
         self.notes
             .iter()
             .for_each(|note| output::line(&format!("note: {note}")));
+        for note in &self.prominent_notes {
+            output::line(&format!("NOTE  {note}"));
+        }
         let result = match self.count(CaseResult::Fault) {
             _ if !is_complete => return,
             0 => "passed".to_owned(),
             faults => format!("failed with {}", counted(faults, "fault")),
         };
+        let advice = match self.prominent_notes.len() {
+            0 => String::new(),
+            len => format!(", with {} to read", counted(len, "NOTE")),
+        };
         output::line(&format!(
-            "{result}: {} in {:.1} s",
+            "{result}: {} in {:.1} s{advice}",
             self.summary,
             took.as_secs_f64()
         ));

@@ -15,10 +15,12 @@ pub(crate) struct CheckConfig {
 }
 
 impl CheckConfig {
+    /// A guess is never accepted, because that would also hide the guesses of the next `init --add`.
     pub(crate) fn accepts(&self, warning: &Warning) -> bool {
-        self.accept.iter().any(|Accepted(Entry { code, effect })| {
-            *code == warning.code && (effect.is_none() || *effect == warning.effect)
-        })
+        warning.code != WarningCode::Guess
+            && self.accept.iter().any(|Accepted(Entry { code, effect })| {
+                *code == warning.code && (effect.is_none() || *effect == warning.effect)
+            })
     }
 }
 

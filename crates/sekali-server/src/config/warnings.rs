@@ -28,6 +28,7 @@ impl Config {
             .chain(self.old_revisions())
             .chain(self.odd_event_types())
             .chain(sources.risks())
+            .chain(self.guesses(None))
             .collect();
         if sources.received().next().is_none() {
             warnings.push(Warning::new(

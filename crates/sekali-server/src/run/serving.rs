@@ -149,7 +149,11 @@ impl Serving {
             own_node: Some(process.node.report()),
             ..config.health()
         };
-        for warning in config.missing_event_ids().chain(config.writable_secrets()) {
+        for warning in config
+            .missing_event_ids()
+            .chain(config.writable_secrets())
+            .chain(config.guesses(None))
+        {
             tracing::warn!(event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);

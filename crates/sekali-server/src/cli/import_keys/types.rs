@@ -28,13 +28,10 @@ impl KnownTypes {
             .filter(|_| source.map.event_type.is_none());
         let rules = preset.map_or(&[][..], |preset| &preset.rules().rules);
         if let Some(preset) = preset {
-            known.extend(
-                preset
-                    .payloads()
-                    .objects
-                    .into_values()
-                    .flat_map(|object| [object.changed, object.ended].concat()),
-            );
+            known.extend(preset.payloads().objects.into_values().flat_map(|object| {
+                let of_forms = object.forms.into_iter().flat_map(|form| form.changed);
+                of_forms.chain(object.changed).chain(object.ended)
+            }));
             known.extend(
                 rules
                     .iter()

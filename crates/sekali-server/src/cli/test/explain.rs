@@ -9,7 +9,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use serde_json::json;
 
 use super::diff::Difference;
-use super::rows::MESSAGES;
+use super::rows::{MESSAGES, listing};
 use super::runner::{Fate, Message};
 use super::search::{Found, Occurrence, Pair, Trouble};
 use super::subject::Subject;
@@ -79,6 +79,7 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
         add("orders", pairs(false), verdict);
     }
     report.notes = notes(subject, found);
+    report.result = listing(&rows);
     report.summary = format!(
         "{} in {}",
         counted(subject.events.len(), "event"),
@@ -127,9 +128,18 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
         } else {
             " that is compared"
         };
+        let remedy = if subject.events.iter().any(|event| event.is_kept_out) {
+            "the source's environment keeps events out; test with environment = \"any\", or change their mark with --set"
+        } else {
+            "compare the events' types with the effects' when, and create the rows that they update with --before"
+        };
         faults.push(Case {
-            remedy: Some("compare the events' types with the effects' when, and create the rows that they update with --before".to_owned()),
-            ..Case::new("events", CaseResult::Fault, format!("they change nothing{which}, so nothing was tested"))
+            remedy: Some(remedy.to_owned()),
+            ..Case::new(
+                "events",
+                CaseResult::Fault,
+                format!("they change nothing{which}, so nothing was tested"),
+            )
         });
     }
     faults
@@ -180,7 +190,7 @@ fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, order
     }
 }
 
-fn cause(fate: &Fate) -> Option<String> {
+pub(super) fn cause(fate: &Fate) -> Option<String> {
     let (reason, message) = (reason(fate)?, fate.result.as_ref()?.message.as_deref());
     Some(format!(
         "{reason}: {}",
@@ -231,15 +241,7 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
     let writers = writers(subject, found, pair, &differences);
     let names: Vec<String> = writers
         .iter()
-        .map(|(index, effect)| {
-            let place = subject
-                .config
-                .place_of(&format!("source.{}.effect[{index}]", subject.source.id));
-            place.map_or_else(
-                || effect.name().to_owned(),
-                |place| format!("{} ({place})", effect.name()),
-            )
-        })
+        .map(|(index, _)| subject.effect_name(*index))
         .collect();
     let mut details = Vec::from(["A", "B"].map(str::to_owned));
     for (line, run) in details.iter_mut().zip(&pair.runs) {
@@ -468,7 +470,10 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     let lists = [
         list(
             "no effect matches",
-            with(&|fate| has_status(fate, Status::IgnoredUnmatched)),
+            with(&|fate| {
+                has_status(fate, Status::IgnoredUnmatched)
+                    && !subject.events[fate.event].is_kept_out
+            }),
         ),
         list("no row was changed by", has_reason(Reason::Unchanged)),
         list(

@@ -14,6 +14,7 @@ use sekali_engine::sources::source::Source;
 use super::{keys, tables};
 use crate::cli::samples::edit::names_an_id;
 use crate::cli::trial::noise::{Cause, Noise, Present};
+use crate::cli::trial::{shortened, spelled_apart};
 
 /// The name under which messages are compared and expected, as if they were a table.
 pub(super) const MESSAGES: &str = "sekali.messages";
@@ -273,6 +274,23 @@ impl Normalizer {
         tables.values_mut().for_each(|rows| rows.sort_unstable());
         tables
     }
+}
+
+/// Shows rows, each on a line. NULL is left out, and long values are cut.
+pub(super) fn listing(tables: &Tables) -> Vec<String> {
+    let line = |row: &Row| {
+        let cell = |(column, value): (&String, &String)| {
+            let [shown, _] = spelled_apart([Some(value), None]);
+            format!("{column} = {shown}")
+        };
+        format!("  {}", row.iter().map(cell).collect::<Vec<_>>().join(", "))
+    };
+    let mut lines = Vec::new();
+    for (table, rows) in tables {
+        lines.push(format!("{table}:"));
+        lines.extend(shortened(rows.iter().map(line).collect()));
+    }
+    lines
 }
 
 fn position(table: &TextRows, column: &str) -> Option<usize> {

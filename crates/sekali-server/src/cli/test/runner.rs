@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use sekali_db::{Database, ReadTable, Sandbox, TableName, TextRows};
 use sekali_engine::engine::{EngineOptions, Stepper};
+use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::results::{EventResult, ReadEventResults, ReadQueuedMessages};
 use sekali_model::clock::Clock;
 use sekali_model::event::Delivery;
@@ -174,16 +175,55 @@ impl<'s> Runner<'s> {
 
     /// Runs an order from the start.
     pub(super) async fn run(&self, order: &[usize]) -> anyhow::Result<Run> {
+        self.rewind().await?;
+        self.deliver(order, &self.subject.source, &self.options)
+            .await
+    }
+
+    /// Runs an order from the start, and then delivers further events to a [variant](Subject::variant) of the source.
+    pub(super) async fn run_with(
+        &self,
+        order: &[usize],
+        further: &[usize],
+        variant: Sources,
+    ) -> anyhow::Result<Run> {
+        self.run(order).await?;
+        let source = variant
+            .iter()
+            .next()
+            .cloned()
+            .context("there is no source")?;
+        let options = EngineOptions {
+            sources: variant,
+            ..self.subject.engine_options(&self.options.clock)
+        };
+        self.deliver(further, &source, &options).await
+    }
+
+    async fn rewind(&self) -> anyhow::Result<()> {
         // SQLite never yields, and a signal has to be noticed.
         tokio::task::yield_now().await;
         self.sandbox.rewind().await?;
-        let (store, clock) = (self.sandbox.store(), &self.options.clock);
+        let clock = &self.options.clock;
         clock.advance(self.arrival_ms - clock.now_ms());
-        let engine = Stepper::new(store, &self.options);
+        Ok(())
+    }
+
+    async fn deliver(
+        &self,
+        order: &[usize],
+        source: &Source,
+        options: &EngineOptions,
+    ) -> anyhow::Result<Run> {
+        let clock = &options.clock;
+        let engine = Stepper::new(self.sandbox.store(), options);
         let (mut fates, mut stored) = (Vec::new(), BTreeMap::new());
         for index in order {
             clock.advance(1);
-            for receipt in engine.deliver(vec![self.delivery(*index, clock)]).await? {
+            for receipt in engine
+                .deliver(vec![self.delivery(*index, source, clock)])
+                .await?
+            {
                 if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
                     stored.insert(seq, fates.len());
                 }
@@ -231,14 +271,14 @@ impl<'s> Runner<'s> {
         Ok(())
     }
 
-    fn delivery(&self, index: usize, clock: &Clock) -> Delivery {
+    fn delivery(&self, index: usize, source: &Source, clock: &Clock) -> Delivery {
         let tested = &self.subject.events[index];
         let mut event = tested.event.clone();
         if tested.has_random_id {
             event.event_id += &clock.now_ms().to_string();
         }
         Delivery {
-            source: self.subject.source.sender.clone(),
+            source: source.sender.clone(),
             event,
             received_at: clock.now_ms(),
             started: Instant::now(),

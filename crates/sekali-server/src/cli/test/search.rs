@@ -5,13 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::diff::{self, Difference, Place};
+use super::ending::{self, WrongEnding};
 use super::rows::{MESSAGES, Normalizer, Tables};
 use super::runner::{Fate, Run, Runner};
+use super::unused;
+use crate::cli::output;
 use crate::cli::trial::Progress;
 use crate::cli::trial::noise::without_offsets;
 use crate::cli::trial::orders::{self, MAX_EXHAUSTIVE, Order};
@@ -20,6 +24,8 @@ use crate::cli::trial::orders::{self, MAX_EXHAUSTIVE, Order};
 const MAX_PAIRS: usize = 5;
 /// How many other orders are repeated although they seem to end alike.
 const MAX_REPEATED: usize = 10;
+/// From this many orders on, the user is told how long they take.
+const MANY_ORDERS: usize = 100;
 
 /// The result of a search.
 pub(super) struct Found {
@@ -39,6 +45,10 @@ pub(super) struct Found {
     pub(super) unchecked: Vec<String>,
     /// Whether an order queued other messages than the given one.
     pub(super) do_messages_differ: bool,
+    /// The columns that do not show how the story ends.
+    pub(super) wrong_endings: Vec<WrongEnding>,
+    /// The indexes of the effects that run, but without which the rows are the same.
+    pub(super) idle_effects: Vec<usize>,
 }
 
 /// Two orders of the same events that end differently.
@@ -106,7 +116,7 @@ fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
     tables
 }
 
-fn differences(
+pub(super) fn differences(
     normalizer: &Normalizer,
     one: &Run,
     other: &Run,
@@ -120,9 +130,11 @@ impl<'s> Search<'s> {
     /// `orders` starts with the given order.
     pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
         let duplicated = orders::with_duplicates(orders[0].len());
+        let began = Instant::now();
+        let given = runner.run(&orders[0]).await?;
+        announce(orders.len(), began.elapsed());
         let mut progress = Progress::new(orders.len());
         progress.step("orders");
-        let given = runner.run(&orders[0]).await?;
         runner.check_last_run().await?;
         let mut search = Self {
             expected: rows(&runner.normalizer, &given, false),
@@ -174,7 +186,20 @@ impl<'s> Search<'s> {
                 differing += usize::from(search.compare(run, false).await?);
             }
         }
+        // A lost event is a fault already, and would be the cause of these.
+        let (mut wrong_endings, mut idle_effects) = (Vec::new(), Vec::new());
+        if search
+            .given
+            .fates
+            .iter()
+            .all(|fate| Trouble::of(fate).is_none())
+        {
+            wrong_endings = ending::find_wrong(&search.runner, &search.given).await?;
+            idle_effects = unused::find_idle(&search.runner, &search.given).await?;
+        }
         Ok(Found {
+            wrong_endings,
+            idle_effects,
             has_effect: search.has_effect().await?,
             do_messages_differ: other_messages.is_some_and(|run| search.has_other_messages(&run)),
             failed_duplicate,
@@ -339,6 +364,17 @@ impl<'s> Search<'s> {
     }
 }
 
+/// Says how long many orders will take, if each takes as long as the first.
+fn announce(orders: usize, first: Duration) {
+    if orders >= MANY_ORDERS {
+        let took = first.saturating_mul(orders.try_into().unwrap_or(u32::MAX));
+        let seconds = took.as_secs().max(1);
+        output::note(&format!(
+            "{orders} orders will take about {seconds} s; --shuffles 10 runs fewer"
+        ));
+    }
+}
+
 /// Lists the sets of at least two and fewer than `limit` events, the smallest first.
 fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
     let chosen = |mask: u32| {
@@ -370,7 +406,7 @@ fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, run: &Ru
 }
 
 impl Trouble {
-    fn of(fate: &Fate) -> Option<Self> {
+    pub(super) fn of(fate: &Fate) -> Option<Self> {
         let Some(result) = &fate.result else {
             return (fate.outcome != Outcome::Duplicate).then_some(Self::Refused);
         };

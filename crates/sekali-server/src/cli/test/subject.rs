@@ -4,15 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::effect::{EffectDefinition, Reading};
 use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::Clock;
-use sekali_model::event::{NewEvent, StoredAnswer};
+use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 
 use super::{Test, read_text};
-use crate::cli::samples::describe;
+use crate::cli::samples::scenarios::Ending;
+use crate::cli::samples::{Sample, describe};
 use crate::config::Config;
 
 /// A busy CI machine must not turn an effect into a dead letter.
@@ -36,6 +38,20 @@ pub(super) struct TestEvent {
     pub(super) event: NewEvent,
     /// Whether the source has no ids, and so gives each delivery another.
     pub(super) has_random_id: bool,
+    pub(super) ending: Option<Ending>,
+    /// What each effect finds in it, if that effect matches its type.
+    pub(super) readings: Vec<Option<Reading>>,
+    /// Whether it is of the environment that the source does not run.
+    pub(super) is_kept_out: bool,
+}
+
+impl TestEvent {
+    /// Returns whether the effect with this index matches its type and its content.
+    pub(super) fn is_taken_by(&self, effect: usize) -> bool {
+        self.readings[effect]
+            .as_ref()
+            .is_some_and(|reading| reading.is_taken)
+    }
 }
 
 /// Takes the place of an application, and accepts every event.
@@ -67,7 +83,26 @@ impl Subject {
         if test.samples.scenario.is_some() {
             config.ignore_environments();
         }
-        let id = &config.source_or_only(test.source.as_deref())?.id;
+        let before = test
+            .before
+            .as_ref()
+            .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
+        let load = |source: &Source| test.samples.load_for(&test.files, source);
+        let subject = Self::new(config, test.source.as_deref(), load)?;
+        Ok(Self {
+            setup: subject.config.setup()?,
+            before: before.transpose()?,
+            ..subject
+        })
+    }
+
+    /// Creates a subject that needs no statements. `load` returns the requests, each with its events.
+    pub(super) fn new(
+        config: Config,
+        id: Option<&str>,
+        load: impl FnOnce(&Source) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>>,
+    ) -> anyhow::Result<Self> {
+        let id = &config.source_or_only(id)?.id;
         let sources = config.sources_without_secrets()?;
         let source = sources.get(id).cloned();
         let source = source.ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
@@ -76,7 +111,7 @@ impl Subject {
         let checked = sources.check_destinations(&destinations);
         checked.map_err(|error| config.placed(error))?;
         let mut events = Vec::new();
-        for (sample, parts) in test.samples.load_for(&test.files, &source)? {
+        for (sample, parts) in load(&source)? {
             let is_batch = parts.len() > 1;
             for (index, (event, again)) in
                 parts.into_iter().zip(sample.events(&source)?).enumerate()
@@ -85,25 +120,55 @@ impl Subject {
                 if is_batch {
                     sample.place += &format!("[{index}]");
                 }
+                let stored = ClaimedEvent::new(&event, &source.id, 0, None, 0);
+                let environments = source
+                    .environment_of(&stored)
+                    .zip(source.only_environment());
                 events.push(TestEvent {
+                    ending: sample.ending,
+                    readings: source.readings(&stored),
+                    is_kept_out: environments.is_some_and(|(own, wanted)| own != wanted),
                     name: describe(&sample, std::slice::from_ref(&event), &source),
                     has_random_id: event.event_id != again.event_id,
                     event,
                 });
             }
         }
-        let before = test
-            .before
-            .as_ref()
-            .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
         Ok(Self {
             events,
-            setup: config.setup()?,
-            before: before.transpose()?,
+            setup: None,
+            before: None,
             config,
             source,
             sources,
         })
+    }
+
+    /// Builds a copy of the source with other effects. It has another id, so no event is a duplicate or late for it.
+    pub(super) fn variant(
+        &self,
+        edit: impl Fn(usize, &EffectDefinition) -> Option<EffectDefinition>,
+    ) -> anyhow::Result<Sources> {
+        let mut config = self.config.clone();
+        let mut source = config.source_or_only(Some(&self.source.id))?.clone();
+        "sekali-test".clone_into(&mut source.id);
+        source.effect = (source.effect.iter().enumerate())
+            .filter_map(|(index, effect)| edit(index, effect))
+            .collect();
+        config.source = vec![source];
+        config.sources_without_secrets()
+    }
+
+    /// Names an effect with its line, such as `upsert orders (sekali.toml:12)`.
+    pub(super) fn effect_name(&self, index: usize) -> String {
+        let name = self.source.effects[index].name();
+        match self
+            .config
+            .place_of(&format!("source.{}.effect[{index}]", self.source.id))
+        {
+            Some(place) => format!("{name} ({place})"),
+            None => name.to_owned(),
+        }
     }
 
     pub(super) fn engine_options(&self, clock: &Clock) -> EngineOptions {

@@ -42,7 +42,11 @@ pub(super) fn write(command: &str, report: &Report, error: Option<&str>, took: D
     if let Some(error) = error {
         add("run", format!(r#"<error message="{}"/>"#, escape(error)));
     }
-    let notes = escape(&report.notes.join("\n"));
+    let notes = escape(
+        &[&report.prominent_notes[..], &report.notes]
+            .concat()
+            .join("\n"),
+    );
     xml + &format!("    <system-out>{notes}</system-out>\n  </testsuite>\n</testsuites>\n")
 }
 
