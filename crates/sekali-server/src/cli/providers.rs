@@ -1,4 +1,4 @@
-//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as `docs/reference/providers.md`.
+//! `sekali providers`: describes the presets as a table, in detail, as JSON, or as the pages in `docs/reference`.
 
 use std::fmt::Write as _;
 
@@ -18,7 +18,7 @@ pub(crate) struct Providers {
     /// Print JSON
     #[arg(long, conflicts_with = "markdown")]
     json: bool,
-    /// Print the documentation page
+    /// Print the provider's documentation page, or their index
     #[arg(long, hide = true)]
     markdown: bool,
 }
@@ -37,12 +37,11 @@ impl Providers {
         if self.json {
             let all: Vec<Value> = presets.into_iter().map(to_json).collect();
             output::json(&Value::from(all))?;
-        } else if self.markdown {
-            output::lines(page().trim_end());
         } else if self.name.is_some() {
-            presets
-                .into_iter()
-                .for_each(|preset| output::lines(section(preset).trim_end()));
+            let describe = if self.markdown { page } else { section };
+            output::lines(describe(presets[0]).trim_end());
+        } else if self.markdown {
+            output::lines(index().trim_end());
         } else {
             let row = |preset: &Preset| {
                 vec![
@@ -51,10 +50,16 @@ impl Providers {
                     preset.covers.word().to_owned(),
                     first(&ids(preset)),
                     first(&paths(&preset.map.event_type)),
+                    level(preset).to_owned(),
                 ]
             };
             let rows = presets.into_iter().map(row).collect();
-            output::table(&["preset", "provider", "signed", "event id", "type"], rows);
+            output::table(
+                &[
+                    "preset", "provider", "signed", "event id", "type", "checked",
+                ],
+                rows,
+            );
         }
         Ok(DONE)
     }
@@ -63,6 +68,15 @@ impl Providers {
 /// Returns the first value source in a list. The table has room for only one; `sekali providers NAME` shows all.
 fn first(list: &str) -> String {
     list.split(", ").next().unwrap_or_default().to_owned()
+}
+
+/// Names how much of a preset was checked: `envelope` for the signature and the envelope, or `tables` for its objects too.
+fn level(preset: &Preset) -> &'static str {
+    if scenarios::checked_objects(preset).is_empty() {
+        "envelope"
+    } else {
+        "tables"
+    }
 }
 
 fn to_json(preset: &Preset) -> Value {
@@ -82,9 +96,12 @@ fn to_json(preset: &Preset) -> Value {
             (name.clone(), rule)
         })
         .collect();
+    let scenario = |one: &scenarios::Scenario| json!({ "name": one.name, "about": one.about, "objects": one.tests, "shaped_after": one.shaped_after });
     json!({
         "preset": preset.name,
         "title": preset.title,
+        "checked": level(preset),
+        "checked_objects": scenarios::checked_objects(preset),
         "covers": preset.covers.word(),
         "uncovered": preset.uncovered,
         "id_signed": preset.id_signed,
@@ -110,7 +127,7 @@ fn to_json(preset: &Preset) -> Value {
         "revision_4": preset.rules().revision_4,
         "environment_mark": environment_mark(preset),
         "can_reconcile": preset.rules().api.is_some(),
-        "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(|scenario| json!({ "name": scenario.name, "about": scenario.about }))),
+        "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(scenario)),
         "limits": preset.limits,
         "personal": preset.payloads().personal,
         "confirmed": preset.confirmed,
@@ -208,32 +225,60 @@ fn list_of(list: &[ValueSource]) -> String {
 }
 
 /// Generates `docs/reference/providers.md`.
-fn page() -> String {
+fn index() -> String {
     let mut text = String::from(concat!(
         "# Providers\n\n",
-        "This page is generated from the preset files by `sekali providers --markdown`; a test keeps it current. Items marked\n",
+        "These pages are generated from the preset files, and a test keeps them current. Items marked\n",
         "*unconfirmed* come from general knowledge and were not checked against a reference. Check them before you rely on them.\n\n",
-        "`preset = \"NAME\"` in a `[[source]]` applies the settings below. Keys set in the source override them. The format is\n",
+        "`preset = \"NAME\"` in a `[[source]]` applies the settings on its page. Keys set in the source override them. The format is\n",
         "described in [Describe a provider](own-provider.md). Some event types use different entities and times from those\n",
-        "listed here; the `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name them.\n\n",
-        "| preset | provider | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- |\n",
+        "listed there; the `[[rule]]` tables in [the preset's file](../../crates/sekali-verify/src/presets) name them.\n\n",
+        "| checked | means |\n| --- | --- |\n",
+        "| envelope | Test vectors check the signature, the event id and the type. `init` marks its mapping of a table as a guess. |\n",
+        "| tables | Also, each object that the page names has a scenario with a known ending, which passes on the table that `init` proposes. ",
+        "A model shaped it after a public sample or SDK type. No live account was used. |\n\n",
+        "| preset | provider | checked | signed | replay guard | success | retries |\n| --- | --- | --- | --- | --- | --- | --- |\n",
     ));
     for preset in Preset::all() {
         let _ = writeln!(
             text,
-            "| [`{0}`](#{0}) | {1} | {2} | {3} | {4} | {5} |",
+            "| [`{0}`](providers/{0}.md) | {1} | {2} | {3} | {4} | {5} | {6} |",
             preset.name,
             preset.title,
+            level(preset),
             preset.covers.word(),
             if preset.replay_guard { "on" } else { "off" },
             preset.answer.status.unwrap_or(202),
             preset.retries.window,
         );
     }
-    for preset in Preset::all() {
-        text.push_str(&section(preset));
-    }
     text
+}
+
+/// Generates `docs/reference/providers/NAME.md`.
+fn page(preset: &Preset) -> String {
+    section(preset).replacen("\n## ", "# ", 1) + "\n[All providers](../providers.md)\n"
+}
+
+fn tables(preset: &Preset) -> Vec<ProviderLine> {
+    let checked = match Vec::from_iter(scenarios::checked_objects(preset)).join(", ") {
+        objects if objects.is_empty() => "signature and envelope, but no table".to_owned(),
+        objects => format!("signature and envelope, and the tables of {objects}"),
+    };
+    let mut lines = vec![("checked".to_owned(), checked)];
+    for (name, object) in preset.payloads().objects {
+        lines.push((format!("limits of `{name}`"), object.limits.join("; ")));
+    }
+    for scenario in scenarios::of(preset) {
+        let origin = scenario
+            .shaped_after
+            .map(|origin| format!(" (shaped after {origin})"));
+        lines.push((
+            format!("scenario `{}`", scenario.name),
+            scenario.about + &origin.unwrap_or_default(),
+        ));
+    }
+    lines
 }
 
 /// Generates the Markdown section for one provider. Omits empty values.
@@ -249,11 +294,7 @@ fn section(preset: &Preset) -> String {
         .chain(mapping(preset))
         .chain(delivery(preset))
         .chain(preset.rules().api.iter().flat_map(reconciling))
-        .chain(
-            scenarios::of(preset)
-                .into_iter()
-                .map(|scenario| (format!("scenario `{}`", scenario.name), scenario.about)),
-        );
+        .chain(tables(preset));
     for (name, value) in lines {
         if !value.is_empty() && value != "`-`" {
             let _ = writeln!(text, "- {name}: {value}");
@@ -421,13 +462,26 @@ fn code(list: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use super::*;
+
     #[test]
-    fn the_docs_page_is_up_to_date() {
-        let file = include_str!("../../../../docs/reference/providers.md");
+    fn the_docs_pages_are_up_to_date() {
+        let folder = concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../../docs/reference/providers"
+        );
+        let pages =
+            Preset::all().map(|preset| (format!("{folder}/{}.md", preset.name), page(preset)));
+        for (path, text) in pages.chain([(format!("{folder}.md"), index())]) {
+            let file = std::fs::read_to_string(&path).unwrap_or_default();
+            assert_eq!(
+                text, file,
+                "write {path} with `sekali providers [NAME] --markdown`"
+            );
+        }
         assert_eq!(
-            super::page().trim_end(),
-            file.trim_end(),
-            "run `sekali providers --markdown > docs/reference/providers.md`"
+            std::fs::read_dir(folder).unwrap().count(),
+            Preset::names().count()
         );
     }
 }
