@@ -21,16 +21,26 @@ mod columns;
 mod deploy;
 mod edit;
 mod effects;
+mod envelope;
 mod environment;
+mod family;
 mod file;
+mod finder;
+mod forms;
+mod guesses;
+mod identity;
+mod keys;
 mod names;
 mod new_table;
 mod object;
 mod plan;
 mod repeats;
 mod sample;
+mod scratch;
+mod state_column;
 mod states;
 mod store_schema;
+mod summary;
 mod trial;
 
 #[derive(Clone, Debug, Default, Args)]
@@ -57,7 +67,7 @@ pub(crate) struct Init {
     /// Kind of provider object that the table stores, such as customer [default: inferred from the table name]
     #[arg(long, value_name = "NAME", requires = "payload")]
     object: Option<String>,
-    /// Column that holds the provider's id [default: a column with a matching name, or the primary key]
+    /// Column that holds the provider's id, or several with commas between them [default: a column with a matching name, or the primary key]
     #[arg(long, value_name = "COLUMN", requires = "payload")]
     key: Option<String>,
     /// Add the effects for --table or --app to an existing file, and change nothing else in it
@@ -75,6 +85,9 @@ pub(crate) struct Init {
     /// Also create a systemd unit
     #[arg(long)]
     systemd: bool,
+    /// Whether it runs at a terminal, and will write a file.
+    #[arg(skip)]
+    may_ask: bool,
 }
 
 impl Init {
@@ -86,15 +99,16 @@ impl Init {
                 || preset.is_none_or(|preset| environment::mark(preset).is_some()),
             "--environment: this provider does not mark its test events; give each environment a source and a secret of its own"
         );
+        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+        self.may_ask = is_interactive && path.as_os_str() != "-" && (self.add || !path.exists());
         if self.add {
             return add::add(self, &path).await.map(|()| super::DONE);
         }
         let is_bare = self.is_bare();
-        let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         if is_bare && path.exists() && (self.docker || self.systemd) {
             return self.deploy(&path);
         }
-        if is_interactive && path.as_os_str() != "-" && !path.exists() {
+        if self.may_ask {
             self.ask(&mut std::io::stdin().lock(), &mut std::io::stderr())?;
         }
         // Named after the config file, because other config files in the folder have their own tables.
@@ -228,14 +242,7 @@ impl Init {
         answers: &mut impl BufRead,
         questions: &mut impl Write,
     ) -> anyhow::Result<()> {
-        let mut ask = |question: &str| -> anyhow::Result<Option<String>> {
-            write!(questions, "{question} ")?;
-            questions.flush()?;
-            let mut answer = String::new();
-            answers.read_line(&mut answer)?;
-            let answer = answer.trim();
-            Ok((!answer.is_empty()).then(|| answer.to_owned()))
-        };
+        let mut ask = |question: &str| prompt(question, answers, questions);
         let is_bare = self.is_bare();
         while is_bare && self.preset.is_none() {
             self.preset =
@@ -266,6 +273,22 @@ impl Init {
         }
         Ok(())
     }
+}
+
+/// Asks a question. Returns `None` for an empty answer.
+fn prompt(
+    question: &str,
+    answers: &mut impl BufRead,
+    questions: &mut impl Write,
+) -> anyhow::Result<Option<String>> {
+    // A question may quote a sample.
+    let shown = question.replace(|letter: char| letter.is_control() && letter != '\n', " ");
+    write!(questions, "{shown} ")?;
+    questions.flush()?;
+    let mut answer = String::new();
+    answers.read_line(&mut answer)?;
+    let answer = answer.trim();
+    Ok((!answer.is_empty()).then(|| answer.to_owned()))
 }
 
 /// Quotes a string for TOML or JSON.

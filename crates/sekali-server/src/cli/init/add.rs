@@ -5,11 +5,11 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
 use sekali_engine::sources::source::SourceDefinition;
-use sekali_model::edition::Edition;
 use sekali_verify::{Preset, Revision};
 
 use super::app::{self, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
+use super::finder::Finder;
 use super::plan::InitPlan;
 use super::{Init, deploy, file, trial};
 use crate::cli::{note_env_file, output};
@@ -74,10 +74,7 @@ impl Draft {
             self.config.source.iter().all(|source| source.id != id),
             "{path} has a source {id} without this preset; add to it with --source {id}"
         );
-        let mut source = file::source(init, preset, &file::secret_name(id));
-        if self.config.edition < Edition::Second && preset.rules().revision_4.is_none() {
-            source += &format!("revision = {}\n", Revision::Third as u8);
-        }
+        let source = file::source(init, preset, &file::secret_name(id));
         self.text = edit::append(&self.text, &source);
         self.added = Some(preset);
         Ok(())
@@ -100,7 +97,13 @@ impl Draft {
             return Ok(());
         }
         let (preset, sample) = init.payload()?;
-        let plan = InitPlan::new(init, &self.config, preset, sample.as_ref()).await?;
+        let finder = Finder {
+            init,
+            preset,
+            sample: sample.as_ref(),
+        };
+        let mut plan = InitPlan::new(finder, &self.config).await?;
+        plan.object.guesses.extend(self.old_revision(preset));
         if plan.schema.is_some() {
             let hint = plan
                 .similar
@@ -120,11 +123,20 @@ impl Draft {
         let test = trial::next_step(init, self.config.path(), &plan).await;
         self.note(&format!(
             "was changed\n\n{}{}{}",
-            plan.summary(sample.as_ref()),
+            plan.report(finder, &self.text, self.config.path(), self.index)
+                .await,
             self.next_steps(init, ""),
             test.unwrap_or_default()
         ));
         Ok(())
+    }
+
+    /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
+    fn old_revision(&self, preset: Option<&Preset>) -> Option<String> {
+        let changes = preset?.rules().revision_4.as_ref()?;
+        (self.existing_source()?.revision < Some(Revision::Fourth)).then(|| {
+            format!("the effects assume revision = 4, which the source does not have: {changes}")
+        })
     }
 
     fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use sekali_db::{
-    Database, ListTables, OtherTables, ReadTable, Schema, Store, StoreSettings, Table, TableColumn,
-    is_same_table,
+    Database, ListTables, OtherTables, ReadTable, SampleValues, Schema, Store, StoreSettings,
+    Table, TableColumn, is_same_table,
 };
 
 use super::names::{holds, normalize, referent};
@@ -31,16 +31,7 @@ impl Catalogue {
         if matches!(config.database()?, Database::Sqlite(path) if !path.exists()) {
             return Ok(Self::default());
         }
-        // Only the user's tables are read, so it does not matter where Sekali's are.
-        let mut settings = config.store_settings(StoreSettings::beside)?;
-        settings.schema = Schema::Any;
-        settings.postgres_schema = None;
-        if let Database::Postgres(_) = settings.database {
-            settings.other_tables = OtherTables::Ignore;
-        }
-        let store = Store::open(settings)
-            .await
-            .context("could not open the database to read the table's columns")?;
+        let store = open(config).await?;
         let mut tables = BTreeMap::new();
         tables.extend(
             store
@@ -129,4 +120,30 @@ impl Catalogue {
             is_declared: false,
         })
     }
+}
+
+/// Reads some of the values that a column has today. A role that may not read them gets none.
+pub(super) async fn stored_values(
+    config: &Config,
+    table: &str,
+    column: &str,
+) -> anyhow::Result<Vec<String>> {
+    let read = SampleValues {
+        table: table.to_owned(),
+        column: column.to_owned(),
+    };
+    Ok(open(config).await?.read(read).await.unwrap_or_default())
+}
+
+async fn open(config: &Config) -> anyhow::Result<Store> {
+    // Only the user's tables are read, so it does not matter where Sekali's are.
+    let mut settings = config.store_settings(StoreSettings::beside)?;
+    settings.schema = Schema::Any;
+    settings.postgres_schema = None;
+    if let Database::Postgres(_) = settings.database {
+        settings.other_tables = OtherTables::Ignore;
+    }
+    Store::open(settings)
+        .await
+        .context("could not open the database to read the table's columns")
 }

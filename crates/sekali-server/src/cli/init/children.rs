@@ -23,13 +23,13 @@ pub(super) fn map_list(matcher: Matcher<'_>, name: &str, parent: &str) -> Option
         (is_same_table(reference.name, parent) && !column.is_primary).then_some((column, reference))
     })?;
     let object = matcher.object;
-    let parent_key = Matcher {
+    let of_parent = Matcher {
         table: reference.table,
         ..matcher
-    }
-    .map(None)
-    .ok()?
-    .key?;
+    };
+    let [parent_key] = &of_parent.keys(None).ok()?[..] else {
+        return None;
+    };
     let by = reference
         .table
         .columns
@@ -62,13 +62,13 @@ pub(super) fn map_list(matcher: Matcher<'_>, name: &str, parent: &str) -> Option
     map.unmapped.retain(|(other, _)| *other != column.name);
     let key = match map
         .key
-        .take()
+        .pop()
         .filter(|key| key.column != column.name && element.field("id").is_some())
     {
         Some(key) => MappedColumn::new(&key.column, "item:/id"),
         None => other_key(matcher, column, &mut map)?,
     };
-    map.key = Some(key);
+    map.key = vec![key];
     Some(ListMap {
         table: name.to_owned(),
         each,

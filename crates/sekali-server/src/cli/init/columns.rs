@@ -3,21 +3,22 @@
 //! A column is mapped only if the object has a field with that name and a compatible type. Every other column is
 //! assumed to belong to the application, since writing it would destroy data.
 
-use anyhow::Context as _;
 use sekali_db::{ColumnType, Database, Table, TableColumn};
-use sekali_engine::sources::effect::check_name;
+use sekali_engine::sources::effect::{ValuePath, check_name};
 use sekali_verify::FieldKind;
 
 use super::catalogue::{Catalogue, Reference};
+use super::envelope::{RECEIVED_AT, TENANT, time_of_change};
 use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
-use super::states;
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
 
 /// A column and its value source.
+#[derive(Clone, Default)]
 pub(super) struct MappedColumn {
     pub(super) column: String,
+    /// A value source, or a jq filter.
     pub(super) from: String,
     /// Where older versions of the API have the value.
     pub(super) formerly: Option<String>,
@@ -34,8 +35,12 @@ pub(super) struct MappedColumn {
     pub(super) if_null: Option<&'static str>,
     /// Whether a missing field means null, and not that the value is unchanged.
     pub(super) is_occasional: bool,
-    /// Whether `from` is a jq filter.
-    pub(super) is_computed: bool,
+    /// Whether it holds the object's state.
+    pub(super) is_state: bool,
+    /// Whether a new row needs a value for it.
+    pub(super) is_required: bool,
+    /// What is guessed about it. The text follows the column's name.
+    pub(super) guess: Option<String>,
     /// Whether it needs `unix_time = "text"`, because that is not the default of its file.
     pub(super) needs_time_as_text: bool,
 }
@@ -51,8 +56,12 @@ pub(super) struct Lookup {
 /// How events write a table.
 #[derive(Default)]
 pub(super) struct RowMap {
-    /// `None` if no column is known to hold the provider's id.
-    pub(super) key: Option<MappedColumn>,
+    /// Empty if no column is known to hold the provider's id.
+    pub(super) key: Vec<MappedColumn>,
+    /// Whether events only change rows, because they lack a value that a new row needs.
+    pub(super) is_update: bool,
+    /// What is guessed about the table as a whole.
+    pub(super) guesses: Vec<String>,
     /// Whether the rows mirror the provider's objects, rather than being application rows that refer to them.
     pub(super) is_mirror: bool,
     pub(super) columns: Vec<MappedColumn>,
@@ -65,12 +74,21 @@ pub(super) struct RowMap {
 impl RowMap {
     /// Returns how many columns are matched to the object's fields.
     pub(super) fn fit(&self) -> usize {
-        self.columns.len() + usize::from(self.key.is_some())
+        self.columns.len() + self.key.len()
     }
 
     /// Returns whether it has a key and something to write.
     pub(super) fn is_complete(&self) -> bool {
-        self.key.is_some() && !self.columns.is_empty()
+        !self.key.is_empty() && self.has_fields()
+    }
+
+    /// Returns whether it writes more than every event has.
+    pub(super) fn has_fields(&self) -> bool {
+        self.key.len() > 1
+            || self
+                .columns
+                .iter()
+                .any(|mapped| ![RECEIVED_AT, TENANT].contains(&&*mapped.from))
     }
 }
 
@@ -79,18 +97,20 @@ impl MappedColumn {
         Self {
             column: column.to_owned(),
             from: path.to_owned(),
-            formerly: None,
-            replaced_by: None,
-            is_minor: false,
-            current: None,
-            lookup: None,
-            minor_units: None,
-            if_null: None,
-            is_occasional: false,
-            is_computed: false,
-            needs_time_as_text: false,
+            ..Self::default()
         }
     }
+
+    pub(super) fn is_computed(&self) -> bool {
+        is_filter(&self.from)
+    }
+}
+
+/// Returns whether a preset's text is a jq filter, and not a value source.
+pub(super) fn is_filter(text: &str) -> bool {
+    let may_be_template = text.starts_with('{') && !text.contains('"');
+    let has_braces = text.contains('{') && !may_be_template;
+    !text.starts_with("literal:") && (has_braces || text.parse::<ValuePath>().is_err())
 }
 
 impl Lookup {
@@ -105,27 +125,11 @@ impl Lookup {
 
 /// How well a column's name matches a field, from weakest to strongest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum MatchStrength {
+pub(super) enum MatchStrength {
     Alias,
     Name,
     /// Such as `stripe_status`.
     ProviderPrefix,
-}
-
-/// Why a column may be the key, from the best reason to the weakest.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum KeyKind {
-    /// The field with the order's id, in a table of orders.
-    OwnOrder,
-    /// Such as `stripe_id`.
-    ProviderId,
-    UniqueId,
-    Attempt,
-    OrderField,
-    Id,
-    Primary,
-    /// Such as `order_number`.
-    OrderByName,
 }
 
 /// Matches the columns of an existing table to the fields of an object.
@@ -145,112 +149,110 @@ pub(super) struct Matcher<'a> {
 }
 
 impl Matcher<'_> {
+    /// `key` has the names of the key's columns, separated by commas, if the user has chosen them.
     pub(super) fn map(&self, key: Option<&str>) -> anyhow::Result<RowMap> {
-        let columns = &self.table.columns;
-        let is_chosen = key.is_some();
-        let key = match key {
-            Some(name) => Some(
-                columns
-                    .iter()
-                    .find(|column| column.name == name)
-                    .with_context(|| format!("--key: the table has no column {name}"))?,
-            ),
-            None => self.key(),
-        };
         let mut map = RowMap {
-            key: key.map(|key| self.map_key(key, is_chosen)),
-            is_mirror: key.is_some_and(|key| key.is_primary),
+            key: self.keys(key)?,
             ..RowMap::default()
         };
-        for column in columns
-            .iter()
-            .filter(|column| key.is_none_or(|key| key.name != column.name))
-        {
-            match self.map_column(column) {
-                Ok(mapped) => map.columns.push(mapped),
-                Err(reason) => match self.starting_value(column) {
-                    Some(value) => map.starting.push(MappedColumn::new(&column.name, value)),
-                    None => map.unmapped.push((column.name.clone(), reason)),
-                },
+        let is_key = |column: &&TableColumn| map.key.iter().any(|key| key.column == column.name);
+        let (keys, others): (Vec<_>, Vec<_>) = self.table.columns.iter().partition(is_key);
+        map.is_mirror = keys.first().is_some_and(|key| key.is_primary);
+        let mut is_made_by_application = false;
+        for column in others {
+            let is_required = column.is_required_in(self.database);
+            match self
+                .map_state(column)
+                .unwrap_or_else(|| self.map_other(column))
+            {
+                Ok(mapped) => map.columns.push(MappedColumn {
+                    is_required,
+                    ..mapped
+                }),
+                Err(reason) => {
+                    let start = self.start(column);
+                    is_made_by_application |= start
+                        .as_ref()
+                        .map_or(is_required, |start| start.guess.is_some());
+                    match start {
+                        Some(start) => map.starting.push(start),
+                        None => map.unmapped.push((column.name.clone(), reason)),
+                    }
+                }
             }
         }
-        self.show_refunds(&mut map);
+        self.finish_state(&mut map);
+        if is_made_by_application && self.object.is_payment() {
+            self.only_update(&mut map);
+        }
         Ok(map)
     }
 
-    /// Fills an order's status with the preset's filter for the state. The provider's own field does not change with a refund.
-    fn show_refunds(&self, map: &mut RowMap) {
+    /// Leaves it to the application to create a row, and to say what is due.
+    fn only_update(&self, map: &mut RowMap) {
         let object = self.object;
-        if let (Some(key), Some(known), Some(status)) =
-            (&map.key, &object.states, object.field("status"))
-            && states::attempt(object, &key.from).is_some()
-            && let [filter] = &known.state[..]
-            && filter.starts_with('.')
-            && let Some(mapped) = map
-                .columns
-                .iter_mut()
-                .find(|mapped| mapped.from == status.path)
-        {
-            mapped.from.clone_from(filter);
-            mapped.is_computed = true;
+        let shown = object
+            .description
+            .iter()
+            .flat_map(|known| [&known.shown.amount, &known.shown.currency])
+            .flatten();
+        let money: Vec<&Field> = (shown
+            .map(String::as_str)
+            .chain(["amount", "total", "currency"]))
+        .filter_map(|name| object.field(name).or_else(|| object.aliased(name)))
+        .collect();
+        let is_due = |mapped: &mut MappedColumn| {
+            money.iter().any(|field| field.path == mapped.from)
+                && !normalize(&mapped.column).contains("paid")
+        };
+        let own = map
+            .columns
+            .extract_if(.., is_due)
+            .chain(map.starting.drain(..));
+        map.unmapped.extend(own.map(|mapped| {
+            (
+                mapped.column,
+                "your application sets it when it creates the row",
+            )
+        }));
+        map.is_update = true;
+    }
+
+    /// Maps a column that is neither the key nor the state.
+    fn map_other(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
+        if column.is_primary && !column.is_generated {
+            return Err("it is your own key");
         }
-    }
-
-    fn map_key(&self, key: &TableColumn, is_chosen: bool) -> MappedColumn {
-        let object = self.object;
-        // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
-        let other = self.field(key).filter(|(strength, field)| {
-            // A column `id` is the table's key for the entity, unless another column has that.
-            let is_own_id = normalize(&key.name) == "id"
-                && !self
-                    .table
-                    .columns
-                    .iter()
-                    .any(|column| self.names_id(column).is_some() && column.name != key.name);
-            !is_own_id
-                && (field.name != object.id
-                    || (is_chosen && *strength == MatchStrength::Name && object.key.is_none()))
-        });
-        let order_id = self.order_id().filter(|_| self.names_order(key));
-        let from = order_id
-            .or(other.map(|(_, field)| &*field.path))
-            .or(object.key.as_deref())
-            .unwrap_or(ENTITY_ID);
-        MappedColumn {
-            is_computed: from.starts_with('.'),
-            ..MappedColumn::new(&key.name, from)
-        }
-    }
-
-    /// Returns where a payment names its order, if the order is not the entity.
-    fn order_id(&self) -> Option<&str> {
-        self.object.states.as_ref()?.order_id.as_deref()
-    }
-
-    /// Returns whether a column holds the id of a payment's order.
-    fn names_order(&self, column: &TableColumn) -> bool {
-        let (name, field) = (normalize(&column.name), self.field(column));
-        let is_of_orders = name == "id" && self.holds_orders;
-        self.order_id().is_some_and(|path| match field {
-            Some((_, field)) if name != "id" => field.path == path,
-            _ => {
-                is_of_orders
-                    || ["orderid", "ordernumber", "ordercode", "orderreference"].contains(&&*name)
-            }
+        self.map_column(column).or_else(|reason| {
+            self.tenant(column)
+                .or_else(|| time_of_change(column))
+                .ok_or(reason)
         })
     }
 
-    /// Returns how clearly a column's name says that it holds the entity id.
-    fn names_id(&self, column: &TableColumn) -> Option<MatchStrength> {
-        match self.field(column) {
-            Some((strength, field)) => (field.name == self.object.id).then_some(strength),
-            None => ["externalid", "providerid"]
-                .contains(&&*normalize(&column.name))
-                .then_some(MatchStrength::Alias),
-        }
+    /// Maps a required column that no event fills to the value with which a new row starts.
+    fn start(&self, column: &TableColumn) -> Option<MappedColumn> {
+        let value = self.starting_value(column)?;
+        let name = normalize(&column.name);
+        let is_creation = ["creat", "insert", "received"]
+            .iter()
+            .any(|word| name.contains(word));
+        let guessed = match value.strip_prefix("literal:") {
+            Some(constant) => Some(format!("{constant:?}")),
+            None if value == RECEIVED_AT && !is_creation => Some("the time of arrival".to_owned()),
+            None => None,
+        };
+        Some(MappedColumn {
+            guess: guessed.map(|value| {
+                format!(
+                    "starts as {value}, because the database does not know your model's default"
+                )
+            }),
+            ..MappedColumn::new(&column.name, value)
+        })
     }
 
-    fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
+    pub(super) fn plain(&self, column: &TableColumn, field: &Field) -> MappedColumn {
         let object = self.object;
         MappedColumn {
             formerly: object.related(&object.formerly, field),
@@ -267,7 +269,7 @@ impl Matcher<'_> {
         }
     }
 
-    fn is_in_unique(&self, column: &TableColumn) -> bool {
+    pub(super) fn is_in_unique(&self, column: &TableColumn) -> bool {
         self.table
             .unique
             .iter()
@@ -355,7 +357,7 @@ impl Matcher<'_> {
         }
     }
 
-    fn field(&self, column: &TableColumn) -> Option<(MatchStrength, &Field)> {
+    pub(super) fn field(&self, column: &TableColumn) -> Option<(MatchStrength, &Field)> {
         let (object, name) = (self.object, normalize(&column.name));
         let find = |name: &str| match object.field(name) {
             Some(field) => Some((MatchStrength::Name, field)),
@@ -370,69 +372,25 @@ impl Matcher<'_> {
             .or_else(|| find(&name))
     }
 
-    /// Finds the column that holds the provider's id. Generated columns never qualify.
-    fn key(&self) -> Option<&TableColumn> {
-        let id = self.object.field(&self.object.id);
-        let is_unique = |column: &TableColumn| {
-            self.table
-                .unique
-                .iter()
-                .any(|index| index.columns == [&*column.name])
-        };
-        let ranked = self.table.columns.iter().filter_map(|column| {
-            if column.is_generated
-                || check_name(&column.name).is_err()
-                || id.is_some_and(|id| !fits(id, column))
-            {
-                return None;
-            }
-            let name = normalize(&column.name);
-            let field = self.field(column).map(|(_, field)| &*field.path);
-            let attempt = self
-                .object
-                .states
-                .as_ref()
-                .and_then(|states| states.attempt.as_deref());
-            let kind = match self.names_id(column) {
-                // An order exists before its payment attempts, whose column may be unique too.
-                None if self.holds_orders
-                    && is_unique(column)
-                    && field.is_some()
-                    && self.names_order(column) =>
-                {
-                    KeyKind::OwnOrder
-                }
-                Some(MatchStrength::ProviderPrefix) => KeyKind::ProviderId,
-                Some(_) if name != "id" && is_unique(column) => KeyKind::UniqueId,
-                // An upsert needs a unique index. If the entity's column has none, the rows may be its payment attempts, or its orders.
-                None if is_unique(column) && field.is_some() && field == attempt => {
-                    KeyKind::Attempt
-                }
-                None if is_unique(column) && field.is_some() && self.names_order(column) => {
-                    KeyKind::OrderField
-                }
-                // Prefer `external_id` to the primary key, which the application then generates itself.
-                Some(_) if !column.is_primary => KeyKind::Id,
-                _ if column.is_primary && is_unique(column) && column.default.is_none() => {
-                    KeyKind::Primary
-                }
-                _ if is_unique(column) && self.names_order(column) => KeyKind::OrderByName,
-                _ => return None,
-            };
-            Some((kind, column))
-        });
-        ranked
-            .min_by_key(|(kind, _)| *kind)
-            .map(|(_, column)| column)
+    /// Describes a whole number that goes into a column with decimals, if no preset knows its unit.
+    fn guess_units(&self, column: &TableColumn, field: &Field) -> Option<String> {
+        let mut described = self
+            .object
+            .description
+            .iter()
+            .flat_map(|known| known.fields());
+        let is_known = self.object.is_minor(field)
+            || self.object.is_element()
+            || described.any(|(name, _)| name == field.name);
+        (!is_known && field.kind == Some(FieldKind::Integer) && column.has_decimals()).then(|| {
+            "gets a whole number as it is; if that is in cents, add minor_units".to_owned()
+        })
     }
 
     /// Maps a column, or returns the reason why it stays unmapped.
-    fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
+    pub(super) fn map_column(&self, column: &TableColumn) -> Result<MappedColumn, &'static str> {
         if column.is_generated || !column.default.as_deref().is_none_or(is_constant) {
             return Err("the database fills it");
-        }
-        if column.is_primary {
-            return Err("it is your own key");
         }
         if let Some(mapped) = self
             .map_reference(column)
@@ -462,7 +420,6 @@ impl Matcher<'_> {
             let is_text =
                 self.starting_value(column) == Some("literal:") && !self.is_in_unique(column);
             return Ok(MappedColumn {
-                is_computed: true,
                 if_null: is_text.then_some(""),
                 ..MappedColumn::new(&column.name, filter)
             });
@@ -500,6 +457,7 @@ impl Matcher<'_> {
             _ => None,
         };
         Ok(MappedColumn {
+            guess: self.guess_units(column, field),
             minor_units,
             if_null,
             is_occasional,
@@ -510,7 +468,7 @@ impl Matcher<'_> {
 
 /// Returns whether a column's type suits a field. An integer `customer_id` cannot hold `cus_1`, so it must refer to the
 /// application's own rows.
-fn fits(field: &Field, column: &TableColumn) -> bool {
+pub(super) fn fits(field: &Field, column: &TableColumn) -> bool {
     match (field.kind, &column.column_type) {
         // An enum holds the application's values, not the provider's.
         (_, ColumnType::Enum(_)) => false,
@@ -526,7 +484,7 @@ fn fits(field: &Field, column: &TableColumn) -> bool {
 }
 
 /// Returns whether a column default is a literal rather than a computed expression.
-fn is_constant(sql: &str) -> bool {
+pub(super) fn is_constant(sql: &str) -> bool {
     match sql
         .strip_prefix('\'')
         .and_then(|rest| rest.rsplit_once('\''))

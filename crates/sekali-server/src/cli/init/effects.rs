@@ -5,32 +5,45 @@ use std::fmt::Write as _;
 use sekali_verify::Missing;
 
 use super::children::ListMap;
-use super::columns::{ENTITY_ID, Lookup, MappedColumn, RowMap};
+use super::columns::{ENTITY_ID, Lookup, MappedColumn, RowMap, is_filter};
+use super::forms::map_form;
+use super::guesses::{column_mark, marks};
 use super::object::Object;
 use super::{quoted, states};
+use crate::config::GUESS_MARK;
 
 /// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.
 pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
-    let (key, path) = map
-        .key
-        .as_ref()
-        .map_or(("COLUMN", ENTITY_ID), |key| (&key.column, &key.from));
-    let path = if path == ENTITY_ID {
-        object.key_source()
-    } else {
-        path
-    };
     let has_order = object.has_order || object.states.is_some();
-    let head = |kind: &str, when: &[String]| {
-        head(kind, table, when, has_order) + &format!("key = {{ {key} = {} }}\n", source(path))
-    };
-    let mut text = head("upsert", &object.changed)
-        + &states::rule(object, path)
-        + &columns(map, object.missing);
+    let mut text = head(
+        kind(map),
+        table,
+        &object.changed,
+        object.condition(),
+        has_order,
+    );
+    text += &marks(
+        table,
+        object
+            .types_guess
+            .iter()
+            .chain(&object.guesses)
+            .chain(&map.guesses),
+    );
+    text.extend(map.key.iter().map(|part| column_mark(table, part)));
+    text += &key(object, map);
+    text.extend(
+        object
+            .states
+            .iter()
+            .map(|known| states::rule(known, object, map)),
+    );
+    text += &columns(table, map, object.missing);
+    text += &form_effects(table, object, map, has_order);
     // The end of one payment attempt is not the end of its order.
-    if !object.ended.is_empty() && states::attempt(object, path).is_none() {
-        let delete = head("delete", &object.ended);
-        if map.is_mirror {
+    if !object.ended.is_empty() && states::attempt(object, &map.key).is_none() {
+        let delete = head("delete", table, &object.ended, None, has_order) + &key(object, map);
+        if map.is_mirror && !map.is_update {
             let _ = write!(text, "\n{delete}");
         } else {
             let _ = write!(
@@ -66,7 +79,14 @@ pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
     let mut text = format!(
         "\n# Keeps one row of {table} for each element. Rows that leave the list are deleted.\n"
     );
-    text += &head("upsert", table, &object.changed, object.has_order);
+    text += &head(
+        "upsert",
+        table,
+        &object.changed,
+        object.condition(),
+        object.has_order,
+    );
+    text += &marks(table, &map.guesses);
     let _ = writeln!(
         text,
         "each = {}\nparent.{} = {}",
@@ -74,7 +94,7 @@ pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
         parent.column,
         value(parent, "")
     );
-    if let Some(key) = &map.key {
+    for key in &map.key {
         let _ = writeln!(text, "key.{} = {}", key.column, value(key, ""));
     }
     if let Some(filter) = object.incomplete_if.get(each) {
@@ -88,17 +108,82 @@ pub(super) fn list_effect(list: &ListMap, object: &Object) -> String {
         "# If the table has rows from before Sekali, this deletes those that a parent's newest list lacks.\n\
          # Leave it out if your application keeps rows of its own there.\n# delete_unknown = true\n",
     );
-    text + &columns(map, object.missing)
+    text + &columns(table, map, object.missing)
 }
 
-fn head(kind: &str, table: &str, when: &[String], has_order: bool) -> String {
-    let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
-    if !when.is_empty() {
-        let _ = writeln!(
-            text,
-            "# Other types are ignored. `sekali sources types` shows which ones arrive.\nwhen = {}",
-            list(when)
+/// Returns an effect for each other form in which events report the object.
+fn form_effects(table: &str, object: &Object, map: &RowMap, has_order: bool) -> String {
+    let mut text = String::new();
+    let Some(described) = &object.description else {
+        return text;
+    };
+    for form in &described.forms {
+        let Some(own) = map_form(map, described, form) else {
+            continue;
+        };
+        text += "\n# These events report the same rows with other fields. If you edit the effect above, edit this one too.\n";
+        text += &head(
+            kind(&own),
+            table,
+            &form.changed,
+            form.condition.as_ref(),
+            has_order,
         );
+        let name = format!("{} {table} ({})", kind(&own), form.name);
+        let _ = writeln!(text, "name = {}", quoted(&name));
+        let rule = form
+            .states(described)
+            .map(|known| states::rule(&known, object, map));
+        let body =
+            key(object, &own) + &rule.unwrap_or_default() + &columns(table, &own, object.missing);
+        let is_explained_above = |line: &str| {
+            line.starts_with('#') && !line.starts_with(GUESS_MARK) && !line.starts_with("# states.")
+        };
+        text.extend(
+            body.split_inclusive('\n')
+                .filter(|line| !is_explained_above(line)),
+        );
+    }
+    text
+}
+
+fn kind(map: &RowMap) -> &'static str {
+    if map.is_update { "update" } else { "upsert" }
+}
+
+fn key(object: &Object, map: &RowMap) -> String {
+    let unknown = map
+        .key
+        .is_empty()
+        .then(|| MappedColumn::new("COLUMN", ENTITY_ID));
+    let part = |mapped: &MappedColumn| {
+        let from = if mapped.from == ENTITY_ID {
+            quoted(object.key_source())
+        } else {
+            value(mapped, "")
+        };
+        format!("{} = {from}", mapped.column)
+    };
+    let parts: Vec<String> = map.key.iter().chain(&unknown).map(part).collect();
+    format!("key = {{ {} }}\n", parts.join(", "))
+}
+
+fn head(
+    kind: &str,
+    table: &str,
+    when: &[String],
+    condition: Option<&String>,
+    has_order: bool,
+) -> String {
+    let mut text = format!("[[source.effect]]\nkind = \"{kind}\"\ntable = \"{table}\"\n");
+    if when.is_empty() {
+        text += "when = [\"*\"]\n";
+    } else {
+        text += "# Other types are ignored. `sekali sources types` shows which ones arrive.\n";
+        let _ = writeln!(text, "when = {}", list(when));
+    }
+    if let Some(condition) = condition {
+        let _ = writeln!(text, "condition = {}", filter(condition));
     }
     if !has_order {
         text.push_str("order = \"none\"\n");
@@ -138,12 +223,12 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
         .chain(&mapped.formerly)
         .cloned()
         .collect();
-    let from = if let [one] = &paths[..] {
-        quoted(one)
-    } else {
-        list(&paths)
+    let from = match &paths[..] {
+        _ if mapped.is_computed() => filter(&mapped.from),
+        [one] => quoted(one),
+        several => list(several),
     };
-    match (mapped.is_computed, &*keys.join(", ")) {
+    match (mapped.is_computed(), &*keys.join(", ")) {
         (true, "") => format!("{{ jq = {from} }}"),
         (true, keys) => format!("{{ jq = {from}, {keys} }}"),
         (false, "") => from,
@@ -151,26 +236,39 @@ fn value(mapped: &MappedColumn, more: &str) -> String {
     }
 }
 
-/// Writes a value source, or a jq filter if it starts with a dot.
+/// Quotes a jq filter, which is easier to read without escapes.
+fn filter(text: &str) -> String {
+    let line = text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+    if line.contains('\'') {
+        quoted(&line)
+    } else {
+        format!("'{line}'")
+    }
+}
+
+/// Writes a value source or a jq filter.
 pub(super) fn source(text: &str) -> String {
-    if text.starts_with('.') {
-        format!("{{ jq = {} }}", quoted(text))
+    if is_filter(text) {
+        format!("{{ jq = {} }}", filter(text))
     } else {
         quoted(text)
     }
 }
 
-fn columns(map: &RowMap, missing: Missing) -> String {
+fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
     let mut text = "# If an event lacks a field, \"keep\" leaves the column as it is and \"null\" empties it.\n[source.effect.columns]\n".to_owned();
     for mapped in &map.columns {
         let missing = format!(
             "missing = \"{}\"",
             if mapped.is_occasional {
                 Missing::Null
+            } else if mapped.is_computed() {
+                Missing::Keep
             } else {
                 missing
             }
         );
+        text += &column_mark(table, mapped);
         if let Some(current) = &mapped.current {
             let _ = writeln!(
                 text,
@@ -184,13 +282,21 @@ fn columns(map: &RowMap, missing: Missing) -> String {
             text,
             "{} = {}",
             mapped.column,
-            value(mapped, if mapped.is_computed { "" } else { &missing })
+            value(
+                mapped,
+                if mapped.from.starts_with("event:") {
+                    ""
+                } else {
+                    &missing
+                }
+            )
         );
     }
     if !map.starting.is_empty() {
         text.push_str("# Required, and no field is known for them. A new row starts with these values, and after that they are yours.\n");
     }
     for mapped in &map.starting {
+        text += &column_mark(table, mapped);
         let _ = writeln!(
             text,
             "{} = {}",

@@ -2,12 +2,13 @@
 
 use std::fmt::Write as _;
 
-use sekali_verify::{Preset, Scheme};
+use sekali_verify::{Preset, Revision, Scheme};
 
 use super::app::{self, Project, Target};
+use super::finder::Finder;
 use super::plan::InitPlan;
 use super::{Init, quoted};
-use crate::config::Config;
+use crate::config::{Config, DEFAULT_FILE};
 
 /// The generated files, and the notes to print after writing them.
 pub(super) struct GeneratedConfig {
@@ -47,6 +48,11 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
         quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
     );
     let (preset, sample) = init.payload()?;
+    let finder = Finder {
+        init,
+        preset,
+        sample: sample.as_ref(),
+    };
     let mut database = Config::default();
     database.store.url.clone_from(&init.store);
     // `init` only reads. `serve` reports unsafe durability settings later.
@@ -55,7 +61,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     let plan = match (&init.table, &sample, preset) {
         (None, None, None) => return Ok(GeneratedConfig::template(&config)),
         (None, None, Some(_)) => None,
-        _ => Some(InitPlan::new(init, &database, preset, sample.as_ref()).await?),
+        _ => Some(InitPlan::new(finder, &database).await?),
     };
     if let Some(InitPlan {
         table,
@@ -81,12 +87,13 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     }
     config += &match (init.app, &plan) {
         (Some(framework), _) => framework.destination(init.docker),
-        (None, Some(plan)) => plan.effects(),
+        (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
         (None, None) => EXAMPLE.to_owned(),
     };
-    let app_summary = match init.app {
-        Some(_) => app::add_effect(&mut config, 0, app::DESTINATION)?,
-        None => String::new(),
+    let summary = match (init.app, &plan) {
+        (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
+        (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
+        (None, None) => String::new(),
     };
     let target = Target::New {
         in_container: init.docker,
@@ -98,10 +105,7 @@ pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<Generat
     let app_steps = project.as_ref().map(Project::steps);
     Ok(GeneratedConfig {
         config,
-        summary: plan
-            .as_ref()
-            .map(|plan| plan.summary(sample.as_ref()))
-            .unwrap_or(app_summary)
+        summary: summary
             + &init.environment.unwrap_or_default().summary(preset)
             + &unsigned_fields(preset),
         schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
@@ -148,9 +152,11 @@ pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
             let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
         }
     }
-    if let Some(changes) = &preset.rules().revision_4 {
-        let _ = writeln!(text, "revision = 4     # {changes}");
-    }
+    let _ = writeln!(
+        text,
+        "revision = {}     # of the preset's types and entities",
+        Revision::NEWEST as u8
+    );
     text += &init.environment.unwrap_or_default().key(preset);
     text += &personal_fields(preset);
     // Written as a comment, because an explicit setting would override later fixes to the preset.
@@ -223,9 +229,7 @@ pub(super) fn next_steps(
     let first = match preset {
         Some(preset) if preset.schemes.iter().all(Scheme::has_outside_keys) => String::new(),
         Some(preset) => format!("  export {secret}=…            # {}\n", preset.secret),
-        None => format!(
-            "  set `scheme` to how your provider signs, and add its other event types to `when`\n  export {secret}=…\n"
-        ),
+        None => format!("  set `scheme` to how your provider signs\n  export {secret}=…\n"),
     };
     format!(
         "next:\n{app_steps}{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \

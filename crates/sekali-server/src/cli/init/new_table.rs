@@ -62,14 +62,14 @@ impl NewTable {
     pub(super) fn map(&self, object: &Object) -> RowMap {
         RowMap {
             // No application stores ids in a new table yet, so its key is the entity id, unless several entities write one row.
-            key: Some(MappedColumn::new(
+            key: vec![MappedColumn::new(
                 "id",
                 object
                     .key
                     .as_deref()
                     .filter(|key| object.entity_template.is_none() && !key.starts_with('.'))
                     .unwrap_or(ENTITY_ID),
-            )),
+            )],
             is_mirror: true,
             columns: self
                 .0
@@ -84,7 +84,7 @@ impl NewTable {
         }
     }
 
-    pub(super) fn sql(&self, database: &Database, name: &str) -> String {
+    pub(super) fn sql(&self, database: &Database, name: &str, object: &Object) -> String {
         const EXACT_KEY: &str =
             "varchar(255) /*!80017 collate utf8mb4_0900_bin */ /*M! collate utf8mb4_nopad_bin */";
         let (id, json, number, quote) = match database {
@@ -105,6 +105,7 @@ impl NewTable {
         for column in &self.0 {
             let kind = match column.kind {
                 Some(FieldKind::Json) => json,
+                Some(FieldKind::Integer) if object.is_minor(column) => "bigint",
                 // An amount that is an integer in the sample may have a fraction in the next event.
                 Some(FieldKind::Integer | FieldKind::Decimal) => number,
                 Some(FieldKind::Boolean) => "boolean",

@@ -11,6 +11,9 @@ use sekali_verify::{
 use super::columns::ENTITY_ID;
 use super::names::{normalize, things_in};
 
+/// The prefix of the fields of a list's element.
+const ELEMENT: &str = "item:/";
+
 /// A field that events are known to contain.
 #[derive(Clone, Debug)]
 pub(super) struct Field {
@@ -32,7 +35,7 @@ pub(super) struct Object {
     pub(super) id: String,
     pub(super) fields: Vec<Field>,
     pub(super) aliases: BTreeMap<String, String>,
-    /// The numbers that only some of these objects have.
+    /// The fields that are left out if they have no value.
     pub(super) occasional: Vec<String>,
     /// The jq filter for each boolean column that no field fills.
     pub(super) flags: BTreeMap<String, String>,
@@ -67,6 +70,20 @@ pub(super) struct Object {
     pub(super) incomplete_if: BTreeMap<String, String>,
     /// Whether it is part of another object, which is the entity of its events.
     pub(super) is_part: bool,
+    /// What the preset says about it. `None` if only its name or a sample does.
+    pub(super) description: Option<PayloadObject>,
+    /// Where events name their tenant.
+    pub(super) tenant: Option<String>,
+    /// Whether only the type of its events tells its state, as `email.bounced` does.
+    pub(super) has_state_in_type: bool,
+    /// The states that its sample or scenario shows.
+    pub(super) seen_states: Vec<String>,
+    /// The keys of `[source.map]` that its events need, as TOML.
+    pub(super) map: String,
+    /// Why `changed` is a guess, if it is one.
+    pub(super) types_guess: Option<String>,
+    /// What else is guessed about it.
+    pub(super) guesses: Vec<String>,
 }
 
 impl Object {
@@ -92,11 +109,11 @@ impl Object {
             });
             (!found.is_empty()).then_some(found)
         };
-        // Fall back to the object that every event contains.
+        // Fall back to the object that the provider is mostly about.
         let described = names.iter().find_map(find).unwrap_or_else(|| {
             objects
                 .iter()
-                .filter(|(_, object)| object.changed.is_empty())
+                .filter(|(_, object)| object.is_default || object.changed.is_empty())
                 .take(1)
                 .collect()
         });
@@ -110,7 +127,7 @@ impl Object {
     }
 
     /// Adds what holds for all objects of a preset.
-    fn of_preset(self, preset: &Preset) -> Self {
+    pub(super) fn of_preset(self, preset: &Preset) -> Self {
         let has_order_fields = preset
             .map
             .version
@@ -123,6 +140,13 @@ impl Object {
             minor_units: payloads.minor_units,
             currencies: payloads.currencies,
             missing: payloads.missing,
+            tenant: preset
+                .map
+                .scope
+                .iter()
+                .flat_map(|places| &places.0)
+                .next()
+                .map(ToString::to_string),
             has_order: has_order_fields && !self.is_part,
             entity_template: self.entity_template(preset),
             ..self
@@ -197,18 +221,11 @@ impl Object {
             };
             Self {
                 occasional: self.occasional.iter().filter_map(within).collect(),
-                flags: BTreeMap::new(),
-                computed: BTreeMap::new(),
-                replaced_by: BTreeMap::new(),
-                key: None,
-                entity_template: None,
-                states: None,
-                incomplete_if: BTreeMap::new(),
                 outer_currency: self.currency_above(list),
                 formerly: of_element(&self.formerly),
                 current: of_element(&self.current),
                 name: singular(name),
-                at: "item:/".to_owned(),
+                at: ELEMENT.to_owned(),
                 id: "id".to_owned(),
                 aliases: aliases.collect(),
                 fields,
@@ -220,6 +237,8 @@ impl Object {
                 knows_currencies: self.knows_currencies,
                 minor_units: self.minor_units.clone(),
                 currencies: self.currencies.clone(),
+                tenant: self.tenant.clone(),
+                ..Self::default()
             }
         };
         lists
@@ -291,7 +310,26 @@ impl Object {
             .map_or(ENTITY_ID, |field| &field.path)
     }
 
-    fn described(name: &str, object: &PayloadObject) -> Self {
+    pub(super) fn is_element(&self) -> bool {
+        self.at == ELEMENT
+    }
+
+    pub(super) fn is_payment(&self) -> bool {
+        self.description
+            .as_ref()
+            .is_some_and(PayloadObject::is_payment)
+    }
+
+    pub(super) fn condition(&self) -> Option<&String> {
+        self.description.as_ref()?.condition.as_ref()
+    }
+
+    /// Returns the field that has its state, as the provider names it.
+    pub(super) fn status(&self) -> Option<&Field> {
+        self.field("status").or_else(|| self.aliased("status"))
+    }
+
+    pub(super) fn described(name: &str, object: &PayloadObject) -> Self {
         let field = |(name, kind): (&str, FieldKind)| Field {
             name: name.to_owned(),
             path: format!("{}{name}", object.at),
@@ -302,6 +340,7 @@ impl Object {
             at: object.at.clone(),
             id: object.id.clone(),
             is_part: object.is_part,
+            description: Some(object.clone()),
             fields: object.fields().map(field).collect(),
             aliases: object.aliases.clone(),
             occasional: object.occasional.clone(),
@@ -323,7 +362,11 @@ impl Object {
         }
     }
 
-    fn undescribed(preset: &Preset, name: &str) -> Self {
+    pub(super) fn undescribed(preset: &Preset, name: &str) -> Self {
+        let (known, mut ended) = (preset.payloads().types, preset.things.ending(name));
+        ended.retain(|own| {
+            known.is_empty() || known.iter().any(|types| matches_pattern(types, own))
+        });
         let around_id = || {
             let id = id_paths(preset, name).into_iter().next()?;
             Some(id[..=id.rfind(['/', '[', ':'])?].to_owned())
@@ -338,7 +381,7 @@ impl Object {
                 .or_else(around_id)
                 .unwrap_or_default(),
             changed: preset.things.changing(name),
-            ended: preset.things.ending(name),
+            ended,
             ..Self::default()
         }
     }

@@ -1,20 +1,26 @@
 //! Reads a sample event and infers which fields hold the ids, the type and the time.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use sekali_db::Table;
-use sekali_verify::{FieldKind, Json, JsonError, Missing, Preset, elements, parse_time};
+use sekali_db::{Table, TableColumn};
+use sekali_verify::{FieldKind, Json, JsonError, Preset, elements, parse_time};
 
 use super::names::normalize;
-use super::object::{Field, Object, id_paths};
+use super::object::{Field, Object};
 use super::quoted;
+use crate::cli::samples::{self, Sample};
+
+/// Where an object has its fields: beside its id, or one step below it, as in JSON:API.
+const WRAPPERS: [&str; 5] = ["", "attributes/", "properties/", "fields/", "object/"];
 
 /// Every member of a JSON document, at any depth. Only the first element of each array is included.
 pub(super) struct SamplePayload {
+    /// The request as the file has it.
+    pub(super) request: Sample,
     members: Vec<SampleMember>,
     /// The index of each member that has a scalar value, by its parent and its normalized name.
     scalars: HashMap<(String, String), usize>,
@@ -34,6 +40,8 @@ impl SamplePayload {
         let name = path.display();
         let body =
             crate::config::files::read(path).with_context(|| format!("could not read {name}"))?;
+        let request = samples::unwrap(name.to_string(), body.into())?;
+        let body = request.body.clone();
         let mut json = Json::parse(&body)
             .map_err(|error| syntax_error(&body, &error))
             .with_context(|| format!("{name} must contain one event, as JSON in UTF-8"))?;
@@ -48,6 +56,7 @@ impl SamplePayload {
             "{name} must contain one event, as a JSON object"
         );
         let mut sample = Self {
+            request,
             members: Vec::new(),
             scalars: HashMap::new(),
         };
@@ -147,114 +156,105 @@ impl SamplePayload {
     }
 
     /// Adds the sample's fields to a preset's object.
-    pub(super) fn complete(&self, object: &mut Object, preset: &Preset) -> anyhow::Result<()> {
-        if object.fields.is_empty() {
-            let paths = id_paths(preset, &object.name);
-            if let Some(id) = paths
-                .iter()
-                .find_map(|path| self.members.iter().find(|member| member.pointer == *path))
-            {
-                if preset.things.at.is_none() {
-                    object.at.clone_from(&id.parent);
-                }
-                object.id = id
-                    .pointer
-                    .strip_prefix(&object.at)
-                    .unwrap_or_default()
-                    .to_owned();
-            }
-        }
-        let fields: Vec<_> = self.fields(&object.at).collect();
-        ensure!(
-            !fields.is_empty(),
-            "the sample has nothing at {}, where {} sends a {}",
-            object.at,
-            preset.title,
-            object.name
-        );
+    pub(super) fn complete(&self, object: &mut Object) {
         let mut known: HashSet<String> = object
             .fields
             .iter()
             .map(|field| normalize(&field.name))
             .collect();
-        object.fields.extend(
-            fields
-                .into_iter()
-                .filter(|field| known.insert(normalize(&field.name))),
-        );
-        Ok(())
+        let fields: Vec<_> = self
+            .fields(&object.at)
+            .filter(|field| known.insert(normalize(&field.name)))
+            .collect();
+        object.fields.extend(fields);
     }
 
-    /// Infers the object if there is no preset. Objects with an id are ranked by name, then by matching columns.
+    /// Infers the object, at any depth. `entity_paths` are those from which the preset reads entity ids.
+    ///
+    /// Each object with an id scores for the columns that it can fill, for its name, and for being what an envelope holds.
     pub(super) fn object(
         &self,
         name: &str,
         table: Option<&Table>,
         key: Option<&str>,
+        entity_paths: &[String],
     ) -> anyhow::Result<Object> {
         let columns = table.map_or(&[][..], |table| &table.columns);
-        let own_id = format!("{name}_id");
-        let primary = columns
-            .iter()
-            .filter(|column| column.is_primary)
-            .map(|column| column.name.as_str());
-        let mut ids: Vec<&str> = key
-            .into_iter()
-            .chain([&*own_id])
-            .chain(primary)
-            .chain(["id", "uuid"])
-            .collect();
-        ids.dedup();
-        let likelihood = |id: &&SampleMember| {
-            let known = columns.iter().filter(|column| {
-                !column.is_primary && self.find(&id.parent, &[&column.name]).is_some()
-            });
-            let step = normalize(id.parent.rsplit('/').nth(1).unwrap_or_default());
-            let is_content = ["data", "object", "payload", "resource"].contains(&&*step);
-            (
-                step == normalize(name),
-                is_content,
-                known.count(),
-                Reverse(id.parent.len()),
-            )
+        let names = id_names(name, table, key);
+        let find_id = |parent: &str| {
+            let named = || names.iter().filter_map(|name| self.find(parent, &[name]));
+            let is_entity = |member: &&SampleMember| {
+                member.parent == parent
+                    && member.value.is_some()
+                    && entity_paths.contains(&member.pointer)
+            };
+            key.and_then(|key| self.find(parent, &[key]))
+                .or_else(|| named().find(is_entity))
+                .or_else(|| named().next())
+                .or_else(|| self.members.iter().find(is_entity))
         };
-        let Some(id) = self
-            .objects()
-            .filter_map(|parent| self.find(parent, &ids))
-            .max_by_key(likelihood)
-        else {
+        let likelihood = |id: &&SampleMember| {
+            let has_field = |column: &&TableColumn| {
+                let mut parents = WRAPPERS
+                    .iter()
+                    .map(|wrapper| format!("{}{wrapper}", id.parent));
+                parents.any(|parent| self.find(&parent, &[&column.name]).is_some())
+            };
+            let filled = columns
+                .iter()
+                .filter(|column| column.name != "id")
+                .filter(has_field);
+            let step = normalize(id.parent.rsplit('/').nth(1).unwrap_or_default());
+            let is_content = ["data", "object", "payload", "resource"].contains(&&*step)
+                || entity_paths.contains(&id.pointer);
+            let score = 2 * filled.count()
+                + 5 * usize::from(step == normalize(name))
+                + 3 * usize::from(is_content);
+            (score, Reverse(id.parent.len()))
+        };
+        let Some(id) = self.objects().filter_map(find_id).max_by_key(likelihood) else {
             anyhow::bail!(
                 "the sample has no field called {}; name the one that identifies a row with --key",
-                ids.join(" or ")
+                names.join(" or ")
             );
         };
         let fields: Vec<_> = self.fields(&id.parent).collect();
-        // A string field `customer` can fill a column `customer_id`.
-        let references = fields
-            .iter()
-            .filter(|field| field.kind == Some(FieldKind::Text));
+        let mut aliases = BTreeMap::new();
+        for field in &fields {
+            for short in WRAPPERS
+                .iter()
+                .filter_map(|wrapper| field.name.strip_prefix(wrapper))
+            {
+                aliases.insert(short.to_owned(), field.name.clone());
+                // A string field `customer` can fill a column `customer_id`.
+                if field.kind == Some(FieldKind::Text) {
+                    aliases
+                        .entry(format!("{short}_id"))
+                        .or_insert_with(|| field.name.clone());
+                }
+            }
+        }
         Ok(Object {
             name: name.to_owned(),
             at: id.parent.clone(),
             id: id.pointer[id.parent.len()..].to_owned(),
-            aliases: references
-                .map(|field| (format!("{}_id", field.name), field.name.clone()))
-                .collect(),
+            aliases,
             fields,
-            changed: self
-                .event_type()
-                .and_then(|member| member.value.clone())
-                .into_iter()
-                .collect(),
-            ended: Vec::new(),
-            missing: Missing::Keep,
-            is_part: false,
             has_order: self.time(&id.parent).is_some(),
             ..Object::default()
         })
     }
 
-    fn event_type(&self) -> Option<&SampleMember> {
+    pub(super) fn event_type(&self) -> Option<&str> {
+        self.type_member()?.value.as_deref()
+    }
+
+    /// Returns the path of the time that orders the events of an object.
+    pub(super) fn time_of(&self, object: &Object) -> Option<&str> {
+        self.time(&object.at).map(|member| &*member.pointer)
+    }
+
+    fn type_member(&self) -> Option<&SampleMember> {
         self.find_in_envelope(
             &[
                 "event_type",
@@ -311,7 +311,7 @@ impl SamplePayload {
         for (key, value) in [
             (
                 "event_type",
-                self.event_type().map(|member| &*member.pointer),
+                self.type_member().map(|member| &*member.pointer),
             ),
             ("entity_id", Some(&*entity_id)),
             ("occurred_at", time.map(|member| &*member.pointer)),
@@ -323,6 +323,28 @@ impl SamplePayload {
         }
         text
     }
+}
+
+/// Lists the names that the field with a row's id may have, the likeliest first.
+fn id_names(object: &str, table: Option<&Table>, key: Option<&str>) -> Vec<String> {
+    let own = format!("{object}_id");
+    let primary = table
+        .iter()
+        .flat_map(|table| &table.columns)
+        .filter(|column| column.is_primary && !column.is_generated);
+    let unique = table
+        .iter()
+        .flat_map(|table| &table.unique)
+        .flat_map(|index| &index.columns);
+    let all = (key.iter().flat_map(|key| key.split(',')))
+        .chain([&*own])
+        .chain(primary.map(|column| &*column.name))
+        .chain(["id", "uuid"])
+        .chain(unique.map(String::as_str));
+    let mut seen = HashSet::new();
+    all.filter(|name| seen.insert(*name))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Builds an error with the line number and the start of the invalid JSON.

@@ -4,52 +4,61 @@ use std::fmt::Write as _;
 
 use sekali_verify::PayloadStates;
 
+use super::columns::{MappedColumn, RowMap, is_filter};
 use super::effects::{list, source};
 use super::object::Object;
-use super::quoted;
 
 /// Returns the value source of a payment attempt's id, if rows with this key can have several.
-pub(super) fn attempt<'o>(object: &'o Object, key: &str) -> Option<&'o str> {
+pub(super) fn attempt<'o>(object: &'o Object, key: &[MappedColumn]) -> Option<&'o str> {
     let attempt = object.states.as_ref()?.attempt.as_deref()?;
-    (object.path_of(key) != attempt).then_some(attempt)
+    key.iter()
+        .all(|part| object.path_of(&part.from) != attempt)
+        .then_some(attempt)
 }
 
-/// Returns the rule as TOML, or nothing if the object has no states. `key` is the value source of the row's key.
-pub(super) fn rule(object: &Object, key: &str) -> String {
-    let Some(PayloadStates {
-        state,
-        order,
-        paid,
-        refunded,
-        failed,
-        ..
-    }) = &object.states
-    else {
-        return String::new();
-    };
-    let state = match &state[..] {
+/// Returns the rule as TOML. `known` has the states of the object or of one of its forms, and `map` is the object's own.
+pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> String {
+    let state = match &known.state[..] {
         [one] => source(one),
         several => list(several),
     };
     let mut text = format!(
         "# If times are equal or absent, the state that is later in `order` wins.\nstates.state = {state}\nstates.order = {}\n",
-        list(order)
+        list(&known.order)
     );
-    if let Some(attempt) = attempt(object, key) {
-        let _ = writeln!(
-            text,
-            "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\nstates.attempt = {}",
-            quoted(attempt)
-        );
-        for (name, states) in [("paid", paid), ("refunded", refunded), ("failed", failed)] {
-            if !states.is_empty() {
-                let _ = writeln!(text, "states.{name} = {}", list(states));
-            }
+    if let Some(own) = attempt(object, &map.key).and(known.attempt.as_ref()) {
+        text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
+        let _ = writeln!(text, "states.attempt = {}", source(own));
+    } else if object.is_payment() && can_guard(object, map) {
+        text += "# A late event does not undo a payment that the row had before Sekali.\n";
+    } else {
+        return text;
+    }
+    for (name, states) in [
+        ("paid", &known.paid),
+        ("refunded", &known.refunded),
+        ("failed", &known.failed),
+    ] {
+        if !states.is_empty() {
+            let _ = writeln!(text, "states.{name} = {}", list(states));
         }
-        text.push_str(
-            "# If your application writes values of its own into the state's column, list them. Otherwise any event overwrites them.\n\
-             # states.keep = [\"SHIPPED\"]\n",
-        );
+    }
+    if map.columns.iter().any(|mapped| mapped.is_state) {
+        text += "# If your application writes values of its own into the state's column, list them. Otherwise any event overwrites them.\n";
+        text += "# states.keep = [\"SHIPPED\"]\n";
     }
     text
+}
+
+/// Returns whether a column has enough of the state to tell a payment from its refund.
+fn can_guard(object: &Object, map: &RowMap) -> bool {
+    let state = object.states.iter().flat_map(|known| &known.state);
+    let is_whole = |mapped: &MappedColumn| {
+        state
+            .clone()
+            .all(|from| !is_filter(from) || *from == mapped.from)
+    };
+    map.columns
+        .iter()
+        .any(|mapped| mapped.is_state && is_whole(mapped))
 }

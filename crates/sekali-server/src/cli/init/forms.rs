@@ -1,0 +1,63 @@
+//! Carries the mapping of an object over to another form of its events, such as a refund that names its payment.
+
+use sekali_verify::{PayloadForm, PayloadObject};
+
+use super::columns::{ENTITY_ID, MappedColumn, RowMap};
+
+/// Returns `None` if the form's events cannot name the row, or have nothing to write.
+pub(super) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm) -> Option<RowMap> {
+    let carry = |mapped: &MappedColumn| map_column(mapped, object, form);
+    let is_update = map.is_update
+        || map
+            .columns
+            .iter()
+            .any(|mapped| mapped.is_required && carry(mapped).is_none());
+    let starting = if is_update { &[][..] } else { &map.starting };
+    let own = RowMap {
+        key: map.key.iter().map(carry).collect::<Option<_>>()?,
+        columns: map.columns.iter().filter_map(carry).collect(),
+        // The user corrects a constant in each effect, so each keeps its mark.
+        starting: starting.to_vec(),
+        is_update,
+        ..RowMap::default()
+    };
+    own.is_complete().then_some(own)
+}
+
+fn map_column(
+    mapped: &MappedColumn,
+    object: &PayloadObject,
+    form: &PayloadForm,
+) -> Option<MappedColumn> {
+    let is_state_itself = object
+        .states
+        .as_ref()
+        .is_some_and(|known| known.state.contains(&mapped.from));
+    let place = |usual: &str| {
+        if usual.starts_with(&object.at) {
+            form.place(object, usual)
+        } else {
+            Some(usual.to_owned())
+        }
+    };
+    let from = match &form.state {
+        _ if mapped.from == ENTITY_ID && !form.same.contains(&object.id) => {
+            form.read.get(&object.id)?.clone()
+        }
+        Some(state) if is_state_itself => state.clone(),
+        Some(state) if mapped.is_state => place(&mapped.from).unwrap_or_else(|| state.clone()),
+        _ => place(&mapped.from)?,
+    };
+    let mut own = MappedColumn {
+        from,
+        guess: None,
+        ..mapped.clone()
+    };
+    if let Some(currency) = &mapped.minor_units {
+        own.minor_units = Some(place(currency)?);
+    }
+    if own.from != mapped.from {
+        (own.formerly, own.replaced_by, own.current) = (None, None, None);
+    }
+    Some(own)
+}

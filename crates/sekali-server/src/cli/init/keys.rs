@@ -1,0 +1,229 @@
+//! Finds the columns by which an event names its row.
+
+use anyhow::Context as _;
+use sekali_db::TableColumn;
+use sekali_engine::sources::effect::check_name;
+
+use super::columns::{ENTITY_ID, MappedColumn, MatchStrength, Matcher, fits};
+use super::names::normalize;
+
+/// Why a column may be the key, from the best reason to the weakest.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum KeyKind {
+    /// The field with the order's id, in a table of orders.
+    OwnOrder,
+    /// Such as `stripe_id`.
+    ProviderId,
+    UniqueId,
+    Attempt,
+    OrderField,
+    Id,
+    Primary,
+    /// Such as `order_number`.
+    OrderByName,
+    /// A unique column that a field of the sample is named after.
+    UniqueField,
+}
+
+impl Matcher<'_> {
+    /// Maps the columns that `--key` names, or else the likeliest unique index.
+    pub(super) fn keys(&self, chosen: Option<&str>) -> anyhow::Result<Vec<MappedColumn>> {
+        let Some(chosen) = chosen else {
+            return Ok(self.likeliest_keys());
+        };
+        let map = |name: &str| {
+            let column = self
+                .column(name)
+                .with_context(|| format!("--key: the table has no column {name}"))?;
+            if chosen.contains(',') {
+                self.key_part(column)
+                    .with_context(|| format!("--key: no field is known for {name}"))
+            } else {
+                Ok(self.map_key(column, true))
+            }
+        };
+        chosen.split(',').map(str::trim).map(map).collect()
+    }
+
+    fn column(&self, name: &str) -> Option<&TableColumn> {
+        self.table.columns.iter().find(|column| column.name == name)
+    }
+
+    fn likeliest_keys(&self) -> Vec<MappedColumn> {
+        let single = self.key();
+        let alone = Vec::from_iter(single.map(|key| self.map_key(key, false)));
+        let is_enough = |key: &TableColumn| {
+            let is_counted = self
+                .table
+                .counted_columns(self.database)
+                .any(|name| name == key.name);
+            self.table.is_unique(std::slice::from_ref(&key.name))
+                && (!is_counted || self.names_id(key).is_some())
+        };
+        // The key of an element is completed by its parent.
+        if single.is_some_and(is_enough) || self.object.is_element() {
+            return alone;
+        }
+        let mut indexes: Vec<_> = self
+            .table
+            .unique
+            .iter()
+            .filter(|index| index.is_usable)
+            .collect();
+        indexes.sort_by_key(|index| single.is_none_or(|key| !index.columns.contains(&key.name)));
+        let mut composite = indexes.into_iter().filter(|index| index.columns.len() > 1);
+        composite
+            .find_map(|index| {
+                index
+                    .columns
+                    .iter()
+                    .map(|name| self.key_part(self.column(name)?))
+                    .collect()
+            })
+            .unwrap_or(alone)
+    }
+
+    /// Maps one column of a key that has several.
+    fn key_part(&self, column: &TableColumn) -> Option<MappedColumn> {
+        if ["provider", "gateway", "processor"].contains(&&*normalize(&column.name)) {
+            return Some(MappedColumn {
+                guess: Some(format!(
+                    "gets {:?}, which your application may spell otherwise",
+                    self.provider
+                )),
+                ..MappedColumn::new(&column.name, &format!("literal:{}", self.provider))
+            });
+        }
+        let by_role = || {
+            (self.names_id(column).is_some() || self.names_order(column))
+                .then(|| self.map_key(column, true))
+        };
+        let mapped = self
+            .map_column(column)
+            .ok()
+            .or_else(|| self.tenant(column))
+            .or_else(by_role)?;
+        Some(MappedColumn {
+            needs_time_as_text: false,
+            ..mapped
+        })
+    }
+
+    fn map_key(&self, key: &TableColumn, is_chosen: bool) -> MappedColumn {
+        let object = self.object;
+        // A stored event's entity id never changes. A key read from a field can be corrected and redriven.
+        let other = self.field(key).filter(|(strength, field)| {
+            // A column `id` is the table's key for the entity, unless another column has that.
+            let is_own_id = normalize(&key.name) == "id"
+                && !self
+                    .table
+                    .columns
+                    .iter()
+                    .any(|column| self.names_id(column).is_some() && column.name != key.name);
+            !is_own_id
+                && (field.name != object.id
+                    || (is_chosen && *strength == MatchStrength::Name && object.key.is_none()))
+        });
+        let order_id = self.order_id().filter(|_| self.names_order(key));
+        let from = order_id
+            .or(other.map(|(_, field)| &*field.path))
+            .or(object.key.as_deref())
+            .unwrap_or(ENTITY_ID);
+        let field = object.fields.iter().find(|field| field.path == from);
+        MappedColumn {
+            formerly: field.and_then(|field| object.related(&object.formerly, field)),
+            ..MappedColumn::new(&key.name, from)
+        }
+    }
+
+    /// Returns where a payment names its order, if the order is not the entity.
+    fn order_id(&self) -> Option<&str> {
+        self.object.states.as_ref()?.order_id.as_deref()
+    }
+
+    /// Returns whether a column holds the id of a payment's order.
+    fn names_order(&self, column: &TableColumn) -> bool {
+        let (name, field) = (normalize(&column.name), self.field(column));
+        let is_of_orders = name == "id" && self.holds_orders;
+        self.order_id().is_some_and(|path| match field {
+            Some((_, field)) if name != "id" => field.path == path,
+            _ => {
+                is_of_orders
+                    || ["orderid", "ordernumber", "ordercode", "orderreference"].contains(&&*name)
+            }
+        })
+    }
+
+    /// Returns how clearly a column's name says that it holds the entity id.
+    fn names_id(&self, column: &TableColumn) -> Option<MatchStrength> {
+        match self.field(column) {
+            Some((strength, field)) => (field.name == self.object.id).then_some(strength),
+            None => ["externalid", "providerid"]
+                .contains(&&*normalize(&column.name))
+                .then_some(MatchStrength::Alias),
+        }
+    }
+
+    /// Finds the column that holds the provider's id. Generated columns never qualify.
+    fn key(&self) -> Option<&TableColumn> {
+        let id = self.object.field(&self.object.id);
+        let is_unique = |column: &TableColumn| {
+            self.table
+                .unique
+                .iter()
+                .any(|index| index.columns == [&*column.name])
+        };
+        let ranked = self.table.columns.iter().filter_map(|column| {
+            if column.is_generated
+                || check_name(&column.name).is_err()
+                || id.is_some_and(|id| !fits(id, column))
+            {
+                return None;
+            }
+            let name = normalize(&column.name);
+            let field = self.field(column).map(|(_, field)| &*field.path);
+            let attempt = self
+                .object
+                .states
+                .as_ref()
+                .and_then(|states| states.attempt.as_deref());
+            let kind = match self.names_id(column) {
+                // An order exists before its payment attempts, whose column may be unique too.
+                None if self.holds_orders
+                    && is_unique(column)
+                    && field.is_some()
+                    && self.names_order(column) =>
+                {
+                    KeyKind::OwnOrder
+                }
+                Some(MatchStrength::ProviderPrefix) => KeyKind::ProviderId,
+                Some(_) if name != "id" && is_unique(column) => KeyKind::UniqueId,
+                // An upsert needs a unique index. If the entity's column has none, the rows may be its payment attempts, or its orders.
+                None if is_unique(column) && field.is_some() && field == attempt => {
+                    KeyKind::Attempt
+                }
+                None if is_unique(column) && field.is_some() && self.names_order(column) => {
+                    KeyKind::OrderField
+                }
+                // Prefer `external_id` to the primary key, which the application then generates itself.
+                Some(_) if !column.is_primary => KeyKind::Id,
+                _ if column.is_primary && is_unique(column) && column.default.is_none() => {
+                    KeyKind::Primary
+                }
+                _ if is_unique(column) && self.names_order(column) => KeyKind::OrderByName,
+                _ if is_unique(column)
+                    && field.is_some()
+                    && self.object.description.is_none()
+                    && !self.object.is_element() =>
+                {
+                    KeyKind::UniqueField
+                }
+                _ => return None,
+            };
+            Some((kind, column))
+        });
+        ranked
+            .min_by_key(|(kind, _)| *kind)
+            .map(|(_, column)| column)
+    }
+}
