@@ -38,7 +38,7 @@ impl Matcher<'_> {
     pub(super) fn tenant(&self, column: &TableColumn) -> Option<MappedColumn> {
         let place = self.object.tenant.as_deref()?;
         let field = place.trim_end_matches("/id").rsplit(['/', ':']).next()?;
-        let tenant = self.stem(field.trim_start_matches("X-"));
+        let tenant = self.stem(field.trim_start_matches("x-"));
         let stem = self.stem(&column.name);
         let name = normalize(&column.name);
         // A plain `account_id` or `tenant_id` is often the application's own.
