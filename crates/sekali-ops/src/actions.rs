@@ -163,6 +163,10 @@ pub async fn dismiss_problem(
             let change = DismissCauses { source: source.to_owned(), causes: health.lost_parts(source) };
             actor.commit(store, ACTION, &subject, change).await
         }
+        _ if let Some(causes) = health.dismissals.get(&(problem.kind(), source.to_owned())) => {
+            let change = DismissCauses { source: source.to_owned(), causes: causes.clone() };
+            actor.commit(store, ACTION, &subject, change).await
+        }
         // The same request may have dismissed it a moment ago.
         _ => actor.stored_result(store).await?.ok_or(Error::Conflict {
             problem: format!("source {source} has no problem {problem}, so nothing was dismissed; `sekali status` names the problems"),

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 mod report;
+mod shifted;
 mod store;
 
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
@@ -33,6 +34,8 @@ pub(crate) struct Account {
     pub(crate) has_acted: bool,
     /// Until then, the events that may still do something, because they wait or have failed.
     unfinished: Vec<i64>,
+    /// The events that lose against an older one, which was stored with another offset. Oldest first.
+    pub(crate) shifted: Vec<i64>,
 }
 
 /// The events of one type.
@@ -72,6 +75,8 @@ pub(crate) enum IdleCause {
 pub(crate) enum Dismissal {
     /// The order of this key, list or column is lost.
     LostOrder(String),
+    /// The events up to this `seq` have lost against one with another offset.
+    ShiftedUpTo(i64),
     /// Its events do nothing, for this cause.
     #[serde(untagged)]
     Idle(IdleCause),

@@ -15,6 +15,7 @@ use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_engine::store::{PausedDestinations, PausedRow, ReadRefusedSources, Stall, read_stalls};
 use tokio::sync::watch;
 
+use crate::event_types::Dismissed;
 use crate::fields::ReadFieldProblems;
 use crate::handlers::{Application, HandlerOverview, ReadMemories};
 use crate::nodes::{NodeReport, Nodes, ReadNodes};
@@ -34,6 +35,7 @@ mod problem;
 mod queues;
 mod receiver;
 mod rules;
+mod single_events;
 mod sources;
 
 pub use cause::Cause;
@@ -140,6 +142,8 @@ pub struct Health {
     pub ignored: BTreeMap<String, IgnoredEvents>,
     /// The tables that have lost their order, sorted by source.
     lost_order: Vec<LostOrder>,
+    /// What a dismissal accepts of each problem of single events, by its kind and source.
+    pub(crate) dismissals: BTreeMap<(ProblemKind, String), Dismissed>,
 }
 
 impl Health {
@@ -175,6 +179,7 @@ impl Health {
             partial_outages: BTreeSet::new(),
             ignored: BTreeMap::new(),
             lost_order: Vec::new(),
+            dismissals: BTreeMap::new(),
             // Roles from an earlier release lack the newer tables, and must still get the other problems.
             outages: if_granted(store.read(ReadOutages).await)?.unwrap_or_default(),
         };

@@ -41,7 +41,7 @@ pub struct Map {
     pub version_is: Option<VersionIs>,
     /// The unit of numeric times.
     pub time_unit: Option<NumberUnit>,
-    /// The offset of times that are written without one: `Z`, `+07:00`.
+    /// The offset of times that are written without one: `Z`, `+07:00`, `Africa/Cairo`.
     pub time_offset: Option<TimeOffset>,
     /// The form field that holds the document.
     pub document: Option<DocumentField>,
@@ -158,7 +158,7 @@ pub enum VersionIs {
     Time,
 }
 
-/// The offset of times that are written without one.
+/// The offset of times that are written without one, or the name of their time zone.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(try_from = "String")]
 pub struct TimeOffset(String);
@@ -178,12 +178,14 @@ impl TryFrom<String> for TimeOffset {
         let is_valid = match text.as_bytes() {
             [b'Z'] => true,
             [b'+' | b'-', a, b, b':', c, d] => [a, b, c, d].into_iter().all(is_digit),
-            _ => false,
+            _ => crate::times::find_zone(&text).is_some(),
         };
         if is_valid {
             Ok(Self(text))
         } else {
-            Err(format!("`{text}` is not a UTC offset; write Z or +07:00"))
+            Err(format!(
+                "`{text}` is not a UTC offset or a known time zone; write Z, +07:00 or a name such as Africa/Cairo"
+            ))
         }
     }
 }

@@ -8,6 +8,7 @@ use serde::Deserialize;
 mod written;
 
 pub use written::WrittenTime;
+pub(crate) use written::find_zone;
 
 /// The unit of a numeric time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]

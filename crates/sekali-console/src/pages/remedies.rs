@@ -35,9 +35,11 @@ impl Remedy {
             Kind::NoServer | Kind::StoreUnavailable | Kind::ConfigNotLoaded => {
                 ("/#nodes".to_owned(), None)
             }
-            Kind::EventsIgnored | Kind::FieldMissing | Kind::FieldChanged | Kind::OrderLost => {
-                (source_section(&problem.subject), Some("Dismiss"))
-            }
+            Kind::EventsIgnored
+            | Kind::FieldMissing
+            | Kind::FieldChanged
+            | Kind::OrderLost
+            | Kind::TimesShifted => (source_section(&problem.subject), Some("Dismiss")),
             Kind::EventBacklog | Kind::WrongEnvironment => (of_source("/events", ""), None),
             Kind::HandlerMissing | Kind::HandlerSourceUnknown | Kind::HandlerWritesBeside => {
                 ("/destinations#handlers".to_owned(), None)

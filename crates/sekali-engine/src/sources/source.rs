@@ -668,7 +668,7 @@ impl Source {
         write.convert(conn, cells, self.time_offset()).await
     }
 
-    /// Returns the UTC offset to assume for times that have none.
+    /// Returns the UTC offset or the time zone to assume for times that have none.
     #[doc(hidden)]
     pub fn time_offset(&self) -> Option<&str> {
         self.mapping.times.offset.as_deref()

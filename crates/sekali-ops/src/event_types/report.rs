@@ -1,7 +1,7 @@
 //! The accounts as the console, the API and the command show them.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
@@ -107,10 +107,7 @@ impl EventTypeRow {
 
 /// Reads the accounts of these sources, in their order.
 pub async fn read_event_types(store: &Store, sources: &[String]) -> Result<Vec<SourceTypes>> {
-    let (accounts, empty) = (
-        Accounts::read(store, BTreeSet::new()).await?,
-        Account::default(),
-    );
+    let (accounts, empty) = (Accounts::read(store, Vec::new()).await?, Account::default());
     let account = |source: &String| accounts.by_source.get(source).unwrap_or(&empty);
     let counts: Vec<_> = sources
         .iter()

@@ -3,15 +3,18 @@
 //! Any number of nodes may count: the cursor moves in the transaction that stores the accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::millis;
 use sekali_model::reason::Status;
 use serde::de::DeserializeOwned;
 
+use super::shifted::{MAX_SHIFTED, find_shifted};
 use super::{Account, Dismissed};
 use crate::reports::results::RESULTS_LEN;
 use crate::reports::{ResultKind, events_by_seq};
@@ -61,7 +64,7 @@ impl Accounts {
     /// Reads the accounts. If the database role may not read the stored ones, they have only the newest events.
     ///
     /// Only the sources in `judged` are asked whether their newest events have done something.
-    pub(crate) async fn read(store: &Store, judged: BTreeSet<String>) -> Result<Self> {
+    pub(crate) async fn read(store: &Store, judged: Vec<Arc<Source>>) -> Result<Self> {
         let read = |with_stored| {
             store.read(ReadAccounts {
                 with_stored,
@@ -102,7 +105,7 @@ impl Accounts {
         &mut self,
         conn: &mut Conn<'_>,
         events: &[NewEvent],
-        judged: &BTreeSet<String>,
+        judged: &[Arc<Source>],
     ) -> Result<()> {
         for event in events.iter().filter(|event| !event.is_imported) {
             let account = self.by_source.entry(event.source.clone()).or_default();
@@ -117,7 +120,21 @@ impl Accounts {
             .is_some_and(|first| first.seq > self.cursor + 1);
         for (source, account) in &mut self.by_source {
             account.trim();
-            if !account.has_acted && judged.contains(source) {
+            let Some(built) = judged.iter().find(|built| *built.id == **source) else {
+                // Nothing judges the events of a source that is no longer configured.
+                account.unfinished.truncate(MAX_UNFINISHED + 1);
+                continue;
+            };
+            let own: Vec<_> = events
+                .iter()
+                .filter(|event| event.source == *source)
+                .collect();
+            if let Some((first, last)) = own.first().zip(own.last()) {
+                let shifted = &mut account.shifted;
+                shifted.extend(find_shifted(conn, built, first.seq..=last.seq).await?);
+                shifted.drain(..shifted.len().saturating_sub(MAX_SHIFTED));
+            }
+            if !account.has_acted {
                 account.has_acted = (follows_gap
                     && acted_before_pruning(conn, source, self.cursor).await?)
                     || judge_unfinished(conn, account).await?;
@@ -182,7 +199,7 @@ async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> 
 
 struct ReadAccounts {
     with_stored: bool,
-    judged: BTreeSet<String>,
+    judged: Vec<Arc<Source>>,
 }
 
 impl Transaction for ReadAccounts {
@@ -216,8 +233,8 @@ impl Transaction for ReadAccounts {
 }
 
 /// Counts the events since the last call, except those of the last few seconds.
-pub async fn count_event_types(store: &Store) -> Result<()> {
-    while let Some(batch) = store.read(ReadBatch).await? {
+pub async fn count_event_types(store: &Store, sources: &Sources) -> Result<()> {
+    while let Some(batch) = store.read(ReadBatch(sources.clone())).await? {
         let is_full = batch.is_full;
         if !store.write(batch).await? || !is_full {
             break;
@@ -227,7 +244,7 @@ pub async fn count_event_types(store: &Store) -> Result<()> {
 }
 
 /// Counts in a read, so that SQLite's writer stays free for deliveries.
-struct ReadBatch;
+struct ReadBatch(Sources);
 
 impl Transaction for ReadBatch {
     type Output = Option<SaveBatch>;
@@ -249,7 +266,11 @@ impl Transaction for ReadBatch {
             return Ok(None);
         };
         let before = accounts.by_source.clone();
-        let sources = settled.iter().map(|event| event.source.clone()).collect();
+        let ids: BTreeSet<_> = settled.iter().map(|event| &event.source).collect();
+        let sources: Vec<_> = ids
+            .into_iter()
+            .filter_map(|id| self.0.get(id).cloned())
+            .collect();
         accounts.count(conn, settled, &sources).await?;
         let changed = accounts
             .by_source

@@ -52,7 +52,7 @@ impl Health {
         let sources = settings
             .sources
             .iter()
-            .filter_map(|source| source.built.as_deref());
+            .filter_map(|source| source.built.clone());
         let acting: Vec<_> = sources
             .filter(|source| !source.effects.is_empty() || source.forward.is_some())
             .filter(|source| !self.has(ProblemKind::WrongEnvironment, &source.id))
@@ -60,9 +60,8 @@ impl Health {
         if acting.is_empty() {
             return Ok(());
         }
-        let ids = acting.iter().map(|source| source.id.to_string()).collect();
-        let accounts = Accounts::read(store, ids).await?;
-        for source in acting {
+        let accounts = Accounts::read(store, acting.clone()).await?;
+        for source in &acting {
             let id = &*source.id;
             let Some(account) = accounts.by_source.get(id) else {
                 continue;
@@ -114,6 +113,10 @@ impl Health {
                 .collect();
             self.ignored
                 .insert(id.to_owned(), IgnoredEvents { note, causes });
+        }
+        for source in &acting {
+            self.judge_single_events(store, &source.id, &accounts)
+                .await?;
         }
         Ok(())
     }

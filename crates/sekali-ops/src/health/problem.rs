@@ -32,6 +32,7 @@ pub enum ProblemKind {
     HandlerWritesBeside,
     ConfigNotLoaded,
     OrderLost,
+    TimesShifted,
     SourceSilent,
     EventsMissing,
     FieldMissing,

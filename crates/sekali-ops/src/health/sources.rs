@@ -27,15 +27,18 @@ pub enum SourceProblem {
     FieldChanged,
     /// A table that it writes has lost its stored order.
     OrderLost,
+    /// An event has lost against an older one that was stored with another offset.
+    TimesShifted,
 }
 
 impl SourceProblem {
     /// All of them.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::EventsIgnored,
         Self::FieldMissing,
         Self::FieldChanged,
         Self::OrderLost,
+        Self::TimesShifted,
     ];
 
     /// Returns its kind in the verdict.
@@ -45,6 +48,7 @@ impl SourceProblem {
             Self::FieldMissing => ProblemKind::FieldMissing,
             Self::FieldChanged => ProblemKind::FieldChanged,
             Self::OrderLost => ProblemKind::OrderLost,
+            Self::TimesShifted => ProblemKind::TimesShifted,
         }
     }
 

@@ -34,7 +34,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
                 0
             };
             watch_fields(&store, &sources).await?;
-            count_event_types(&store).await.map(|()| left)
+            count_event_types(&store, &sources).await.map(|()| left)
         };
         let pause = match round.await {
             Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),

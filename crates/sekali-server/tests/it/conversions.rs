@@ -3,6 +3,7 @@
 use crate::support::{Kind, Server, Start, TestStore, assert_has, hook, on_each_store};
 
 mod matrix;
+mod zones;
 
 on_each_store! {
     times_are_written_in_utc;

@@ -2,6 +2,7 @@
 
 use jiff::SignedDuration;
 use jiff::civil::DateTime;
+use jiff::tz::{AmbiguousOffset, TimeZone, TimeZoneDatabase};
 
 const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
@@ -97,7 +98,7 @@ impl WrittenTime {
     }
 
     /// Formats the time in UTC for SQL, like `2026-01-02 03:04:05.5`. A time without an offset uses `default_offset`,
-    /// such as `+07:00`. Returns `None` if both are missing, or if the time is after the year 9999.
+    /// such as `+07:00` or `Africa/Cairo`. Returns `None` if both are missing, or if the time is after the year 9999.
     pub fn to_utc(&self, default_offset: Option<&str>) -> Option<String> {
         let utc = self.utc(default_offset)?;
         Some(format!("{} {}", utc.date(), utc.time()))
@@ -110,11 +111,29 @@ impl WrittenTime {
     fn utc(&self, default_offset: Option<&str>) -> Option<DateTime> {
         let seconds = self
             .offset_seconds
-            .or_else(|| parse_offset(default_offset?))?;
+            .or_else(|| parse_offset(default_offset?))
+            .or_else(|| offset_in(default_offset?, self.local))?;
         self.local
             .checked_sub(SignedDuration::from_secs(seconds.into()))
             .ok()
     }
+}
+
+/// Finds a time zone by its name. Only the built-in rules count, so that nodes agree whatever files their systems have.
+pub(crate) fn find_zone(name: &str) -> Option<TimeZone> {
+    let zone = TimeZoneDatabase::bundled().get(name).ok()?;
+    (!zone.is_unknown()).then_some(zone)
+}
+
+/// Returns a zone's offset at a local time, in seconds.
+///
+/// A skipped or repeated hour has the offset from before the change, as in RFC 5545. So a repeated hour never lies in the future.
+fn offset_in(zone: &str, local: DateTime) -> Option<i32> {
+    let offset = match find_zone(zone)?.to_ambiguous_timestamp(local).offset() {
+        AmbiguousOffset::Unambiguous { offset } => offset,
+        AmbiguousOffset::Gap { before, .. } | AmbiguousOffset::Fold { before, .. } => before,
+    };
+    Some(offset.seconds())
 }
 
 /// Reads an offset, in seconds.

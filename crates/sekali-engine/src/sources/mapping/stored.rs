@@ -128,6 +128,19 @@ impl Mapping {
         self.id_places().iter().any(is_lost)
     }
 
+    /// Returns the time that the event would get today, if its body is still stored.
+    #[doc(hidden)]
+    pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {
+        self.look(
+            &headers::read(&event.headers),
+            &event.body?.into(),
+            |lookup| {
+                let rules = self.rules.matched(&lookup, self.rules.revision);
+                self.find(lookup, &rules).occurred_at
+            },
+        )
+    }
+
     /// Returns the type that the event would get today.
     pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> String {
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
