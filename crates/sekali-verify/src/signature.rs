@@ -58,13 +58,13 @@ fn names_another_key(label: &str, entry: &[u8]) -> bool {
     !end.is_empty() && entry.windows(end.len()).any(|part| part == end.as_bytes())
 }
 
-/// Returns the value of the only entry with the label, such as the `1` in `t=1,v1=…`. If the label is empty, returns
-/// the first entry.
+/// Returns the value of the entries with the label, such as the `1` in `t=1,v1=…`, if they all agree. Persona repeats
+/// the time for each secret. If the label is empty, returns the first entry.
 pub(crate) fn labelled<'v>(format: &Entries, value: &'v [u8]) -> Option<&'v [u8]> {
     let mut texts =
         entries(format, value).filter_map(|entry| strip_label(entry, &format.label, false));
     let first = texts.next()?;
-    let is_one = format.label.is_empty() || texts.next().is_none();
+    let is_one = format.label.is_empty() || texts.all(|text| text == first);
     is_one.then_some(first)
 }
 

@@ -10,6 +10,7 @@ mod ranks;
 mod reference;
 mod sdks;
 mod signatures;
+mod spellings;
 mod timestamps;
 mod vectors;
 
