@@ -69,6 +69,8 @@ pub use handshake::{Handshake, Reply, all_hold};
 pub use json::{Ambiguous, Json, JsonError, Pointer, PointerError, Text};
 pub use map::{Change, EventIds, Map, Sequence, TimeOffset, VersionIs};
 pub use place::{OneOrMany, Path, PathStep, Piece, ValueSource, ValueSources};
+#[doc(hidden)]
+pub use preset::AnswerForm;
 pub use preset::{
     AnswerRules, Claim, Customers, EntityNaming, Environment, EnvironmentMark, FieldKind,
     FieldValues, MapRule, Missing, PayloadForm, PayloadObject, PayloadStates, Payloads, Preset,

@@ -20,6 +20,7 @@ use crate::sign::can_sign;
 use crate::span::Span;
 use crate::timestamp::Window;
 
+mod answers;
 mod entities;
 mod environment;
 mod files;
@@ -27,6 +28,7 @@ mod generic;
 mod payloads;
 mod rules;
 
+pub use answers::AnswerForm;
 pub use entities::{EntityNaming, singular};
 pub use environment::{Environment, EnvironmentMark};
 use files::FILES;

@@ -4,6 +4,7 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use sekali_model::event::{AnswerText, StoredAnswer};
 use sekali_model::reason::{Outcome, Reason};
+use sekali_verify::AnswerForm;
 
 use crate::sources::source::Answers;
 
@@ -44,6 +45,20 @@ impl CustomBody {
     /// Returns the source's body for a wrong signature, if it has one.
     pub(crate) fn for_refusal(answers: &Answers) -> Option<Self> {
         Some(Self::new(answers.refused_body.as_deref()?, "text/plain"))
+    }
+
+    /// Returns the body and headers that a preset describes for a request.
+    pub(crate) fn of_form(
+        form: &AnswerForm,
+        status: u16,
+        request: &[u8],
+        now_ms: i64,
+    ) -> Option<Self> {
+        let text = form.body(StatusCode::from_u16(status).ok()?, request);
+        let (name, time) = form.time_header(now_ms)?;
+        let mut body = Self::new(&text, "application/json");
+        body.headers.push((name.parse().ok()?, time.parse().ok()?));
+        Some(body)
     }
 
     /// Returns the body and headers of a stored answer.

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
 use sekali_model::reason::{Outcome, Reason};
-use sekali_verify::{Rejection, Verified, payload};
+use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 
 use super::ReceiverState;
-use super::answer::{HttpAnswer, plain, request_id};
+use super::answer::{CustomBody, HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
 use super::proxies::{client_address, public_url};
 use crate::admit::identify::{Arrival, identify};
@@ -113,7 +113,7 @@ fn wrong_method(state: &ReceiverState, source: &Source) -> Response {
 impl HookRequest<'_> {
     async fn answer(&self, parts: &Parts, body: Body) -> Response {
         if let Err(refused) = self.check_head(parts) {
-            return refused.into_response();
+            return self.respond(*refused, parts, &Bytes::new());
         }
         let config = &self.state.config;
         let limits = BodyLimits {
@@ -128,7 +128,7 @@ impl HookRequest<'_> {
                     closes_connection: true,
                     ..RefusedDelivery::default()
                 };
-                self.refuse(outcome, reason, details).into_response()
+                self.respond(self.refuse(outcome, reason, details), parts, &Bytes::new())
             }
         }
     }
@@ -185,6 +185,20 @@ impl HookRequest<'_> {
             }
             None => self.verify_and_admit(&request).await,
         };
+        self.respond(answer, parts, &body)
+    }
+
+    /// Gives an answer the form that the preset describes for its request, if any.
+    fn respond(&self, mut answer: HttpAnswer, parts: &Parts, body: &Bytes) -> Response {
+        let request = sekali_verify::Request {
+            url: parts.uri.path(),
+            ..sekali_verify::Request::post(&parts.headers, body)
+        };
+        if let Some(form) = AnswerForm::find(self.source.answer_forms, &request)
+            && !(answer.body.is_some() && self.source.is_answered_by_user())
+        {
+            answer.body = CustomBody::of_form(form, answer.status, body, self.state.clock.now_ms());
+        }
         answer.into_response()
     }
 

@@ -22,8 +22,8 @@ use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::{Gaps, OwnOrder, RULES, Rule, SourceRules};
 use sekali_verify::{
-    Handshake, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection, Request, Revision,
-    Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
+    AnswerForm, Handshake, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection, Request,
+    Revision, Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
 };
 
 use crate::sources::effect::{
@@ -150,6 +150,8 @@ pub struct Source {
     pub(crate) wait_for_row: Duration,
     /// The values that its effects read from parts of the request that are not stored.
     pub(crate) context: ContextPaths,
+    /// The answers that its preset gives to some requests.
+    pub(crate) answer_forms: &'static [AnswerForm],
     ordered_tables: OnceLock<Vec<OrderedTable>>,
     null_words: &'static [String],
     max_body: Option<usize>,
@@ -264,6 +266,7 @@ impl Source {
             entrance: Entrance::Hook,
             sync_lease,
             wait_for_row: config.wait_for_row.map_or(WAIT_FOR_ROW, Into::into),
+            answer_forms: config.answer_forms(preset),
             ordered_tables: OnceLock::new(),
             null_words: preset.map_or(&[], |preset| &preset.rules().null_words),
             max_body: None,
@@ -411,6 +414,12 @@ impl Source {
     /// Returns whether a forward or a handler needs the raw payload.
     pub(crate) fn needs_raw_payload(&self) -> bool {
         self.forward.is_some() || self.effects.iter().any(Effect::is_handler)
+    }
+
+    /// Returns whether the user's code writes the answers to its events.
+    pub(crate) fn is_answered_by_user(&self) -> bool {
+        self.forward.iter().any(|forward| forward.app().is_none())
+            || self.effects.iter().any(Effect::is_handler)
     }
 
     /// Verifies a delivery. An unsigned source accepts every delivery and marks it as unsigned.

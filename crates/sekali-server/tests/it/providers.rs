@@ -22,6 +22,7 @@ mod pairs;
 mod repeats;
 mod revisions;
 mod round_trip;
+mod snap;
 mod startup;
 mod tables;
 mod unusual;

@@ -43,6 +43,10 @@ impl PresetFile {
         if let Some(places) = map.and_then(|map| map.remove("customer_id")) {
             rules.customers.id = places.try_into()?;
         }
+        let answer = preset.get_mut("answer").and_then(toml::Value::as_table_mut);
+        if let Some(forms) = answer.and_then(|answer| answer.remove("form")) {
+            rules.answer_forms = forms.try_into()?;
+        }
         Ok((
             Preset {
                 name: self.name,

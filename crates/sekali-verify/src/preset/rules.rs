@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use super::EnvironmentMark;
+use super::{AnswerForm, EnvironmentMark};
 use crate::api::Api;
 use crate::json::{Json, Pointer};
 use crate::place::ValueSources;
@@ -45,6 +45,9 @@ pub struct PresetRules {
     pub api: Option<Api>,
     /// Which customer an event concerns.
     pub customers: Customers,
+    /// The answers that some requests get in place of the usual one.
+    #[doc(hidden)]
+    pub answer_forms: Vec<AnswerForm>,
 }
 
 impl PresetRules {

@@ -15,8 +15,8 @@ use sekali_model::order::{EqualVersion, Tie};
 use sekali_model::retry::Retry;
 use sekali_order::OwnOrder;
 use sekali_verify::{
-    AnswerRules, Condition, EnvironmentMark, Handshake, Map, Pattern, Pointer, Preset, Revision,
-    Span, Unusable, ValueSources, Verb, VersionIs,
+    AnswerForm, AnswerRules, Condition, EnvironmentMark, Handshake, Map, Pattern, Pointer, Preset,
+    Revision, Span, Unusable, ValueSources, Verb, VersionIs,
 };
 use serde::Deserialize;
 
@@ -330,6 +330,18 @@ impl<E> SourceDefinition<E> {
                  410; malformed: 400, 403, 406, 410 or 422",
             ))
         }
+    }
+
+    /// Returns the preset's answers to special requests, unless the source describes an answer of its own.
+    pub(super) fn answer_forms(&self, preset: Option<&Preset>) -> &'static [AnswerForm] {
+        let own = &self.answer;
+        let has_own = own.status.is_some()
+            || own.body.is_some()
+            || own.content_type.is_some()
+            || own.refused_body.is_some();
+        preset
+            .filter(|_| !has_own)
+            .map_or(&[], |preset| &preset.rules().answer_forms)
     }
 
     /// Validates each effect with `build`, and adds its path to an error.
