@@ -260,6 +260,10 @@ codes! {
         SignatureContradicted = "signature_contradicted", "An unsigned field contradicts a signed one, so the event may be forged and runs nothing.";
         Forwarded = "forwarded", "The application of the source's forward has accepted the event, whatever the handlers of its messages do.";
         OrderUndecodable = "order_undecodable", "The stored order of a row or an entity is damaged, or a later version wrote it.";
+        NoColumns = "no_columns", "The event does not match its effect: it has none of the mapped fields.";
+        NoState = "no_state", "The event does not match its effect: it lacks the state of its payment.";
+        NoTime = "no_time", "The event does not match its effect: it has no time for a column that needs one.";
+        UnknownForm = "unknown_form", "The event does not match any effect: it has no type, or has it in an unusual place.";
     }
 }
 

@@ -1,6 +1,6 @@
 //! Each source's account of its event types: how many came, and whether any event has ever done something.
 //!
-//! Admission and workers do nothing for it. A background task counts the inbox ([`count_event_types`]), and a reader adds the
+//! Workers only mark an event that does not match its effects. A background task counts the inbox ([`count_event_types`]), and a reader adds the
 //! newest events itself. An event's result changes with a retry or a replay, so results are not summed up. The account has
 //! the numbers of each type's newest events instead, and a reader asks for their results.
 
@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+mod mismatches;
 mod report;
 mod shifted;
 mod store;
 
+pub(crate) use mismatches::Mismatch;
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
 pub use store::count_event_types;
 pub(crate) use store::{Accounts, DismissCauses, ReadDismissed};
@@ -36,6 +38,11 @@ pub(crate) struct Account {
     unfinished: Vec<i64>,
     /// The events that lose against an older one, which was stored with another offset. Oldest first.
     pub(crate) shifted: Vec<i64>,
+    /// The events that do not match their effects, or that no worker has judged yet.
+    suspects: Vec<i64>,
+    /// The former, by `seq`, once the suspects are judged.
+    #[serde(skip)]
+    pub(crate) mismatches: BTreeMap<i64, Mismatch>,
 }
 
 /// The events of one type.
@@ -77,6 +84,8 @@ pub(crate) enum Dismissal {
     LostOrder(String),
     /// The events up to this `seq` have lost against one with another offset.
     ShiftedUpTo(i64),
+    /// Events of this type get this detail code, because they do not match their effects.
+    Mismatch { event_type: String, detail: String },
     /// Its events do nothing, for this cause.
     #[serde(untagged)]
     Idle(IdleCause),

@@ -39,6 +39,7 @@ impl Remedy {
             | Kind::FieldMissing
             | Kind::FieldChanged
             | Kind::OrderLost
+            | Kind::EventsMismatched
             | Kind::TimesShifted => (source_section(&problem.subject), Some("Dismiss")),
             Kind::EventBacklog | Kind::WrongEnvironment => (of_source("/events", ""), None),
             Kind::HandlerMissing | Kind::HandlerSourceUnknown | Kind::HandlerWritesBeside => {

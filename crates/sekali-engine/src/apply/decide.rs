@@ -12,6 +12,7 @@ use super::load::{Loader, Planned};
 use super::prepare::Prepared;
 use super::write::{EventEffect, Writes, blame_query};
 
+mod mismatch;
 pub(crate) mod settlement;
 
 /// Decides an event that is applied. `index` is its place in the batch, whose buffer is `writes`.

@@ -11,9 +11,10 @@ use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::millis;
-use sekali_model::reason::Status;
+use sekali_model::reason::{Detail, Status};
 use serde::de::DeserializeOwned;
 
+use super::mismatches::may_run;
 use super::shifted::{MAX_SHIFTED, find_shifted};
 use super::{Account, Dismissed};
 use crate::reports::results::RESULTS_LEN;
@@ -50,6 +51,7 @@ struct NewEvent {
     event_type: String,
     received_at: i64,
     status: Option<Status>,
+    has_detail: bool,
     /// An imported key never came here.
     is_imported: bool,
 }
@@ -134,6 +136,13 @@ impl Accounts {
                 shifted.extend(find_shifted(conn, built, first.seq..=last.seq).await?);
                 shifted.drain(..shifted.len().saturating_sub(MAX_SHIFTED));
             }
+            let suspects = own
+                .iter()
+                .filter(|event| event.has_detail || may_run(event.status));
+            account.suspects.extend(suspects.map(|event| event.seq));
+            account
+                .judge_suspects(conn, self.dismissed.get(source))
+                .await?;
             if !account.has_acted {
                 account.has_acted = (follows_gap
                     && acted_before_pruning(conn, source, self.cursor).await?)
@@ -180,7 +189,7 @@ async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut Account) -> Result<
 }
 
 async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> {
-    const AFTER: &str = "select seq, source, event_type, received_at, processing_status, \
+    const AFTER: &str = "select seq, source, event_type, received_at, processing_status, status_detail, \
         case when length(payload_hash) > 0 then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
     conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
@@ -190,6 +199,7 @@ async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> 
             event_type: row.get("event_type")?,
             received_at: row.get("received_at")?,
             status: row.get("processing_status")?,
+            has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
             is_imported: row.get("is_imported")?,
         })
     })

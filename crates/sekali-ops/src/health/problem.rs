@@ -32,6 +32,7 @@ pub enum ProblemKind {
     HandlerWritesBeside,
     ConfigNotLoaded,
     OrderLost,
+    EventsMismatched,
     TimesShifted,
     SourceSilent,
     EventsMissing,

@@ -1,11 +1,13 @@
 //! Reports single events that ended without an error, and have probably left a wrong row. A source's account lists them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use sekali_db::Store;
 use sekali_db::error::Result;
 
 use super::{Health, HealthProblem, SourceProblem};
 use crate::display::format::counted;
-use crate::event_types::{Accounts, Dismissal, Dismissed};
+use crate::event_types::{Accounts, Dismissal, Dismissed, IdleCause, Mismatch};
 use crate::reports::results::ReadResults;
 
 /// The most events that a problem names.
@@ -32,6 +34,20 @@ impl Health {
             return Ok(());
         };
         let dismissed = accounts.dismissed.get(id).cloned().unwrap_or_default();
+        // If most events have no type, `events_ignored` says so.
+        let untyped = Dismissal::Idle(IdleCause::Untyped);
+        let mut mismatches = account.mismatches.clone();
+        if dismissed.contains(&untyped)
+            || self
+                .ignored
+                .get(id)
+                .is_some_and(|ignored| ignored.causes.contains(&untyped))
+        {
+            mismatches.retain(|_, one| !matches!(&one.dismissal, Dismissal::Mismatch { event_type, .. } if event_type == "unknown"));
+        }
+        if !mismatches.is_empty() {
+            self.report(store, id, mismatched(id, mismatches)).await?;
+        }
         if let Some(finding) = shifted(id, &account.shifted, &dismissed) {
             self.report(store, id, finding).await?;
         }
@@ -75,4 +91,20 @@ fn shifted(id: &str, seqs: &[i64], dismissed: &Dismissed) -> Option<Finding> {
         advice: "reset each entity, replay its newest event and dismiss this problem, as docs/reference/columns.md#time-zones shows",
         seqs,
     })
+}
+
+fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> Finding {
+    let lacks: BTreeSet<_> = events.values().map(|one| one.lack).collect();
+    Finding {
+        problem: SourceProblem::EventsMismatched,
+        text: format!(
+            "events of source {id} do not match its effects: {} had {}",
+            counted(events.len(), "event"),
+            Vec::from_iter(lacks).join(", or ")
+        ),
+        advice: "the sender may use another form of payload, so rows may be out of date; look at one with `sekali events show`, \
+            correct the effect or add one for that form, and replay the events as docs/run/repair.md shows",
+        seqs: events.keys().copied().collect(),
+        dismissals: events.into_values().map(|one| one.dismissal).collect(),
+    }
 }

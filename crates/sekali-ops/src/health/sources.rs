@@ -27,17 +27,20 @@ pub enum SourceProblem {
     FieldChanged,
     /// A table that it writes has lost its stored order.
     OrderLost,
+    /// Some of its events do not match its effects.
+    EventsMismatched,
     /// An event has lost against an older one that was stored with another offset.
     TimesShifted,
 }
 
 impl SourceProblem {
     /// All of them.
-    pub const ALL: [Self; 5] = [
+    pub const ALL: [Self; 6] = [
         Self::EventsIgnored,
         Self::FieldMissing,
         Self::FieldChanged,
         Self::OrderLost,
+        Self::EventsMismatched,
         Self::TimesShifted,
     ];
 
@@ -48,6 +51,7 @@ impl SourceProblem {
             Self::FieldMissing => ProblemKind::FieldMissing,
             Self::FieldChanged => ProblemKind::FieldChanged,
             Self::OrderLost => ProblemKind::OrderLost,
+            Self::EventsMismatched => ProblemKind::EventsMismatched,
             Self::TimesShifted => ProblemKind::TimesShifted,
         }
     }

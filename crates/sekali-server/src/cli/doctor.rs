@@ -353,8 +353,14 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
         let problem = tests.update(problem);
         let text = match (problem.error, problem.kind) {
             (None, _) => problem.text,
-            // These keep a sender's types there.
-            (Some(types), ProblemKind::HandlerMissing | ProblemKind::EventsIgnored) => {
+            // These keep a sender's types or ids there.
+            (
+                Some(types),
+                ProblemKind::HandlerMissing
+                | ProblemKind::EventsIgnored
+                | ProblemKind::EventsMismatched
+                | ProblemKind::TimesShifted,
+            ) => {
                 format!("{}; {types}", problem.text)
             }
             (Some(error), _) => format!("{}; the last error is: {error}", problem.text),

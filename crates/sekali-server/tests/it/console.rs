@@ -20,6 +20,7 @@ mod fields;
 mod handlers;
 mod health;
 mod ignored;
+mod mismatches;
 mod redaction;
 mod repeats;
 mod results;

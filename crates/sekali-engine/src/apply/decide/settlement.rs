@@ -7,6 +7,7 @@ use sekali_model::event::StoredAnswer;
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sekali_order::{self as order, Comparison, EffectDecision};
 
+use super::mismatch::mismatch;
 use crate::apply::prepare::{Exclusion, Prepared};
 use crate::sources::source::Source;
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, Settlement};
@@ -18,7 +19,7 @@ pub(crate) fn settlement(
     comparison: &Comparison,
 ) -> Settlement {
     let mut settlement = Settlement {
-        detail: forward_detail(prepared),
+        detail: forward_detail(prepared).or_else(|| mismatch(prepared)),
         ..processed(prepared)
     };
     if let Some(code) = refusal(prepared) {

@@ -56,7 +56,7 @@ fn send(store: &TestStore, server: &Server, event_type: &str, numbers: Range<u32
     store.wait_applied();
 }
 
-fn status(server: &Server) -> String {
+pub(super) fn status(server: &Server) -> String {
     String::from_utf8(server.run(&["status"]).stdout).unwrap()
 }
 
@@ -86,7 +86,7 @@ fn account(server: &Server) -> Vec<String> {
 }
 
 /// Makes all events old enough to be counted, and restarts, since a node begins with a round.
-fn count(store: &TestStore, server: &mut Server) {
+pub(super) fn count(store: &TestStore, server: &mut Server) {
     server.terminate();
     server.wait_ended();
     store.run("update webhook_inbox set received_at = received_at - 60000");

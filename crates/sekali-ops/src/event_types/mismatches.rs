@@ -1,0 +1,89 @@
+//! Keeps track of the events that a worker has marked as not matching their effects. No index has those marks.
+
+use std::collections::BTreeMap;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Rows, Select};
+use sekali_db::{Conn, Kind};
+use sekali_engine::store::details;
+use sekali_model::reason::{Detail, Status};
+
+use super::{Account, Dismissal, Dismissed};
+
+/// The most marked events that an account keeps.
+const MAX_MARKED: usize = 1_000;
+/// The most unfinished events that it keeps, to look at them again.
+const MAX_UNJUDGED: usize = 5_000;
+
+/// How one event fails to match.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Mismatch {
+    /// It continues "they have".
+    pub(crate) lack: &'static str,
+    /// What accepts all such events of its type.
+    pub(crate) dismissal: Dismissal,
+}
+
+fn mismatch(detail: Detail, event_type: String) -> Option<Mismatch> {
+    let lack = match detail {
+        Detail::NoColumns => "none of the mapped fields",
+        Detail::NoState => "no state",
+        Detail::NoTime => "no time",
+        Detail::UnknownForm => "no type in the usual place",
+        _ => return None,
+    };
+    let dismissal = Dismissal::Mismatch {
+        event_type,
+        detail: detail.code().to_owned(),
+    };
+    Some(Mismatch { lack, dismissal })
+}
+
+static STATES: Select = Select::new(
+    "seq, event_type, processing_status, status_reason, processed_at, next_attempt_at, status_detail, status_detail_at",
+    "webhook_inbox",
+    "seq = {0}",
+    &[Kind::Int],
+);
+
+impl Account {
+    /// Reads its suspects again, since a worker or a replay may have run them. Keeps those that are marked or unfinished.
+    pub(super) async fn judge_suspects(
+        &mut self,
+        conn: &mut Conn<'_>,
+        dismissed: Option<&Dismissed>,
+    ) -> Result<()> {
+        if self.suspects.is_empty() {
+            return Ok(());
+        }
+        let mut rows = Rows::with_capacity(1, self.suspects.len());
+        for seq in &self.suspects {
+            rows.push([(*seq).into()]);
+        }
+        let found = conn.select_all(&STATES, &rows, |_, row| {
+            let (seq, event_type): (i64, String) = (row.get("seq")?, row.get("event_type")?);
+            let is_open = may_run(row.get("processing_status")?);
+            let mismatch = details::of_event(row)?.and_then(|detail| mismatch(detail, event_type));
+            Ok((seq, (is_open, mismatch)))
+        });
+        let found = BTreeMap::from_iter(found.await.step("read which events match their effects")?);
+        self.suspects.clear();
+        for (seq, (is_open, mismatch)) in found.into_iter().rev() {
+            if is_open && self.suspects.len() < MAX_UNJUDGED {
+                self.suspects.push(seq);
+            } else if let Some(mismatch) = mismatch
+                && self.mismatches.len() < MAX_MARKED
+                && dismissed.is_none_or(|all| !all.contains(&mismatch.dismissal))
+            {
+                self.mismatches.insert(seq, mismatch);
+            }
+        }
+        self.suspects.extend(self.mismatches.keys());
+        Ok(())
+    }
+}
+
+/// Returns whether a worker may still mark an event.
+pub(super) fn may_run(status: Option<Status>) -> bool {
+    status.is_some_and(|status| status.is_pending() || status == Status::DeadLetter)
+}
