@@ -53,6 +53,7 @@ mod retention;
 mod retries;
 mod roles;
 mod secrets;
+mod setups;
 mod shutdown;
 mod signatures;
 mod storm;

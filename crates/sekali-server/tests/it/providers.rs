@@ -36,7 +36,7 @@ static VECTORS: LazyLock<Vec<Value>> = LazyLock::new(|| {
 });
 
 /// The secret of a preset, in the form that it needs.
-fn secret(preset: &Preset) -> String {
+pub(crate) fn secret(preset: &Preset) -> String {
     match preset.name {
         "standard-webhooks" | "svix" | "clerk" | "resend" | "openai" | "gitlab" | "render" => {
             "whsec_ZmFrZS1zZWNyZXQtZm9yLXRlc3RzLW9ubHktMDAwMDE=".to_owned()

@@ -174,7 +174,7 @@ fn init_knows_the_columns_of_a_table() {
     let written = start.read("github.toml");
     for line in [
         "when = [\"issues.opened\", ",
-        "when = [\"issues.deleted\"]",
+        "when = [\"issues.deleted\", \"issues.transferred\"]",
         "key = { number = \"/issue/number\" }",
         "title = { from = \"/issue/title\"",
         "state = { from = \"/issue/state\", missing = \"keep\" }",

@@ -27,6 +27,9 @@ fn columns_of(object: &PayloadObject) -> String {
 
 /// Adds columns that show which payment attempt a row has, and its state.
 fn showing_the_attempt(written: &str) -> String {
+    if !written.contains("\nstates.attempt") {
+        return written.to_owned();
+    }
     let value = |key: &str| {
         written
             .lines()
@@ -88,6 +91,7 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             "--object",
             object,
         ]);
+        folder.confirm_guesses(&file);
         let written = folder.read(&file);
         // To some providers, an `order_id` is the id of their own object.
         if key == "order_id" && !written.contains("states.attempt") {
@@ -98,6 +102,8 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
             printed.contains("a refunded payment stays paid"),
             !has_refunds
         );
+        // PayMongo's released scenarios have only the refund's own event, which does not report the payment.
+        let has_refunds = has_refunds && preset.name != "paymongo";
         let after_refund = if has_refunds {
             &states.refunded
         } else {
@@ -105,7 +111,10 @@ fn play_payments(preset: &Preset, key: &str) -> usize {
         };
         std::fs::write(
             folder.folder.path().join(&file),
-            showing_the_attempt(&written),
+            written
+                .split_inclusive("[[source.effect]]")
+                .map(showing_the_attempt)
+                .collect::<String>(),
         )
         .unwrap();
         for (scenario, expected) in [
@@ -186,6 +195,7 @@ fn an_order_is_found_by_its_own_id_and_shows_its_refund() {
             "init shop.toml --preset {preset} --store {url} --table orders"
         ))
         .expect(0, &[]);
+        folder.confirm_guesses("shop.toml");
         assert_has(&folder.read("shop.toml"), "states.attempt");
         let ended = run(format!(
             "test --config shop.toml --database {url} --scenario refund --json"

@@ -90,6 +90,15 @@ impl Start {
         self
     }
 
+    /// Deletes the marks that `init` has written into a file, as a user does who agrees with its guesses.
+    pub(crate) fn confirm_guesses(&self, name: &str) {
+        let text = self.read(name);
+        let kept = text
+            .split_inclusive('\n')
+            .filter(|line| !line.starts_with("# sekali-guess:"));
+        std::fs::write(self.folder.path().join(name), kept.collect::<String>()).unwrap();
+    }
+
     /// Reads a file of the folder.
     pub(crate) fn read(&self, name: &str) -> String {
         std::fs::read_to_string(self.folder.path().join(name)).unwrap()

@@ -77,6 +77,8 @@ fn an_interrupted_test_leaves_nothing(store: &TestStore) {
     let mut child = bench.start.command(&arguments).spawn().unwrap();
     let (mut stderr, mut progress) = (BufReader::new(child.stderr.take().unwrap()), String::new());
     stderr.read_line(&mut progress).unwrap();
+    assert!(progress.contains("orders will take about"), "{progress}");
+    stderr.read_line(&mut progress).unwrap();
     assert!(progress.contains(" of 600"), "{progress}");
     sekali_testkit::signal(child.id(), signal);
     child.stderr = Some(stderr.into_inner());

@@ -144,52 +144,6 @@ fn empty_folder() -> Start {
 }
 
 #[test]
-fn what_init_writes_passes_every_scenario() {
-    let tables = [
-        (
-            "stripe",
-            "customers subscriptions invoices payments charges refunds checkout_sessions",
-        ),
-        ("shopify", "orders customers products"),
-        ("github", "issues comments pull_requests"),
-        ("paddle", "subscriptions customers transactions"),
-        ("clerk", "users"),
-        ("midtrans", "orders"),
-        ("xendit", "payments refunds invoices"),
-    ];
-    crate::support::at_once(tables.len(), |index| {
-        let (preset, tables) = tables[index];
-        let commands = tables.split(' ').map(|table| {
-            init_and_test(&empty_folder(), &["--preset", preset, "--table", table]) + "\n"
-        });
-        let commands: String = commands.collect();
-        let described: serde_json::Value =
-            serde_json::from_str(&empty_folder().succeeds(&["providers", preset, "--json"]))
-                .unwrap();
-        let scenarios = described[0]["scenarios"].as_array().unwrap();
-        assert!(!scenarios.is_empty());
-        // `onboarding::payments` plays the first three, and the next test the others.
-        let is_own = |scenario: &&serde_json::Value| {
-            ![
-                "two-attempts",
-                "two-payments",
-                "refund",
-                "billing",
-                "resubscribe",
-            ]
-            .iter()
-            .any(|name| scenario["name"] == *name)
-        };
-        for scenario in scenarios.iter().filter(is_own) {
-            assert_has(
-                &commands,
-                &format!("--scenario {}\n", scenario["name"].as_str().unwrap()),
-            );
-        }
-    });
-}
-
-#[test]
 fn stripes_full_stories_end_with_their_subscriptions_in_any_order() {
     let start = empty_folder();
     let suggested = init_and_test(&start, &["--preset", "stripe", "--table", "subscriptions"]);
