@@ -307,7 +307,7 @@ impl Effect {
         if !self.is_for_app() {
             return Err("applies only to a destination with kind = \"app\"".into());
         }
-        let payloads = preset.map(Preset::payloads).unwrap_or_default();
+        let payloads = mapping.payloads(preset);
         let mut objects =
             definition.objects(&payloads, |object| !self.types_of(object).is_empty())?;
         if self.is_ordered() && !objects.is_empty() {

@@ -10,7 +10,7 @@ use sekali_order::{self as order, SequenceValue};
 
 use sekali_verify::{
     Condition, Customers, Decode, EnvironmentMark, EventIds, Json, MapRule, Opening, Pattern,
-    Request, Sequence, SignedPayload, ValueSource, ValueSources, VersionIs, View,
+    Payloads, Preset, Request, Sequence, SignedPayload, ValueSource, ValueSources, VersionIs, View,
 };
 use serde_json::value::RawValue;
 
@@ -281,9 +281,18 @@ impl Mapping {
         })
     }
 
-    /// Returns whether it reads event types from other places than its preset does.
-    pub(crate) fn has_own_types(&self) -> bool {
-        self.event_type != self.rules.type_places
+    /// Returns what a preset knows of the events. If they get their types from another place, it does not know those.
+    pub(crate) fn payloads(&self, preset: Option<&Preset>) -> Payloads {
+        let mut payloads = preset.map(Preset::payloads).unwrap_or_default();
+        if self.event_type != self.rules.type_places {
+            payloads.types.clear();
+            if let [only] = &mut Vec::from_iter(payloads.objects.values_mut())[..]
+                && only.is_default
+            {
+                only.changed.clear();
+            }
+        }
+        payloads
     }
 
     pub(crate) fn has_entity(&self) -> bool {

@@ -540,14 +540,10 @@ impl Source {
             })
     }
 
-    /// Returns what its preset knows of its events. If the source reads types in its own way, the preset does not know them.
+    /// Returns what its preset knows of its events.
     #[doc(hidden)]
     pub fn payloads(&self) -> Payloads {
-        let mut payloads = self.preset.map(Preset::payloads).unwrap_or_default();
-        if self.mapping.has_own_types() {
-            payloads.types.clear();
-        }
-        payloads
+        self.mapping.payloads(self.preset)
     }
 
     /// Returns what each effect finds in an event, or `None` for one that does not match its type.

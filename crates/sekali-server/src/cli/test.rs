@@ -115,6 +115,7 @@ impl Test {
         let runner = Runner::start(subject, sandbox, &self.ignore).await?;
         let found = Search::run(runner, &orders).await?;
         explain::report(subject, &found, report);
+        report.cases.extend(ending::passed(subject, &found));
         unused::report(subject, &found, report);
         report
             .prominent_notes

@@ -201,6 +201,8 @@ pub struct PayloadForm {
     pub changed: Vec<String>,
     /// A jq filter that is true if such an event changes the object.
     pub condition: Option<String>,
+    /// Whether these events carry another object in its place, so that they cannot fill a column for the whole object.
+    pub is_other_object: bool,
     /// The object's fields that these events have in the usual place.
     pub same: Vec<String>,
     /// Maps further fields of the object to a value source, or to a jq filter, which starts with a dot.
@@ -266,7 +268,10 @@ pub enum FieldKind {
 impl PayloadForm {
     /// Returns where its events have what those of `object` have at a value source. Returns `None` if they lack that field.
     pub fn place(&self, object: &PayloadObject, usual: &str) -> Option<String> {
-        let field = usual.strip_prefix(&object.at)?;
+        let Some(field) = usual.strip_prefix(&object.at) else {
+            let is_whole = usual == object.at.trim_end_matches('/');
+            return (!(is_whole && self.is_other_object)).then(|| usual.to_owned());
+        };
         if self.same.iter().any(|same| same == field) {
             Some(usual.to_owned())
         } else {

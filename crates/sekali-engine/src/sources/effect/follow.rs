@@ -6,7 +6,7 @@ use sekali_model::error::Failure;
 use sekali_model::event::EntityKey;
 use sekali_model::pattern::matches_pattern;
 use sekali_order::{Followed, States};
-use sekali_verify::{PayloadObject, PayloadStates, Payloads};
+use sekali_verify::{PayloadForm, PayloadObject, PayloadStates, Payloads};
 use serde::Deserialize;
 
 use super::computed::Computed;
@@ -67,6 +67,9 @@ impl FollowDefinition {
                 && is_sent(object)
             {
                 objects.push(FollowedObject::build(name, object, states, order_id)?);
+                for form in &object.forms {
+                    objects.extend(FollowedObject::of_form(name, object, form, order_id)?);
+                }
             }
         }
         if objects.is_empty() {
@@ -131,6 +134,25 @@ impl FollowedObject {
                 failed: states.failed.clone(),
             }),
         })
+    }
+
+    /// Follows another form of the object's events. Returns `None` if they would not reach the same handlers and order.
+    fn of_form(
+        name: &str,
+        object: &PayloadObject,
+        form: &PayloadForm,
+        own_order_id: Option<&ValueDefinition>,
+    ) -> Result<Option<Self>, String> {
+        let mut usual_order_id = object.states.iter().flat_map(|states| &states.order_id);
+        if form.is_other_object || usual_order_id.any(|place| form.place(object, place).is_none()) {
+            return Ok(None);
+        }
+        let mut own = object.clone();
+        own.changed.clone_from(&form.changed);
+        own.condition.clone_from(&form.condition);
+        form.states(object)
+            .map(|states| Self::build(name, &own, &states, own_order_id))
+            .transpose()
     }
 
     /// Returns whether its events need more than their usual sort keys.

@@ -125,7 +125,7 @@ fn is_news(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool {
                 ),
             ],
             _,
-        ) => !effect.when.is_empty(),
+        ) => effect.when.iter().any(|types| types != "*"),
         _ => is_field(value),
     }
 }

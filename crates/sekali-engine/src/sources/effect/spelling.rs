@@ -209,7 +209,7 @@ impl Carried<'_> {
         for step in steps.split('/') {
             let is_index = step == "*" || step.parse::<i64>().is_ok();
             let members = self.members(&prefix);
-            if !is_index
+            if step != "*"
                 && !members.iter().any(|known| matches_pattern(known, step))
                 && let Some(near) = nearest(step, members)
             {

@@ -56,7 +56,11 @@ pub(super) fn effects(table: &str, object: &Object, map: &RowMap) -> String {
     }
     if !map.is_complete() {
         return format!(
-            "\n# Complete this effect, then uncomment it:\n{}",
+            "\n{}# Complete this effect, then uncomment it:\n{}",
+            marks(
+                table,
+                [&"no event writes it, because its effect is only a comment".to_owned()]
+            ),
             commented(&text)
         );
     }

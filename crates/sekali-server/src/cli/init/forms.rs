@@ -33,13 +33,7 @@ fn map_column(
         .states
         .as_ref()
         .is_some_and(|known| known.state.contains(&mapped.from));
-    let place = |usual: &str| {
-        if usual.starts_with(&object.at) {
-            form.place(object, usual)
-        } else {
-            Some(usual.to_owned())
-        }
-    };
+    let place = |usual: &str| form.place(object, usual);
     let from = match &form.state {
         _ if mapped.from == ENTITY_ID && !form.same.contains(&object.id) => {
             form.read.get(&object.id)?.clone()

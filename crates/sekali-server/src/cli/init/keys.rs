@@ -51,7 +51,10 @@ impl Matcher<'_> {
 
     fn likeliest_keys(&self) -> Vec<MappedColumn> {
         let single = self.key();
-        let alone = Vec::from_iter(single.map(|key| self.map_key(key, false)));
+        let alone = Vec::from_iter(single.map(|key| MappedColumn {
+            guess: self.guess_composed(),
+            ..self.map_key(key, false)
+        }));
         let is_enough = |key: &TableColumn| {
             let is_counted = self
                 .table
@@ -81,6 +84,13 @@ impl Matcher<'_> {
                     .collect()
             })
             .unwrap_or(alone)
+    }
+
+    /// Describes an id of several parts, unless the preset knows which of them applications store.
+    fn guess_composed(&self) -> Option<String> {
+        let template = self.object.entity_template.as_ref()?;
+        let is_open = self.object.description.as_ref()?.key.is_none();
+        is_open.then(|| format!("is the whole key, but the provider's id has several parts ({template}); check that it gets what you store"))
     }
 
     /// Maps one column of a key that has several.

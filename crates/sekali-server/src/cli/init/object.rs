@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali_engine::sources::effect::matches_pattern;
+use sekali_model::pattern::patterns_overlap;
 use sekali_verify::{
     FieldKind, Missing, PayloadObject, PayloadStates, Preset, Revision, ValueSource, ValueSources,
     singular,
@@ -275,6 +276,13 @@ impl Object {
             .get(field.name.rsplit('/').next()?)
             .cloned()
             .or_else(|| self.currency_above(&field.name))
+            .or_else(|| {
+                Some(format!(
+                    "{}{}",
+                    self.at,
+                    self.description.as_ref()?.shown.currency.as_ref()?
+                ))
+            })
     }
 
     /// Finds the currency that is nearest to a field: beside it, or else above it.
@@ -363,10 +371,15 @@ impl Object {
     }
 
     pub(super) fn undescribed(preset: &Preset, name: &str) -> Self {
-        let (known, mut ended) = (preset.payloads().types, preset.things.ending(name));
-        ended.retain(|own| {
-            known.is_empty() || known.iter().any(|types| matches_pattern(types, own))
-        });
+        let known = preset.payloads().types;
+        let existing = |mut patterns: Vec<String>| {
+            patterns.retain(|own| {
+                known.is_empty() || known.iter().any(|types| patterns_overlap(types, own))
+            });
+            patterns
+        };
+        // If the provider has none of the types, `check` says so. An empty list would take all.
+        let changed = existing(preset.things.changing(name));
         let around_id = || {
             let id = id_paths(preset, name).into_iter().next()?;
             Some(id[..=id.rfind(['/', '[', ':'])?].to_owned())
@@ -380,8 +393,12 @@ impl Object {
                 .map(|at| format!("{at}/"))
                 .or_else(around_id)
                 .unwrap_or_default(),
-            changed: preset.things.changing(name),
-            ended,
+            changed: if changed.is_empty() {
+                preset.things.changing(name)
+            } else {
+                changed
+            },
+            ended: existing(preset.things.ending(name)),
             ..Self::default()
         }
     }

@@ -147,8 +147,23 @@ impl SamplePayload {
 
     fn fields(&self, at: &str) -> impl Iterator<Item = Field> {
         self.members.iter().filter_map(move |member| {
+            // An object beside it may be its owner, so `/repository/id` can fill `repository_id`.
+            let of_neighbour = || {
+                let (outer, _) = at.trim_end_matches('/').rsplit_once('/')?;
+                let name = member.pointer.strip_prefix(outer)?.strip_prefix('/')?;
+                let (neighbour, "id") = name.split_once('/')? else {
+                    return None;
+                };
+                let has_own = self.find(at, &[neighbour, name]).is_some()
+                    || self.value(&format!("{at}{name}")).is_some();
+                (!has_own).then_some(name)
+            };
             Some(Field {
-                name: member.pointer.strip_prefix(at)?.to_owned(),
+                name: member
+                    .pointer
+                    .strip_prefix(at)
+                    .or_else(of_neighbour)?
+                    .to_owned(),
                 path: member.pointer.clone(),
                 kind: member.kind,
             })

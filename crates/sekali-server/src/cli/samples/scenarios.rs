@@ -64,12 +64,14 @@ static FILES: &[(&str, &str)] = files![
     "persona",
     "polar",
     "razorpay",
+    "resend",
     "revenuecat",
     "salesforce",
     "shopify",
     "square",
     "stripe",
     "tripay",
+    "twilio",
     "xendit",
 ];
 
@@ -270,13 +272,28 @@ mod tests {
                     };
                     let mut bodies = samples
                         .iter()
-                        .map(|sample| Json::parse(&sample.body).unwrap());
+                        .map(|sample| first_event(preset, &sample.body));
                     assert!(
                         bodies.any(|body| fits(&body)),
                         "{name} {}: {object}",
                         scenario.name
                     );
                 }
+            }
+        }
+    }
+
+    fn first_event<'b>(preset: &Preset, body: &'b [u8]) -> Json<'b> {
+        let batch = sekali_verify::elements(body, &preset.batch).unwrap();
+        Json::parse(batch.map_or(body, |all| &body[all[0].bytes.clone()])).unwrap()
+    }
+
+    #[test]
+    fn every_story_has_an_ending() {
+        for preset in Preset::all() {
+            for scenario in of(preset) {
+                let has_ending = scenario.event.iter().any(|event| event.ending.is_some());
+                assert!(has_ending, "{} {}", preset.name, scenario.name);
             }
         }
     }

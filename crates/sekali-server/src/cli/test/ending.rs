@@ -26,6 +26,8 @@ pub(super) struct WrongEnding {
     /// The indexes of the effects that write them.
     effects: Vec<usize>,
     differences: Vec<Difference>,
+    /// Whether the story leaves one row in their table. With more, an event's row may not be that of its entity.
+    is_certain: bool,
 }
 
 pub(super) async fn find_wrong(
@@ -47,6 +49,12 @@ pub(super) async fn find_wrong(
         }
     }
     let is_refunded = |event: usize| subject.events[event].ending == Some(Ending::Refunded);
+    let has_one_row = |table: &str| {
+        given
+            .after
+            .get(table)
+            .is_some_and(|left| left.rows.len() == 1)
+    };
     // The final events of several entities may write one column. It is right if it shows any of them.
     let shows_any = |difference: &Difference| {
         let writes = |event: usize| !writers(subject, event, difference).is_empty();
@@ -63,13 +71,14 @@ pub(super) async fn find_wrong(
         differences.retain(|one| {
             is_decided(subject, given, one)
                 && !writers(subject, *event, one).is_empty()
-                && !shows_any(one)
+                && !(has_one_row(&one.table) && shows_any(one))
         });
-        if let Some(first) = differences.first() {
+        for of_table in differences.chunk_by(|one, other| one.table == other.table) {
             wrong.push(WrongEnding {
                 event: *event,
-                effects: writers(subject, *event, first),
-                differences,
+                effects: writers(subject, *event, &of_table[0]),
+                is_certain: has_one_row(&of_table[0].table),
+                differences: of_table.to_vec(),
             });
         }
     }
@@ -123,7 +132,7 @@ fn writes_table(subject: &Subject, event: &TestEvent, table: &str) -> bool {
     })
 }
 
-/// Returns whether the ending alone decides a value: its table has one row, and no sum, clock or guard has a part in it.
+/// Returns whether the ending alone decides a value: no sum, clock or guard has a part in it.
 fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
     let table = &difference.table;
     let Some(column) = &difference.column else {
@@ -135,18 +144,28 @@ fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
     };
     let mut writers =
         (subject.source.effects.iter()).filter(|effect| effect.may_write(table, Some(column)));
-    given
-        .after
-        .get(table)
-        .is_some_and(|left| left.rows.len() == 1)
-        && writers.all(|effect| {
-            effect.mirrors_state()
-                && !effect.gives_by_arrival(column)
-                && !effect.guarding_columns().any(is_kept)
-        })
+    writers.all(|effect| {
+        effect.mirrors_state()
+            && !effect.gives_by_arrival(column)
+            && !effect.guarding_columns().any(is_kept)
+    })
 }
 
-/// Returns a fault for each wrong ending.
+/// Returns the case of an ending without faults, if an effect takes one of its events.
+pub(super) fn passed(subject: &Subject, found: &Found) -> Option<Case> {
+    let mut finals = subject.events.iter().filter(|event| event.ending.is_some());
+    let is_compared =
+        found.troubles.is_empty() && finals.any(|event| !mirroring(subject, event).is_empty());
+    (is_compared && found.wrong_endings.is_empty()).then(|| {
+        Case::new(
+            "ending",
+            CaseResult::Ok,
+            "no row differs from a final event that its effect takes",
+        )
+    })
+}
+
+/// Returns a fault for each wrong ending that is certain.
 pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
     let fault = |wrong: &WrongEnding| {
         let event = &subject.events[wrong.event];
@@ -186,13 +205,22 @@ pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
             ..Case::new("ending", CaseResult::Fault, verdict)
         }
     };
-    found.wrong_endings.iter().map(fault).collect()
+    found
+        .wrong_endings
+        .iter()
+        .filter(|wrong| wrong.is_certain)
+        .map(fault)
+        .collect()
 }
 
-/// Describes the final events that reach no effect, or not every table of their entity.
+/// Describes the uncertain differences, and the final events that reach no effect, or not every table of their entity.
 pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     let effects = || subject.source.effects.iter().enumerate();
     let (mut notes, mut untaken) = (Vec::new(), Vec::new());
+    for wrong in found.wrong_endings.iter().filter(|wrong| !wrong.is_certain) {
+        let last = format!("in the final event {}", subject.events[wrong.event].name);
+        notes.push(wrong.differences[0].describe(["after the story", &last]));
+    }
     for last in &subject.events {
         if !matches!(last.ending, Some(Ending::Final | Ending::Gone)) {
             continue;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::ensure;
 use sekali_model::reason::{Outcome, Reason, Status};
@@ -130,12 +130,11 @@ impl<'s> Search<'s> {
     /// `orders` starts with the given order.
     pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
         let duplicated = orders::with_duplicates(orders[0].len());
-        let began = Instant::now();
         let given = runner.run(&orders[0]).await?;
-        announce(orders.len(), began.elapsed());
+        runner.check_last_run().await?;
+        announce(&runner, orders).await?;
         let mut progress = Progress::new(orders.len());
         progress.step("orders");
-        runner.check_last_run().await?;
         let mut search = Self {
             expected: rows(&runner.normalizer, &given, false),
             runner,
@@ -364,15 +363,21 @@ impl<'s> Search<'s> {
     }
 }
 
-/// Says how long many orders will take, if each takes as long as the first.
-fn announce(orders: usize, first: Duration) {
-    if orders >= MANY_ORDERS {
-        let took = first.saturating_mul(orders.try_into().unwrap_or(u32::MAX));
-        let seconds = took.as_secs().max(1);
+/// Says how long many orders will take. It times one of them, since the first run also prepares every statement.
+async fn announce(runner: &Runner<'_>, orders: &[Order]) -> anyhow::Result<()> {
+    let len = orders.len();
+    if len >= MANY_ORDERS {
+        let began = Instant::now();
+        runner.run(&orders[len / 2]).await?;
+        let took = began
+            .elapsed()
+            .saturating_mul(len.try_into().unwrap_or(u32::MAX));
+        let seconds = took.as_secs() + 1;
         output::note(&format!(
-            "{orders} orders will take about {seconds} s; --shuffles 10 runs fewer"
+            "{len} orders will take about {seconds} s; --shuffles 10 runs fewer"
         ));
     }
+    Ok(())
 }
 
 /// Lists the sets of at least two and fewer than `limit` events, the smallest first.
