@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use anyhow::Context as _;
 use sekali_db::{
-    Database, ListTables, OtherTables, ReadTable, SampleValues, Schema, Store, StoreSettings,
-    Table, TableColumn, is_same_table,
+    Database, ListTables, OtherTables, ReadTable, SampleValues, Sandbox, Schema, Store,
+    StoreSettings, Table, TableColumn, is_same_table,
 };
+use sekali_model::clock::Clock;
 
 use super::names::{holds, normalize, referent};
 use crate::config::Config;
@@ -136,6 +137,14 @@ pub(super) async fn stored_values(
 }
 
 async fn open(config: &Config) -> anyhow::Result<Store> {
+    const FAILED: &str = "could not open the database to read the table's columns";
+    // Opening a SQLite file as a store would migrate it.
+    if let file @ Database::Sqlite(_) = config.database()? {
+        let sandbox = Sandbox::open(file, None, Clock::System)
+            .await
+            .context(FAILED)?;
+        return Ok(sandbox.store().clone());
+    }
     // Only the user's tables are read, so it does not matter where Sekali's are.
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;
@@ -143,7 +152,5 @@ async fn open(config: &Config) -> anyhow::Result<Store> {
     if let Database::Postgres(_) = settings.database {
         settings.other_tables = OtherTables::Ignore;
     }
-    Store::open(settings)
-        .await
-        .context("could not open the database to read the table's columns")
+    Store::open(settings).await.context(FAILED)
 }

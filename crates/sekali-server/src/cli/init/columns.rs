@@ -13,6 +13,7 @@ use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
+const NO_FIELD: &str = "no such field is known";
 
 /// A column and its value source.
 #[derive(Clone, Default)]
@@ -185,6 +186,16 @@ impl Matcher<'_> {
         if is_made_by_application && self.object.is_payment() {
             self.only_update(&mut map);
         }
+        let unknown: Vec<&str> = map
+            .unmapped
+            .iter()
+            .filter(|(_, reason)| *reason == NO_FIELD)
+            .map(|(name, _)| &**name)
+            .collect();
+        let is_checked = self.object.types_guess.is_none() && self.object.guesses.is_empty();
+        if !is_checked && !unknown.is_empty() && map.has_fields() {
+            map.guesses.push(format!("no event writes {}, but the provider may send them under other names or in other events", unknown.join(", ")));
+        }
         Ok(map)
     }
 
@@ -232,8 +243,14 @@ impl Matcher<'_> {
 
     /// Maps a required column that no event fills to the value with which a new row starts.
     fn start(&self, column: &TableColumn) -> Option<MappedColumn> {
-        let value = self.starting_value(column)?;
         let name = normalize(&column.name);
+        // Laravel lets it be null, but always sets it.
+        let is_set_by_orm = name == "createdat"
+            && column.default.is_none()
+            && matches!(column.column_type, ColumnType::Timestamp { .. });
+        let value = self
+            .starting_value(column)
+            .or(is_set_by_orm.then_some(RECEIVED_AT))?;
         let is_creation = ["creat", "insert", "received"]
             .iter()
             .any(|word| name.contains(word));
@@ -372,6 +389,15 @@ impl Matcher<'_> {
             .or_else(|| find(&name))
     }
 
+    /// Describes a provider's id that goes into a column for the number of one of the application's rows.
+    fn guess_reference(&self, column: &TableColumn) -> Option<String> {
+        let reference = self.catalogue.reference(self.table, column)?;
+        let mut counted = reference.table.counted_columns(self.database);
+        counted.any(|name| name == reference.column.name).then(|| {
+        format!("gets the provider's id, but {} may number its rows itself; then write a lookup, or remove the column", reference.name)
+    })
+    }
+
     /// Describes a whole number that goes into a column with decimals, if no preset knows its unit.
     fn guess_units(&self, column: &TableColumn, field: &Field) -> Option<String> {
         let mut described = self
@@ -424,7 +450,7 @@ impl Matcher<'_> {
                 ..MappedColumn::new(&column.name, filter)
             });
         }
-        let (strength, field) = self.field(column).ok_or("no such field is known")?;
+        let (strength, field) = self.field(column).ok_or(NO_FIELD)?;
         check_name(&column.name).map_err(|_| "its name is not allowed in an effect")?;
         if !fits(field, column) {
             return Err("the field with this name has a different type");
@@ -457,7 +483,9 @@ impl Matcher<'_> {
             _ => None,
         };
         Ok(MappedColumn {
-            guess: self.guess_units(column, field),
+            guess: self
+                .guess_units(column, field)
+                .or_else(|| self.guess_reference(column)),
             minor_units,
             if_null,
             is_occasional,

@@ -184,7 +184,10 @@ fn is_in(object: &Object, sample: &SamplePayload, event_type: Option<&str>) -> b
 
 /// Completes an object of which only one sample is known.
 fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Option<&str>) {
-    let state = object.status().and_then(|field| sample.value(&field.path));
+    let state = object
+        .status()
+        .or(object.field("state"))
+        .and_then(|field| sample.value(&field.path));
     object.seen_states = Vec::from_iter(state.map(str::to_owned));
     object.has_state_in_type = event_type.is_some_and(|own| names_state(own, &object.name));
     if object.changed.is_empty() {
@@ -200,11 +203,11 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         ""
     };
     object.types_guess = Some(format!(
-        "when = {} comes from one sample. It must take every type that changes a row, and no other{deletions}",
+        "when = {} comes from one sample. It must take every type that changes a row and has these fields, and no other{deletions}",
         list(&object.changed)
     ));
     if !object.has_order {
-        let guess = "no time or entity was found that orders these events, so a late one overwrites a newer one; \
+        let guess = "nothing was found that orders these events, so a late one overwrites a newer one; \
             set map.entity_id and map.occurred_at, or states, and remove order = \"none\"";
         object.guesses.push(guess.to_owned());
     }

@@ -51,45 +51,72 @@ impl Matcher<'_> {
 
     fn likeliest_keys(&self) -> Vec<MappedColumn> {
         let single = self.key();
-        let alone = Vec::from_iter(single.map(|key| MappedColumn {
-            guess: self.guess_composed(),
-            ..self.map_key(key, false)
-        }));
-        let is_enough = |key: &TableColumn| {
-            let is_counted = self
-                .table
-                .counted_columns(self.database)
-                .any(|name| name == key.name);
-            self.table.is_unique(std::slice::from_ref(&key.name))
-                && (!is_counted || self.names_id(key).is_some())
+        let is_weak = |key: &TableColumn| {
+            !self.is_unique(key) || (self.is_counted(key) && self.names_id(key).is_none())
         };
         // The key of an element is completed by its parent.
-        if single.is_some_and(is_enough) || self.object.is_element() {
-            return alone;
+        if single.is_none_or(is_weak)
+            && !self.object.is_element()
+            && let Some(parts) = self.composite(single)
+        {
+            return parts;
         }
-        let mut indexes: Vec<_> = self
+        Vec::from_iter(single.map(|key| MappedColumn {
+            guess: self.doubt_about(key),
+            ..self.map_key(key, false)
+        }))
+    }
+
+    /// Maps a unique index of several columns. If a column has the provider's id, the index must have it, since other values can change.
+    fn composite(&self, single: Option<&TableColumn>) -> Option<Vec<MappedColumn>> {
+        let id = single.filter(|key| self.names_id(key).is_some());
+        let (index, mut parts) = (self.table.unique.iter())
+            .filter(|index| index.is_usable && index.columns.len() > 1)
+            .filter(|index| id.is_none_or(|id| index.columns.contains(&id.name)))
+            .find_map(|index| {
+                let parts = index
+                    .columns
+                    .iter()
+                    .map(|name| self.key_part(self.column(name)?));
+                Some((index, parts.collect::<Option<Vec<_>>>()?))
+            })?;
+        let mut columns = index.columns.iter().filter_map(|name| self.column(name));
+        if !columns.any(|column| self.names_id(column).is_some() || self.names_order(column)) {
+            let guess = "is in a key without the provider's id, so an object gets a second row if a part of that key changes";
+            parts[0].guess.get_or_insert(guess.to_owned());
+        }
+        Some(parts)
+    }
+
+    fn is_unique(&self, column: &TableColumn) -> bool {
+        self.table.is_unique(std::slice::from_ref(&column.name))
+    }
+
+    fn is_counted(&self, column: &TableColumn) -> bool {
+        self.table
+            .counted_columns(self.database)
+            .any(|name| name == column.name)
+    }
+
+    /// Says why one column may be the wrong key.
+    fn doubt_about(&self, key: &TableColumn) -> Option<String> {
+        let object = self.object;
+        let other = self
             .table
             .unique
             .iter()
-            .filter(|index| index.is_usable)
-            .collect();
-        indexes.sort_by_key(|index| single.is_none_or(|key| !index.columns.contains(&key.name)));
-        let mut composite = indexes.into_iter().filter(|index| index.columns.len() > 1);
-        composite
-            .find_map(|index| {
-                index
-                    .columns
-                    .iter()
-                    .map(|name| self.key_part(self.column(name)?))
-                    .collect()
-            })
-            .unwrap_or(alone)
-    }
-
-    /// Describes an id of several parts, unless the preset knows which of them applications store.
-    fn guess_composed(&self) -> Option<String> {
-        let template = self.object.entity_template.as_ref()?;
-        let is_open = self.object.description.as_ref()?.key.is_none();
+            .find(|index| index.columns.len() > 1);
+        if let Some(index) = other
+            && (!self.is_unique(key) || self.is_counted(key))
+        {
+            return Some(format!(
+                "is the key, but the table has the unique index ({}); if that names a row, map its columns in key",
+                index.columns.join(", ")
+            ));
+        }
+        let template = object.entity_template.as_ref()?;
+        // With `key`, the preset knows which part applications store.
+        let is_open = object.description.as_ref()?.key.is_none();
         is_open.then(|| format!("is the whole key, but the provider's id has several parts ({template}); check that it gets what you store"))
     }
 
@@ -108,11 +135,28 @@ impl Matcher<'_> {
             (self.names_id(column).is_some() || self.names_order(column))
                 .then(|| self.map_key(column, true))
         };
+        let outside = || {
+            let is_named = |path: &&String| {
+                path.match_indices('/')
+                    .any(|(at, _)| normalize(&path[at..]) == normalize(&column.name))
+            };
+            let path = self
+                .object
+                .outer_paths
+                .iter()
+                .filter(is_named)
+                .min_by_key(|path| path.len())?;
+            self.catalogue
+                .reference(self.table, column)
+                .is_none()
+                .then(|| MappedColumn::new(&column.name, path))
+        };
         let mapped = self
             .map_column(column)
             .ok()
             .or_else(|| self.tenant(column))
-            .or_else(by_role)?;
+            .or_else(by_role)
+            .or_else(outside)?;
         Some(MappedColumn {
             needs_time_as_text: false,
             ..mapped
@@ -213,6 +257,13 @@ impl Matcher<'_> {
                     KeyKind::Attempt
                 }
                 None if is_unique(column) && field.is_some() && self.names_order(column) => {
+                    KeyKind::OrderField
+                }
+                None if self.holds_orders
+                    && is_unique(column)
+                    && name != "id"
+                    && self.names_order(column) =>
+                {
                     KeyKind::OrderField
                 }
                 // Prefer `external_id` to the primary key, which the application then generates itself.

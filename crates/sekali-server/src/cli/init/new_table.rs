@@ -35,6 +35,17 @@ impl NewTable {
         })
     }
 
+    /// Adds the fields that these columns would lose: all of a form, or a status that the events of another object change.
+    pub(super) fn completed(mut self, object: &Object) -> Self {
+        let mut forms = object.description.iter().flat_map(|known| &known.forms);
+        if !object.at.starts_with('/') {
+            self.0.extend(Self::by_field(object).0);
+        } else if forms.any(|form| form.is_other_object) {
+            self.0.extend(object.field("status").cloned());
+        }
+        self
+    }
+
     /// Proposes a column for each of the object's fields.
     pub(super) fn by_field(object: &Object) -> Self {
         let is_column = |name: &str| {

@@ -10,7 +10,7 @@ use sekali_verify::{
 };
 
 use super::columns::ENTITY_ID;
-use super::names::{normalize, things_in};
+use super::names::{holds, normalize, things_in};
 
 /// The prefix of the fields of a list's element.
 const ELEMENT: &str = "item:/";
@@ -73,6 +73,10 @@ pub(super) struct Object {
     pub(super) is_part: bool,
     /// What the preset says about it. `None` if only its name or a sample does.
     pub(super) description: Option<PayloadObject>,
+    /// The sample's other values, which may be parts of a key.
+    pub(super) outer_paths: Vec<String>,
+    /// Whether its provider takes payments.
+    pub(super) is_of_gateway: bool,
     /// Where events name their tenant.
     pub(super) tenant: Option<String>,
     /// Whether only the type of its events tells its state, as `email.bounced` does.
@@ -137,6 +141,7 @@ impl Object {
             .any(|paths| !paths.0.is_empty());
         let payloads = preset.payloads();
         Self {
+            is_of_gateway: payloads.objects.values().any(PayloadObject::is_payment),
             knows_currencies: !payloads.currency_exponents.is_empty(),
             minor_units: payloads.minor_units,
             currencies: payloads.currencies,
@@ -322,7 +327,16 @@ impl Object {
         self.at == ELEMENT
     }
 
+    /// Returns whether it is a payment or a gateway's order, by its states or else by its name.
     pub(super) fn is_payment(&self) -> bool {
+        let has_name = ["payment", "charge"]
+            .iter()
+            .any(|thing| holds(&self.name, thing))
+            || (self.is_of_gateway && holds(&self.name, "order"));
+        self.has_paid_states() || (has_name && !self.is_element())
+    }
+
+    pub(super) fn has_paid_states(&self) -> bool {
         self.description
             .as_ref()
             .is_some_and(PayloadObject::is_payment)

@@ -49,10 +49,11 @@ impl InitPlan {
         let table = catalogue.get(name);
         let mut others = finder.objects(name, table)?;
         let object = others.remove(0);
-        let proposed = if finder.sample.is_some() && table.is_none() {
-            NewTable::by_field(&object)
-        } else {
-            NewTable::whole(&object)
+        let whole = NewTable::whole(&object);
+        let proposed = match table {
+            None if finder.sample.is_some() => NewTable::by_field(&object),
+            Some(table) if whole.matches(table) => whole,
+            _ => whole.completed(&object),
         };
         let mut plan = Self {
             table: name.to_owned(),

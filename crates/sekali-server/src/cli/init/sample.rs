@@ -147,27 +147,25 @@ impl SamplePayload {
 
     fn fields(&self, at: &str) -> impl Iterator<Item = Field> {
         self.members.iter().filter_map(move |member| {
-            // An object beside it may be its owner, so `/repository/id` can fill `repository_id`.
-            let of_neighbour = || {
-                let (outer, _) = at.trim_end_matches('/').rsplit_once('/')?;
-                let name = member.pointer.strip_prefix(outer)?.strip_prefix('/')?;
-                let (neighbour, "id") = name.split_once('/')? else {
-                    return None;
-                };
-                let has_own = self.find(at, &[neighbour, name]).is_some()
-                    || self.value(&format!("{at}{name}")).is_some();
-                (!has_own).then_some(name)
-            };
             Some(Field {
-                name: member
-                    .pointer
-                    .strip_prefix(at)
-                    .or_else(of_neighbour)?
-                    .to_owned(),
+                name: member.pointer.strip_prefix(at)?.to_owned(),
                 path: member.pointer.clone(),
                 kind: member.kind,
             })
         })
+    }
+
+    fn paths_outside(&self, at: &str) -> Vec<String> {
+        let is_outer = |member: &&SampleMember| {
+            !member.pointer.starts_with(at)
+                && !member.pointer.contains("/0/")
+                && member.kind != Some(FieldKind::Json)
+        };
+        self.members
+            .iter()
+            .filter(is_outer)
+            .map(|member| member.pointer.clone())
+            .collect()
     }
 
     /// Adds the sample's fields to a preset's object.
@@ -182,6 +180,7 @@ impl SamplePayload {
             .filter(|field| known.insert(normalize(&field.name)))
             .collect();
         object.fields.extend(fields);
+        object.outer_paths = self.paths_outside(&object.at);
     }
 
     /// Infers the object, at any depth. `entity_paths` are those from which the preset reads entity ids.
@@ -241,6 +240,11 @@ impl SamplePayload {
                 .filter_map(|wrapper| field.name.strip_prefix(wrapper))
             {
                 aliases.insert(short.to_owned(), field.name.clone());
+                if normalize(short) == "currencycode" {
+                    aliases
+                        .entry("currency".to_owned())
+                        .or_insert_with(|| field.name.clone());
+                }
                 // A string field `customer` can fill a column `customer_id`.
                 if field.kind == Some(FieldKind::Text) {
                     aliases
@@ -255,13 +259,14 @@ impl SamplePayload {
             id: id.pointer[id.parent.len()..].to_owned(),
             aliases,
             fields,
+            outer_paths: self.paths_outside(&id.parent),
             has_order: self.time(&id.parent).is_some(),
             ..Object::default()
         })
     }
 
     pub(super) fn event_type(&self) -> Option<&str> {
-        self.type_member()?.value.as_deref()
+        self.find_type().map(|(_, value)| value)
     }
 
     /// Returns the path of the time that orders the events of an object.
@@ -269,22 +274,41 @@ impl SamplePayload {
         self.time(&object.at).map(|member| &*member.pointer)
     }
 
-    fn type_member(&self) -> Option<&SampleMember> {
-        self.find_in_envelope(
-            &[
-                "event_type",
-                "event_name",
-                "event",
-                "type",
-                "topic",
-                "notification_type",
-            ],
-            true,
-        )
+    /// Returns the value source of the event's type, and its value.
+    fn find_type(&self) -> Option<(String, &str)> {
+        const FIELDS: [&str; 9] = [
+            "event_type",
+            "event_name",
+            "event_key",
+            "event",
+            "type",
+            "topic",
+            "notification_type",
+            "webhook_event",
+            "alert_name",
+        ];
+        const HEADER_ENDS: [&str; 3] = ["-event", "-event-type", "-topic"];
+        if let Some(member) = self.find_in_envelope(&FIELDS, true) {
+            return Some((member.pointer.clone(), member.value.as_deref()?));
+        }
+        let mut headers = self.request.headers.iter();
+        let (name, value) =
+            headers.find(|(name, _)| HEADER_ENDS.iter().any(|end| name.as_str().ends_with(end)))?;
+        Some((format!("header:{name}"), value.to_str().ok()?))
     }
 
     /// Finds the event's time. A top-level creation time counts only if the object is nested in an envelope.
     fn time(&self, at: &str) -> Option<&SampleMember> {
+        const CHANGED: [&str; 8] = [
+            "updated_at",
+            "updated",
+            "updated_on",
+            "updated_date",
+            "update_time",
+            "modified_at",
+            "last_modified",
+            "date_modified",
+        ];
         [
             self.find_in_envelope(
                 &[
@@ -296,7 +320,9 @@ impl SamplePayload {
                 ],
                 true,
             ),
-            self.find(at, &["updated_at", "updated", "modified_at"]),
+            WRAPPERS
+                .iter()
+                .find_map(|wrapper| self.find(&format!("{at}{wrapper}"), &CHANGED)),
             self.find_in_envelope(&["created_at", "created"], true)
                 .filter(|member| member.parent != at),
             self.find_in_envelope(&["timestamp", "timestamp_ms", "time"], true),
@@ -323,11 +349,9 @@ impl SamplePayload {
             None => format!("\n[source.map]\n{BY_BODY}"),
         };
         let time = self.time(&object.at);
+        let event_type = self.find_type();
         for (key, value) in [
-            (
-                "event_type",
-                self.type_member().map(|member| &*member.pointer),
-            ),
+            ("event_type", event_type.as_ref().map(|(place, _)| &**place)),
             ("entity_id", Some(&*entity_id)),
             ("occurred_at", time.map(|member| &*member.pointer)),
             ("time_unit", time.and_then(unix_unit)),

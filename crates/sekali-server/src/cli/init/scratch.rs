@@ -10,7 +10,7 @@ use anyhow::Context as _;
 use sekali_db::{ColumnType, Database, Table, TableColumn};
 
 use super::catalogue::Catalogue;
-use super::columns::is_constant;
+use super::columns::{RowMap, is_constant};
 use super::finder::Finder;
 use super::identity::with_headers;
 use super::new_table::NewTable;
@@ -121,17 +121,20 @@ pub(super) fn new_table(proposed: &NewTable, name: &str, object: &Object) -> Str
 }
 
 pub(super) fn copy_tables(plan: &InitPlan, catalogue: &Catalogue) -> String {
-    let is_update = plan.map.as_ref().is_some_and(|map| map.is_update);
     let copy = |name: &str| {
-        let gets_new_rows =
-            plan.written_tables().any(|own| own == name) && !(is_update && name == plan.table);
-        Some(copy_table(name, catalogue.get(name)?, gets_new_rows))
+        let map = plan
+            .map
+            .as_ref()
+            .filter(|map| name == plan.table && !map.is_update);
+        Some(copy_table(name, catalogue.get(name)?, map))
     };
     plan.tables().into_iter().filter_map(copy).collect()
 }
 
-/// Unless effects create a table's rows, the trial does, with nothing but their keys. So no column is required then.
-fn copy_table(name: &str, table: &Table, gets_new_rows: bool) -> String {
+/// Only the columns that an upsert writes stay required, and its key becomes unique. `check` names what the table itself lacks.
+fn copy_table(name: &str, table: &Table, upsert: Option<&RowMap>) -> String {
+    let written = || upsert.into_iter().flat_map(|map| &map.columns);
+    let key = upsert.map(|map| Vec::from_iter(map.key.iter().map(|part| part.column.clone())));
     let identifier = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
     let has_one_primary = table
         .columns
@@ -150,7 +153,7 @@ fn copy_table(name: &str, table: &Table, gets_new_rows: bool) -> String {
                 " default {}",
                 sql.rfind("'::").map_or(sql, |cast| &sql[..=cast])
             ),
-            None if gets_new_rows && !column.is_nullable && !column.is_generated => {
+            None if written().any(|mapped| mapped.is_required && mapped.column == column.name) => {
                 " not null".to_owned()
             }
             _ => String::new(),
@@ -163,15 +166,12 @@ fn copy_table(name: &str, table: &Table, gets_new_rows: bool) -> String {
     };
     let unique = (table.unique.iter())
         .filter(|index| index.is_usable && !index.columns.iter().any(String::is_empty))
-        .map(|index| {
+        .map(|index| &index.columns)
+        .chain(&key)
+        .map(|columns| {
             format!(
                 "unique ({})",
-                index
-                    .columns
-                    .iter()
-                    .map(identifier)
-                    .collect::<Vec<_>>()
-                    .join(", ")
+                Vec::from_iter(columns.iter().map(identifier)).join(", ")
             )
         });
     let parts: Vec<String> = table.columns.iter().map(column).chain(unique).collect();

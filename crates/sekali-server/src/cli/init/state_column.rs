@@ -2,6 +2,7 @@
 
 use sekali_db::{ColumnType, TableColumn};
 use sekali_engine::sources::effect::matches_pattern;
+use sekali_verify::FieldKind;
 
 use super::columns::{MappedColumn, Matcher, RowMap, is_filter};
 use super::envelope::is_writable;
@@ -49,7 +50,7 @@ impl Matcher<'_> {
         let is_copy = normalize(&column.name) == "status"
             && self
                 .map_column(column)
-                .is_ok_and(|own| own.from == state.from);
+                .is_ok_and(|own| own.from == state.from || self.holds_orders);
         is_copy.then_some(Err("another column is a better match for this field"))
     }
 
@@ -60,7 +61,14 @@ impl Matcher<'_> {
         let is_text = matches!(column.column_type, ColumnType::Text { .. });
         match self.map_column(column) {
             Ok(mapped) => Some(mapped),
-            Err(_) if is_text && self.field(column).is_none() => self.derived_state(column),
+            Err(_)
+                if is_text
+                    && self
+                        .field(column)
+                        .is_none_or(|(_, field)| field.kind != Some(FieldKind::Json)) =>
+            {
+                self.derived_state(column)
+            }
             Err(_) => None,
         }
     }
@@ -158,7 +166,7 @@ impl Matcher<'_> {
             "failed",
             "expired",
         ];
-        let known = self.object.states.as_ref()?;
+
         let default = self
             .table
             .columns
@@ -166,9 +174,8 @@ impl Matcher<'_> {
             .find(|own| own.name == column)?
             .default
             .as_deref();
-        let theirs = known
-            .order
-            .iter()
+        let theirs = (self.object.states.iter())
+            .flat_map(|known| &known.order)
             .chain(&self.object.seen_states)
             .flat_map(|state| state.split(':'))
             .filter(|state| *state != "*");

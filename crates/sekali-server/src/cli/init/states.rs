@@ -29,7 +29,7 @@ pub(super) fn rule(known: &PayloadStates, object: &Object, map: &RowMap) -> Stri
     if let Some(own) = attempt(object, &map.key).and(known.attempt.as_ref()) {
         text += "# A row can have several payment attempts. It shows the best: paid, then refunded, then pending, then failed.\n";
         let _ = writeln!(text, "states.attempt = {}", source(own));
-    } else if object.is_payment() && can_guard(object, map) {
+    } else if object.has_paid_states() && can_guard(object, map) {
         text += "# A late event does not undo a payment that the row had before Sekali.\n";
     } else {
         return text;

@@ -27,7 +27,9 @@ impl InitPlan {
         };
         match &self.map {
             Some(map) if !map.has_fields() => {
-                let advice = if sample.is_some() {
+                let advice = if let Some(cause) = map.guesses.first() {
+                    cause
+                } else if sample.is_some() {
                     "Name the path of each column there, as in `email = \"/data/contact/email\"`"
                 } else {
                     "Delete it, and run init again with --sample event.json or --object NAME"
@@ -115,7 +117,7 @@ impl InitPlan {
                 );
             }
         }
-        if object.is_payment()
+        if object.has_paid_states()
             && object
                 .states
                 .iter()
@@ -166,7 +168,7 @@ impl InitPlan {
     /// Says which object the table is taken to hold, since its name is only a hint.
     fn describe_object(&self) -> String {
         let Self { table, object, .. } = self;
-        if object.changed.is_empty() {
+        if object.changed.iter().all(|types| types == "*") {
             return String::new();
         }
         format!(
@@ -201,7 +203,8 @@ impl InitPlan {
             };
             let _ = write!(text, "  {:24} from {before}{shown}", mapped.column);
             let is_in_body = path.starts_with('/') || path.starts_with("item:/");
-            let _ = match read(path) {
+            let _ = match read(path).map(|value| value.or_else(|| read(mapped.formerly.as_ref()?)?))
+            {
                 _ if !is_in_body => Ok(()),
                 Some(Some(value)) => write!(text, " = {value:?}"),
                 Some(None) => write!(text, ", for which the sample has no value"),

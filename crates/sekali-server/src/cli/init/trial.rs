@@ -53,10 +53,14 @@ pub(super) async fn next_step(init: &Init, file: &Path, plan: &InitPlan) -> Opti
             "env:TEST_DATABASE_URL".to_owned()
         });
     words.push(format!("--database {}", shell_word(&database)));
-    if !plan.unwritten.is_empty() {
+    let mut needed = plan.unwritten.clone();
+    if plan.map.as_ref().is_some_and(|map| map.is_update) {
+        needed.push(plan.table.clone());
+    }
+    if !needed.is_empty() {
         needs.push(format!(
             "write before.sql, which inserts the rows that events look up in {}",
-            plan.unwritten.join(" and ")
+            needed.join(" and ")
         ));
         words.push("--before before.sql".to_owned());
     }

@@ -21,6 +21,7 @@ pub(super) fn init(
     let start = Start::new("").file("event.json", sample.to_string());
     let line = format!("init new.toml --store {} {arguments}", store.url);
     let printed = start.succeeds(&line.split(' ').collect::<Vec<_>>());
+    start.confirm_guesses("new.toml");
     let config = start.read("new.toml");
     assert_has(&config, "event_id");
     assert_has(&config, "keep_rejected = 5");

@@ -38,6 +38,7 @@ fn tested_rows(preset: &str, table: &str, events: [Value; 2]) -> Value {
         "init new.toml --preset {preset} --store {} --table {name}",
         store.url
     ));
+    start.confirm_guesses("new.toml");
     let tested = run(format!(
         "test --config new.toml --database {} events.jsonl --json",
         store.url

@@ -13,6 +13,7 @@ fn written(options: impl Fn(&Preset) -> String) -> (Start, Vec<String>) {
         let name = preset.name;
         let line = format!("init {name}.toml --preset {name} {}", options(preset));
         start.succeeds(&Vec::from_iter(line.split(' ')));
+        start.confirm_guesses(&format!("{name}.toml"));
         let file = start.read(&format!("{name}.toml"));
         sources.push(file[file.find("[[source]]").unwrap()..].to_owned());
         let variable = format!("{}_WEBHOOK_SECRET", name.to_uppercase().replace('-', "_"));

@@ -84,7 +84,8 @@ fn no_field_is_lost_without_a_reason() {
             let is_unconfirmed =
                 amounts > 0 && fixture.preset().payloads().currency_exponents.is_empty();
             assert_eq!(printed.contains("ISO 4217"), is_unconfirmed, "{printed}");
-            if written.matches("minor_units = ").count() != amounts {
+            let first = written.split("[[source.effect]]").nth(1).unwrap();
+            if first.matches("minor_units = ").count() != amounts {
                 wrong.push(format!(
                     "{} {name}: not all {amounts} amounts are converted",
                     fixture.name

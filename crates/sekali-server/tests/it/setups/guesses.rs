@@ -121,3 +121,49 @@ fn at_a_terminal_answers_take_the_place_of_marks() {
     assert_has(&written, "# sekali-guess: customers.tier");
     assert_eq!(written.matches("sekali-guess").count(), 1);
 }
+
+#[test]
+fn a_file_of_sqlite_stays_as_it_is() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(&store, CUSTOMERS);
+    let read = || std::fs::read(store.url.strip_prefix("sqlite:").unwrap()).unwrap();
+    let before = read();
+    setup.init("--preset stripe --table customers");
+    assert!(read() == before);
+    assert_eq!(
+        store.query("select name from sqlite_schema where type = 'table'"),
+        "customers"
+    );
+}
+
+#[test]
+fn doubtful_keys_and_references_are_marked() {
+    for (columns, guess) in [
+        (
+            "shopify_id bigint, shop text, email text, unique (shop, email)",
+            "orders.shopify_id is the key, but",
+        ),
+        (
+            "shop text, email text, unique (shop, email)",
+            "in a key without the provider's id",
+        ),
+        (
+            "id bigint primary key, customer_id integer references customers (id)",
+            "customers may number its rows itself",
+        ),
+        (
+            "id bigint primary key, colour text",
+            "its effect is only a comment",
+        ),
+    ] {
+        let store = TestStore::sqlite();
+        let setup = Setup::new(
+            &store,
+            &format!(
+                "create table customers (id integer primary key); create table orders ({columns})"
+            ),
+        );
+        setup.init("--preset shopify --table orders");
+        assert_has(&setup.folder.read("sekali.toml"), guess);
+    }
+}
