@@ -188,8 +188,8 @@ pub enum WarningCode {
     MixedObjects,
     /// The rows of an object have the id of an event as their key.
     EventIdAsKey,
-    /// An amount in minor units goes into a column with decimals, and is not converted.
-    UnconvertedAmount,
+    /// An amount in minor units goes into a column with decimals unconverted, or one in whole units is converted.
+    WrongUnits,
     /// An effect writes the status of a payment without `states`.
     MissingStates,
     /// A statement adds to a column for several types that report one payment.
@@ -267,7 +267,7 @@ impl WarningCode {
             | Self::UnknownState
             | Self::MixedObjects
             | Self::EventIdAsKey
-            | Self::UnconvertedAmount
+            | Self::WrongUnits
             | Self::MissingStates
             | Self::CountedTwice => false,
         }

@@ -515,7 +515,7 @@ impl Write {
                 let message = format!(
                     "{from} is in minor units such as cents, so {column} gets 1999 for 19.99; add minor_units with the path of the currency"
                 );
-                warnings.push(Warning::new(WarningCode::UnconvertedAmount, message));
+                warnings.push(Warning::new(WarningCode::WrongUnits, message));
             }
             let refusals: Vec<bool> = samples
                 .iter()

@@ -255,7 +255,7 @@ fn index() -> String {
     text
 }
 
-/// Generates `docs/reference/providers/NAME.md`.
+/// Generates a provider's own page.
 fn page(preset: &Preset) -> String {
     section(preset).replacen("\n## ", "# ", 1) + "\n[All providers](../providers.md)\n"
 }
@@ -265,8 +265,21 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
         objects if objects.is_empty() => "signature and envelope, but no table".to_owned(),
         objects => format!("signature and envelope, and the tables of {objects}"),
     };
-    let mut lines = vec![("checked".to_owned(), checked)];
-    for (name, object) in preset.payloads().objects {
+    let payloads = preset.payloads();
+    let with_members = payloads
+        .objects
+        .iter()
+        .filter(|(_, object)| !object.members.is_empty());
+    let complete: Vec<String> = ((!payloads.types.is_empty())
+        .then(|| "event types".to_owned())
+        .into_iter())
+    .chain(with_members.map(|(name, _)| format!("fields of {name}")))
+    .collect();
+    let mut lines = vec![
+        ("checked".to_owned(), checked),
+        ("complete lists".to_owned(), complete.join(", ")),
+    ];
+    for (name, object) in payloads.objects {
         lines.push((format!("limits of `{name}`"), object.limits.join("; ")));
     }
     for scenario in scenarios::of(preset) {

@@ -2,7 +2,7 @@
 
 use sekali_db::ChangeKind;
 use sekali_order::RowChange;
-use sekali_verify::{PayloadObject, Payloads, singular};
+use sekali_verify::{FieldKind, PayloadObject, Payloads, singular};
 
 use super::{Effect, EventField, FieldRef, RowEffect, ValueDefinition, ValuePath};
 use crate::sources::mapping::Mapping;
@@ -10,6 +10,43 @@ use crate::sources::mapping::Mapping;
 impl Effect {
     fn upsert(&self) -> Option<&RowEffect> {
         self.row().filter(|row| row.change() == RowChange::Upsert)
+    }
+
+    /// Returns whether it writes a row for each event.
+    #[doc(hidden)]
+    pub fn keeps_log(&self, mapping: &Mapping) -> bool {
+        self.key()
+            .is_some_and(|key| key.values().any(|value| is_event_id(value, mapping)))
+    }
+
+    /// Describes an amount that is divided although the provider sends it in whole units.
+    pub(super) fn divided_amount(&self, payloads: &Payloads) -> Option<String> {
+        let is_whole = |path: &str| {
+            let is_minor = payloads
+                .minor_units
+                .iter()
+                .any(|name| path.rsplit('/').next() == Some(name));
+            let mut objects = payloads
+                .objects
+                .values()
+                .filter(|object| !self.types_of(object).is_empty());
+            !is_minor
+                && objects.any(|object| {
+                    object.fields().any(|(name, kind)| {
+                        kind == FieldKind::Decimal && path.strip_prefix(&object.at) == Some(name)
+                    })
+                })
+        };
+        let converted = self
+            .values()
+            .into_iter()
+            .filter(|value| value.minor_units.is_some());
+        let path = converted
+            .map(|value| value.from.to_string())
+            .find(|path| is_whole(path))?;
+        Some(format!(
+            "has minor_units for {path}, which is not in minor units, so 55.00 becomes 0.55; remove minor_units"
+        ))
     }
 
     /// Describes an upsert that gives objects of different kinds a row each, with nothing to tell them apart.
@@ -116,17 +153,34 @@ impl Effect {
     }
 
     /// Describes statements that add to a column for two types which report one payment. `earlier` has the effects before this one.
-    pub(super) fn counted_twice(&self, earlier: &[Self], payloads: &Payloads) -> Option<String> {
+    pub(super) fn counted_twice<'p>(
+        &self,
+        earlier: &[Self],
+        payloads: &'p Payloads,
+    ) -> Option<String> {
         let sum = self.unguarded_sum()?;
-        let adding = || {
-            earlier
-                .iter()
-                .chain([self])
-                .filter(|effect| effect.unguarded_sum() == Some(sum))
+        let paid = || payloads.paid_types.iter();
+        let own = paid().find(|own| self.matches(own))?;
+        // A condition can keep two kinds of object apart, but it sees the same object in two types of one family.
+        let family = |event_type: &'p str| event_type.rsplit_once('.').map(|(family, _)| family);
+        let also_adds = |effect: &Self, other: &'p str| {
+            let is_alike = |condition: &str| {
+                family(own) == family(other)
+                    && !condition.contains(".type")
+                    && !condition.contains("status")
+            };
+            effect.matches(other)
+                && effect.unguarded_sum() == Some(sum)
+                && effect.condition() == self.condition()
+                && self.condition().is_none_or(is_alike)
         };
-        let own = payloads.paid_types.iter().find(|paid| self.matches(paid))?;
-        let other = (payloads.paid_types.iter())
-            .find(|paid| *paid != own && adding().any(|effect| effect.matches(paid)))?;
+        let other = paid().find(|other| {
+            *other != own
+                && earlier
+                    .iter()
+                    .chain([self])
+                    .any(|effect| also_adds(effect, other))
+        })?;
         Some(format!(
             "adds to {} for {own}, and {other} does too. The provider sends both for one payment, so it counts twice; keep one type, \
              or first insert the payment's id into a ledger, with only_if_changed = true",
@@ -139,7 +193,12 @@ impl Effect {
         let statements = self.statements()?;
         // A statement before the sum may be the ledger that guards it.
         let change = statements.changes().next()?;
-        let is_guarded = self.condition.is_some() || change.guards_itself;
+        let tells_types_apart = self.reads(EventField::Type)
+            || self
+                .paths()
+                .iter()
+                .any(|path| path.to_string().ends_with("type"));
+        let is_guarded = tells_types_apart || change.guards_itself;
         (change.adds_to_a_column && !is_guarded).then_some((&change.table, &change.kind))
     }
 }
@@ -156,7 +215,10 @@ fn is_event_id(key: &ValueDefinition, mapping: &Mapping) -> bool {
     match key.from.0.first() {
         Some(ValuePath::Field(FieldRef::Event(field))) => *field == EventField::Id,
         Some(ValuePath::Field(FieldRef::Place(place))) => {
-            mapping.id_places().contains(place) && !mapping.entity_places("*").contains(&place)
+            let names_delivery =
+                ["/notification_id", "/delivery_id"].contains(&&*place.to_string());
+            (names_delivery || mapping.id_places().contains(place))
+                && !mapping.entity_places("*").contains(&place)
         }
         _ => false,
     }

@@ -94,14 +94,16 @@ impl Effect {
         self.is_ordered() && (self.any_row().is_some() || only_sets)
     }
 
-    /// Returns whether the value that it gives a column may depend on more than the event's content.
+    /// Returns whether it may give a column something other than the object's state: a time of the event, the source, or a random value.
     #[doc(hidden)]
-    pub fn gives_by_arrival(&self, column: &str) -> bool {
+    pub fn gives_circumstance(&self, column: &str) -> bool {
         let varies = |path: &ValuePath| {
             path.is_random()
                 || matches!(
                     path,
-                    ValuePath::Field(FieldRef::Event(EventField::ReceivedAt | EventField::Source))
+                    ValuePath::Field(FieldRef::Event(
+                        EventField::OccurredAt | EventField::ReceivedAt | EventField::Source
+                    ))
                 )
         };
         match self.any_row() {
@@ -124,14 +126,16 @@ impl Effect {
             .chain(version)
     }
 
-    /// Returns whether its condition reads a field that it also writes. That column keeps the last value that passed.
+    /// Returns whether its condition reads a status that it also writes. That column keeps the last status that passed.
     #[doc(hidden)]
-    pub fn filters_own_column(&self) -> bool {
+    pub fn filters_own_status(&self) -> bool {
         let written: Vec<String> = self.paths().iter().map(ToString::to_string).collect();
         self.condition()
             .into_iter()
             .flat_map(paths_in_filter)
-            .any(|path| written.contains(&path))
+            .any(|path| {
+                (path.ends_with("status") || path.ends_with("state")) && written.contains(&path)
+            })
     }
 }
 

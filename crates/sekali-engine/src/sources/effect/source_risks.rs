@@ -52,6 +52,7 @@ impl Effect {
                 (payloads.objects.iter())
                     .find_map(|(name, object)| self.missing_states(mapping, name, object)),
             ),
+            (WarningCode::WrongUnits, self.divided_amount(payloads)),
             (
                 WarningCode::CountedTwice,
                 self.counted_twice(earlier, payloads),

@@ -22,6 +22,13 @@ pub struct UnknownName {
     pub is_fatal: bool,
 }
 
+/// The first step of a path that the preset does not know.
+struct UnknownStep {
+    problem: String,
+    /// Whether a complete list lacks it. Otherwise it only looks like a slip.
+    is_certain: bool,
+}
+
 /// The objects that an effect's events carry.
 struct Carried<'p> {
     payloads: &'p Payloads,
@@ -72,19 +79,19 @@ impl Effect {
             }
         }
         let carried = self.carried(payloads);
-        let mut add = |written: String, problem: String, is_required: bool| {
+        let mut add = |written: String, step: UnknownStep, is_required: bool| {
             unknown.push(UnknownName {
                 warning: self.warning(
                     WarningCode::UnknownPath,
-                    &format!("reads {written}, but {problem}"),
+                    &format!("reads {written}, but {}", step.problem),
                 ),
-                is_fatal: is_required && carried.is_complete,
+                is_fatal: is_required && step.is_certain,
                 written,
             });
         };
         for value in self.own_values() {
             // A fallback may be there for an API version or an event that the preset does not know.
-            let problems: Option<Vec<String>> = (value.from.0.iter())
+            let problems: Option<Vec<UnknownStep>> = (value.from.0.iter())
                 .map(|path| self.unknown_in(path, &carried))
                 .collect();
             if let Some(problem) = problems.into_iter().flatten().next() {
@@ -112,7 +119,7 @@ impl Effect {
         }
     }
 
-    fn unknown_in(&self, path: &ValuePath, carried: &Carried<'_>) -> Option<String> {
+    fn unknown_in(&self, path: &ValuePath, carried: &Carried<'_>) -> Option<UnknownStep> {
         match path {
             ValuePath::Jq(filter) => carried.unknown_in_filter(filter.text()),
             ValuePath::Item(within) => {
@@ -203,27 +210,57 @@ impl Effect {
 
 impl Carried<'_> {
     /// Describes the first step of a path that none of the objects has.
-    fn unknown_step(&self, path: &str) -> Option<String> {
+    fn unknown_step(&self, path: &str) -> Option<UnknownStep> {
         let (start, steps) = path.split_at(path.find(['/', ':'])? + 1);
         let mut prefix = start.to_owned();
         for step in steps.split('/') {
-            let is_index = step == "*" || step.parse::<i64>().is_ok();
-            let members = self.members(&prefix);
-            if step != "*"
-                && !members.iter().any(|known| matches_pattern(known, step))
-                && let Some(near) = nearest(step, members)
-            {
-                let problem = format!(
-                    "the provider sends no {prefix}{step} in these events; did you mean {}?",
-                    self.elsewhere(path).unwrap_or(format!("{prefix}{near}"))
-                );
-                // Among events of unknown shapes, only a slip of one letter is suspect.
-                let is_slip = !self.objects.is_empty() && typos(step, near) <= 1;
-                return (self.is_complete || is_slip).then_some(problem);
+            let step = if step.parse::<i64>().is_ok() {
+                "0"
+            } else {
+                step
+            };
+            let (members, described) = (self.members(&prefix), self.described(&prefix));
+            let known = || {
+                described
+                    .iter()
+                    .map(String::as_str)
+                    .chain(members.iter().copied())
+            };
+            if step != "*" && !known().any(|name| matches_pattern(name, step)) {
+                let near = nearest(step, known())?;
+                let is_certain = self.is_complete && !members.is_empty();
+                let lacks = if is_certain {
+                    "the provider sends"
+                } else {
+                    "the preset knows"
+                };
+                let meant = self.elsewhere(path).unwrap_or(format!("{prefix}{near}"));
+                let problem =
+                    format!("{lacks} no {prefix}{step} in these events; did you mean {meant}?");
+                let is_suspect = is_certain || (!self.objects.is_empty() && is_slip(step, near));
+                return is_suspect.then_some(UnknownStep {
+                    problem,
+                    is_certain,
+                });
             }
-            prefix.extend([if is_index { "0" } else { step }, "/"]);
+            prefix.extend([step, "/"]);
         }
         None
+    }
+
+    /// Lists the names that follow a prefix in the described fields.
+    fn described(&self, prefix: &str) -> Vec<String> {
+        let paths = self.objects.iter().flat_map(|object| {
+            let former = object.formerly.values().map(String::as_str);
+            object
+                .fields()
+                .map(|(name, _)| name)
+                .chain(former)
+                .map(|name| format!("{}{name}", object.at))
+        });
+        paths
+            .filter_map(|path| Some(path.strip_prefix(prefix)?.split('/').next()?.to_owned()))
+            .collect()
     }
 
     /// Finds a described field that a path only fails to reach, as `/data/status` fails to reach `/data/object/status`.
@@ -252,7 +289,7 @@ impl Carried<'_> {
         lists.into_iter().flatten().map(String::as_str).collect()
     }
 
-    fn unknown_in_filter(&self, filter: &str) -> Option<String> {
+    fn unknown_in_filter(&self, filter: &str) -> Option<UnknownStep> {
         // After a pipe or within a function, a path may start anywhere, and `//` gives it a fallback.
         if filter.contains(['|', '(']) || filter.contains("//") {
             return None;
@@ -274,6 +311,20 @@ pub(super) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
         .map(|path| path.trim_end_matches('.').replace('.', "/"))
 }
 
+/// Returns whether a name is a known one in another spelling, or with one wrong letter. `line2` and `refunds` are other fields than `line1` and `refund`.
+fn is_slip(name: &str, known: &str) -> bool {
+    const MIN_LEN: usize = 5;
+    let stem = |text: &str| {
+        text.trim_end_matches(|last: char| last == 's' || last.is_ascii_digit())
+            .to_owned()
+    };
+    match typos(&name.replace('_', ""), &known.replace('_', "")) {
+        0 => true,
+        1 => known.len() >= MIN_LEN && stem(name) != stem(known),
+        _ => false,
+    }
+}
+
 fn is_actions_of(pattern: &str, bare: &str) -> bool {
     !bare.contains('.') && pattern.strip_suffix(".*") == Some(bare)
 }
@@ -286,6 +337,11 @@ fn nearest_type<'k>(pattern: &str, known: &'k [String]) -> Option<&'k str> {
         pattern,
         all().filter(|known| matches_pattern(&longer, known)),
     )
+    .or_else(|| {
+        // At GitHub, `issues` names all its actions.
+        let families = all().filter_map(|known| known.split('.').next());
+        nearest(pattern, families).filter(|family| typos(pattern, family) == 1)
+    })
     .or_else(|| nearest(pattern, all()))
 }
 

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::is_same_table;
 use sekali_engine::sources::effect::{Effect, matches_pattern};
+use sekali_model::reason::Status;
 use serde_json::json;
 
 use super::diff::Difference;
@@ -70,7 +71,7 @@ pub(super) async fn find_wrong(
         let mut differences = changed.clone();
         differences.retain(|one| {
             is_decided(subject, given, one)
-                && !writers(subject, *event, one).is_empty()
+                && is_due(subject, given, *event, one)
                 && !(has_one_row(&one.table) && shows_any(one))
         });
         for of_table in differences.chunk_by(|one, other| one.table == other.table) {
@@ -85,6 +86,32 @@ pub(super) async fn find_wrong(
     Ok(wrong)
 }
 
+/// Returns whether a final event should have the last word on a column, and a second run of it can tell.
+fn is_due(subject: &Subject, given: &Run, index: usize, place: &Difference) -> bool {
+    let last = &subject.events[index];
+    let later: Vec<&TestEvent> = (index + 1..subject.events.len())
+        .filter(|other| !writers(subject, *other, place).is_empty())
+        .map(|other| &subject.events[other])
+        .collect();
+    // A payment's ending holds for all attempts of its order. Any other ending says nothing about other entities.
+    let is_rival = |other: &&TestEvent| {
+        other.event.entity_id == last.event.entity_id
+            || (is_payment(subject, last) && is_payment(subject, other))
+    };
+    // A statement such as `set previous = status` changes a right row too if it runs again.
+    let has_run_last = |effect: &usize| {
+        let status = given.fates[index]
+            .result
+            .as_ref()
+            .and_then(|result| result.status);
+        subject.source.effects[*effect].statements().is_some()
+            && last.is_taken_by(*effect)
+            && status == Some(Status::Processed)
+            && later.is_empty()
+    };
+    later.iter().all(is_rival) && !writers(subject, index, place).iter().all(has_run_last)
+}
+
 /// Lists the effects whose rows should show an event if it is final.
 ///
 /// A condition such as `.status == "active"` on a column `status` leaves a cancelled subscription active, so that effect counts.
@@ -94,7 +121,7 @@ fn mirroring(subject: &Subject, event: &TestEvent) -> Vec<usize> {
     let is_meant = |(index, effect): &(usize, &Effect)| {
         let is_filtered_out = || {
             event.readings[*index].is_some()
-                && effect.filters_own_column()
+                && effect.filters_own_status()
                 && subject.events.iter().any(|other| other.is_taken_by(*index))
                 && !effect
                     .written_tables()
@@ -146,7 +173,7 @@ fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
         (subject.source.effects.iter()).filter(|effect| effect.may_write(table, Some(column)));
     writers.all(|effect| {
         effect.mirrors_state()
-            && !effect.gives_by_arrival(column)
+            && !effect.gives_circumstance(column)
             && !effect.guarding_columns().any(is_kept)
     })
 }
@@ -216,12 +243,12 @@ pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
 /// Describes the uncertain differences, and the final events that reach no effect, or not every table of their entity.
 pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     let effects = || subject.source.effects.iter().enumerate();
-    let (mut notes, mut untaken) = (Vec::new(), Vec::new());
+    let mut notes = Vec::new();
     for wrong in found.wrong_endings.iter().filter(|wrong| !wrong.is_certain) {
         let last = format!("in the final event {}", subject.events[wrong.event].name);
         notes.push(wrong.differences[0].describe(["after the story", &last]));
     }
-    for last in &subject.events {
+    for (number, last) in (1..).zip(&subject.events) {
         if !matches!(last.ending, Some(Ending::Final | Ending::Gone)) {
             continue;
         }
@@ -229,7 +256,7 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
             event.event.entity_id == last.event.entity_id || event.ending == Some(Ending::Refunded)
         };
         let stale: BTreeSet<&str> = effects()
-            .filter(|(_, effect)| effect.is_ordered())
+            .filter(|(_, effect)| effect.is_ordered() && !effect.keeps_log(&subject.source.mapping))
             .filter(|(index, _)| {
                 subject
                     .events
@@ -251,7 +278,10 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
                 "no effect takes the final event {name} into {tables}, where an earlier state stays"
             ));
         } else if takers.peek().is_none() {
-            untaken.push(&**name);
+            // A story also has entities that no table is about. The plain notes list their events.
+            if number == subject.events.len() && subject.source.forward().is_none() {
+                notes.push(format!("no effect takes the final event {name}"));
+            }
         } else if last.ending == Some(Ending::Gone)
             && takers.all(|effect| is_blind_to_deletion(subject, effect, last))
         {
@@ -259,12 +289,6 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
                 "the final event {name} deletes its object, but no effect deletes or marks the row"
             ));
         }
-    }
-    if !untaken.is_empty() && subject.source.forward().is_none() {
-        notes.push(format!(
-            "no effect takes the final event {}",
-            untaken.join(", or ")
-        ));
     }
     notes
 }
@@ -288,5 +312,6 @@ fn is_blind_to_deletion(subject: &Subject, effect: &Effect, deletion: &TestEvent
     effect
         .row()
         .is_some_and(|row| row.write.kind().inserts() && !row.value_sources().any(tells_apart))
+        && !effect.keeps_log(&subject.source.mapping)
         && types.any(|other| *other != deletion.event.event_type && effect.matches(other))
 }

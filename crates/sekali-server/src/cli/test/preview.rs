@@ -29,7 +29,9 @@ pub(in crate::cli) async fn preview(
         Clock::manual(0),
     )
     .await?;
-    let runner = Runner::start(&subject, &sandbox, &[]).await?;
+    let runner = Runner::start(&subject, &sandbox, &[]).await;
+    // The advice around the cause is about a test database of the user's.
+    let runner = runner.map_err(|error| anyhow::anyhow!("{}", error.root_cause()))?;
     let run = runner.run(&Vec::from_iter(0..subject.events.len())).await?;
     let tables = runner
         .normalizer

@@ -25,8 +25,11 @@ pub(super) async fn find_idle(runner: &Runner<'_>, given: &Run) -> anyhow::Resul
         else {
             continue;
         };
+        let is_compared = !(runner.normalizer.ignored.iter())
+            .any(|(table, column)| effect.may_write(table, Some(column)));
         // Other effects may be invalid without this one.
         if may_miss
+            && is_compared
             && let Ok(variant) =
                 subject.variant(|other, effect| (other != index).then(|| effect.clone()))
         {

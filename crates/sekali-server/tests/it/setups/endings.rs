@@ -73,7 +73,7 @@ fn first_values_kept_values_and_edited_stories_are_no_faults() {
     );
     setup.write(
         "before.sql",
-        "insert into orders values ('order-1', 'SHIPPED')",
+        "insert into orders values ('order-1', 'SHIPPED', null)",
     );
     assert!(
         !setup
@@ -113,4 +113,31 @@ fn events_of_the_other_environment_are_named() {
             "remedy: the source's environment",
         ],
     );
+}
+
+#[test]
+fn rows_that_keep_history_are_no_faults() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(&store, TABLES);
+    let upsert = "[[source.effect]]\nkind = 'upsert'\ntable = 'subscriptions'";
+    let lead = format!(
+        "{upsert}\nwhen = ['customer.created']\nkey.id = '/data/object/id'\ncolumns.status = 'literal:lead'\n"
+    );
+    for later in [
+        &*format!(
+            "{upsert}\nwhen = ['customer.subscription.created']\nkey.id = '/data/object/customer'\ncolumns.status = 'literal:won'"
+        ),
+        "[[source.effect]]
+        kind = 'sql'
+        when = ['customer.subscription.deleted']
+        order = 'latest_wins'
+        no_row = 'wait'
+        statements = ['update subscriptions set price = status, status = :status where id = :id']
+        parameters = { status = '/data/object/status', id = '/data/object/customer' }",
+    ] {
+        setup.configure("stripe", &(lead.clone() + later));
+        setup
+            .test("--scenario subscription")
+            .expect(0, &["ok    ending"]);
+    }
 }

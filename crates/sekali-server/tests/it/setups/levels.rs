@@ -85,8 +85,10 @@ fn play(preset: &Preset, object: &str, schema: &str, scenarios: &[&str]) {
             .expect(0, &[])
             .json();
         let is_ending = |case: &Value| case["name"] == "ending";
+        // An inbound message never changes, so nothing orders it.
         assert!(
-            report["cases"].as_array().unwrap().iter().any(is_ending),
+            object == "inbound_message"
+                || report["cases"].as_array().unwrap().iter().any(is_ending),
             "{} {object} {scenario}: {report}",
             preset.name
         );

@@ -9,7 +9,7 @@ pub(super) const TABLES: &str = "
     create table items (id varchar(64) primary key, subscription_id varchar(64) references subscriptions (id), quantity integer);
     create table invoices (id varchar(64) primary key, total decimal(12, 2));
     create table users (customer varchar(64) primary key, credits integer not null, status text);
-    create table orders (id varchar(64) primary key, status text)";
+    create table orders (id varchar(64) primary key, status text, total decimal(12, 2))";
 
 const BILLING: &str = "
     [[source.effect]]
@@ -74,7 +74,7 @@ const SUBSCRIPTIONS: &str = "table = 'subscriptions'";
 const CREDITS: &str = "when = ['invoice.paid']";
 
 #[rustfmt::skip]
-const IN_BILLING: [Mistake; 24] = [
+const IN_BILLING: [Mistake; 25] = [
     ["'customer.updated'", "'customer.update'", "did you mean customer.updated?"],
     ["subscription.deleted", "subscription.canceled", "takes the type customer.subscription.canceled"],
     ["'customer.subscription.updated'", "'subscription.updated'", "did you mean customer.subscription.updated?"],
@@ -92,12 +92,13 @@ const IN_BILLING: [Mistake; 24] = [
     ["'customer.created', 'customer.updated'", "'customer.*'", "[mixed_objects]"],
     ["when = ['customer.created', 'customer.updated']", "", "[mixed_objects]"],
     ["event:entity_id", "/id", "[event_id_as_key]"],
-    [", minor_units = '/data/object/currency'", "", "[unconverted_amount]"],
+    [", minor_units = '/data/object/currency'", "", "[wrong_units]"],
     [SUBSCRIPTIONS, "table = 'subscriptions'\ncondition = '.data.object.status == \"active\"'", "the condition keeps the final event out"],
     [CREDITS, "when = ['invoice.paid']\ncondition = '.data.status == \"paid\"'", "reads the condition"],
     [SUBSCRIPTIONS, "table = 'subscriptions'\norder = 'none'", "FAULT orders"],
     ["'/data/object/customer'", "'/data/object/id'", "waits for ever for a row"],
     [CREDITS, "when = ['invoice.paid', 'invoice.payment_succeeded']", "[counted_twice]"],
+    [CREDITS, "when = ['invoice.*']\ncondition = '.data.object.total > 0'", "[counted_twice]"],
     [CREDITS, "when = ['invoice.paid', 'checkout.session.completed']", "[counted_twice]"],
 ];
 
@@ -110,7 +111,9 @@ const NOTED_IN_BILLING: [Mistake; 3] = [
 ];
 
 #[rustfmt::skip]
-const IN_ORDERS: [Mistake; 9] = [
+const IN_ORDERS: [Mistake; 11] = [
+    ["key.id", "columns.total = { from = '/gross_amount', minor_units = 'literal:USD' }\nkey.id", "[wrong_units]"],
+    ["key.id", "columns.total = { from = '/gross_ammount', missing = 'keep' }\nkey.id", "did you mean /gross_amount?"],
     [STATES, "", "[missing_states]"],
     ["states.attempt = '/transaction_id'", "", "FAULT ending"],
     ["attempt = '/transaction_id'", "attempt = '/order_id'", "FAULT ending"],
