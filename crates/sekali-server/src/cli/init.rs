@@ -19,6 +19,7 @@ mod catalogue;
 mod children;
 mod columns;
 mod deploy;
+mod doubts;
 mod edit;
 mod effects;
 mod envelope;

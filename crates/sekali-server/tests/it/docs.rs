@@ -145,6 +145,7 @@ fn the_examples_of_effects_pass_a_strict_check() {
         .env("GATEWAY_SECRET", "fake-secret-of-the-gateway")
         .env("APPLICATION_SECRET", APPLICATION_SECRET)
         .succeeds(&["check", "--strict"]);
+    crate::setups::assert_no_mistake(&printed);
     assert!(printed.contains("source gateway"), "{printed}");
 }
 

@@ -18,6 +18,7 @@ use tempfile::TempDir;
 
 use crate::docs::{manual, read, section};
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
+use crate::setups::assert_no_mistake;
 use crate::support::{CA, Group, PATIENCE, ROOT, Start, installed};
 
 /// The addresses that the guide uses.
@@ -157,6 +158,9 @@ impl Page {
                 _ => {}
             }
         }
+        writeln!(commands, "sekali check 2>&1 | cat; echo the page is done").unwrap();
+        wait("the last check", "the page is done");
+        assert_no_mistake(&std::fs::read_to_string(&said).unwrap());
     }
 }
 

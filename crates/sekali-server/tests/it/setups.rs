@@ -84,6 +84,14 @@ impl<'s> Setup<'s> {
     }
 }
 
+/// Checks that `check` has found no mistaken mapping.
+pub(crate) fn assert_no_mistake(printed: &str) {
+    let codes = "guess unknown_type unknown_path unknown_state mixed_objects event_id_as_key wrong_units missing_states counted_twice";
+    for code in codes.split(' ') {
+        assert!(!printed.contains(&format!("[{code}]")), "{printed}");
+    }
+}
+
 /// Runs a function for each item, several at a time, since `sekali test` mostly waits for the next second.
 fn for_each<T: Sync>(items: &[T], run: impl Fn(&T) + Sync) {
     const THREADS: usize = 4;

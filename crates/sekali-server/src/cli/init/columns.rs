@@ -8,12 +8,13 @@ use sekali_engine::sources::effect::{ValuePath, check_name};
 use sekali_verify::FieldKind;
 
 use super::catalogue::{Catalogue, Reference};
-use super::envelope::{RECEIVED_AT, TENANT, time_of_change};
+use super::envelope::{RECEIVED_AT, TENANT, is_writable, time_of_change};
 use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
+use super::sample::SamplePayload;
 
 pub(super) const ENTITY_ID: &str = "event:entity_id";
-const NO_FIELD: &str = "no such field is known";
+pub(super) const NO_FIELD: &str = "no such field is known";
 
 /// A column and its value source.
 #[derive(Clone, Default)]
@@ -145,6 +146,7 @@ pub(super) struct Matcher<'a> {
     pub(super) is_first_edition: bool,
     /// Whether the table's name says that its rows are the shop's orders, and not the provider's own.
     pub(super) holds_orders: bool,
+    pub(super) sample: Option<&'a SamplePayload>,
     pub(super) object: &'a Object,
     pub(super) table: &'a Table,
 }
@@ -186,16 +188,7 @@ impl Matcher<'_> {
         if is_made_by_application && self.object.is_payment() {
             self.only_update(&mut map);
         }
-        let unknown: Vec<&str> = map
-            .unmapped
-            .iter()
-            .filter(|(_, reason)| *reason == NO_FIELD)
-            .map(|(name, _)| &**name)
-            .collect();
-        let is_checked = self.object.types_guess.is_none() && self.object.guesses.is_empty();
-        if !is_checked && !unknown.is_empty() && map.has_fields() {
-            map.guesses.push(format!("no event writes {}, but the provider may send them under other names or in other events", unknown.join(", ")));
-        }
+        map.guesses.extend(self.guess_unwritten(&map));
         Ok(map)
     }
 
@@ -237,7 +230,27 @@ impl Matcher<'_> {
         self.map_column(column).or_else(|reason| {
             self.tenant(column)
                 .or_else(|| time_of_change(column))
+                .or_else(|| self.neighbour(column))
                 .ok_or(reason)
+        })
+    }
+
+    /// Maps a column to a field of another object in the sample, as `repository_id` to `/repository/id`.
+    fn neighbour(&self, column: &TableColumn) -> Option<MappedColumn> {
+        let (outer, _) = self.object.at.trim_end_matches('/').rsplit_once('/')?;
+        let field = self.sample?.fields(&format!("{outer}/")).find(|field| {
+            field.name.contains('/')
+                && !field.path.starts_with(&self.object.at)
+                && normalize(&field.name) == normalize(&column.name)
+        })?;
+        let is_free =
+            self.field(column).is_none() && self.catalogue.reference(self.table, column).is_none();
+        (is_free && is_writable(column) && fits(&field, column)).then(|| MappedColumn {
+            guess: Some(format!(
+                "gets {}, which is outside of the {}",
+                field.path, self.object.name
+            )),
+            ..self.plain(column, &field)
         })
     }
 
@@ -384,33 +397,19 @@ impl Matcher<'_> {
             None => Some((MatchStrength::Alias, object.aliased(name)?)),
         };
         name.strip_prefix(&normalize(self.provider))
-            .and_then(find)
+            .and_then(|rest| {
+                // Of a sample's object, `mux_asset_id` is the id too, whatever the table is called.
+                let is_inferred_id =
+                    object.types_guess.is_some() && rest.ends_with("id") && self.is_unique(column);
+                let id = object.field(&object.id).map(|id| (MatchStrength::Name, id));
+                match find(rest) {
+                    _ if rest == "id" => id,
+                    None if is_inferred_id => id,
+                    found => found,
+                }
+            })
             .map(|(_, field)| (MatchStrength::ProviderPrefix, field))
             .or_else(|| find(&name))
-    }
-
-    /// Describes a provider's id that goes into a column for the number of one of the application's rows.
-    fn guess_reference(&self, column: &TableColumn) -> Option<String> {
-        let reference = self.catalogue.reference(self.table, column)?;
-        let mut counted = reference.table.counted_columns(self.database);
-        counted.any(|name| name == reference.column.name).then(|| {
-        format!("gets the provider's id, but {} may number its rows itself; then write a lookup, or remove the column", reference.name)
-    })
-    }
-
-    /// Describes a whole number that goes into a column with decimals, if no preset knows its unit.
-    fn guess_units(&self, column: &TableColumn, field: &Field) -> Option<String> {
-        let mut described = self
-            .object
-            .description
-            .iter()
-            .flat_map(|known| known.fields());
-        let is_known = self.object.is_minor(field)
-            || self.object.is_element()
-            || described.any(|(name, _)| name == field.name);
-        (!is_known && field.kind == Some(FieldKind::Integer) && column.has_decimals()).then(|| {
-            "gets a whole number as it is; if that is in cents, add minor_units".to_owned()
-        })
     }
 
     /// Maps a column, or returns the reason why it stays unmapped.
@@ -483,9 +482,7 @@ impl Matcher<'_> {
             _ => None,
         };
         Ok(MappedColumn {
-            guess: self
-                .guess_units(column, field)
-                .or_else(|| self.guess_reference(column)),
+            guess: self.guess_about(column, field),
             minor_units,
             if_null,
             is_occasional,

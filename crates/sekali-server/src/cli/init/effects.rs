@@ -297,7 +297,7 @@ fn columns(table: &str, map: &RowMap, missing: Missing) -> String {
         );
     }
     if !map.starting.is_empty() {
-        text.push_str("# Required, and no field is known for them. A new row starts with these values, and after that they are yours.\n");
+        text.push_str("# No field is known for these. A new row starts with these values, and after that they are yours.\n");
     }
     for mapped in &map.starting {
         text += &column_mark(table, mapped);

@@ -7,6 +7,12 @@ pub(super) fn family(event_type: &str, object: &str) -> String {
     let action = &event_type[start_of_action(event_type, object)..];
     match event_type.strip_suffix(action) {
         Some(subject) if !subject.is_empty() => format!("{subject}*"),
+        // A word such as `delivered` is a state, and other states will follow.
+        _ if event_type.ends_with("ed")
+            && !normalize(event_type).starts_with(&normalize(object)) =>
+        {
+            "*".to_owned()
+        }
         _ => event_type.to_owned(),
     }
 }
@@ -61,6 +67,7 @@ mod tests {
             ("orders/create", "order", "orders/*"),
             ("taskStatusUpdated", "task", "task*"),
             ("Bounce", "bounce", "Bounce"),
+            ("delivered", "email", "*"),
             ("été.créé", "item", "été.*"),
         ] {
             assert_eq!(family(event_type, object), expected);

@@ -122,13 +122,19 @@ impl Finder<'_> {
         let by_name = Object::undescribed(preset, name);
         let identity = Identity::read(preset, sample, &by_name);
         let event_type = identity.event_type.as_deref();
+        let mut entity_paths = id_paths(preset, name);
+        if entity_paths.iter().all(|path| sample.value(path).is_none())
+            && let Some(id) = &identity.entity_id
+        {
+            entity_paths.extend(
+                sample
+                    .fields("/")
+                    .map(|field| field.path)
+                    .find(|path| sample.value(path) == Some(id)),
+            );
+        }
         let mut object = sample
-            .object(
-                name,
-                table,
-                self.init.key.as_deref(),
-                &id_paths(preset, name),
-            )?
+            .object(name, table, self.init.key.as_deref(), &entity_paths)?
             .of_preset(preset);
         if event_type.is_none_or(|own| {
             by_name

@@ -3,6 +3,7 @@
 use anyhow::Context as _;
 use sekali_db::TableColumn;
 use sekali_engine::sources::effect::check_name;
+use sekali_verify::FieldKind;
 
 use super::columns::{ENTITY_ID, MappedColumn, MatchStrength, Matcher, fits};
 use super::names::normalize;
@@ -88,7 +89,7 @@ impl Matcher<'_> {
         Some(parts)
     }
 
-    fn is_unique(&self, column: &TableColumn) -> bool {
+    pub(super) fn is_unique(&self, column: &TableColumn) -> bool {
         self.table.is_unique(std::slice::from_ref(&column.name))
     }
 
@@ -105,7 +106,12 @@ impl Matcher<'_> {
             .table
             .unique
             .iter()
-            .find(|index| index.columns.len() > 1);
+            .find(|index| match &index.columns[..] {
+                [only] => {
+                    self.is_counted(key) && *only != key.name && normalize(only).ends_with("id")
+                }
+                _ => true,
+            });
         if let Some(index) = other
             && (!self.is_unique(key) || self.is_counted(key))
         {
@@ -136,20 +142,22 @@ impl Matcher<'_> {
                 .then(|| self.map_key(column, true))
         };
         let outside = || {
-            let is_named = |path: &&String| {
+            let is_named = |path: &String| {
                 path.match_indices('/')
                     .any(|(at, _)| normalize(&path[at..]) == normalize(&column.name))
             };
-            let path = self
-                .object
-                .outer_paths
-                .iter()
+            let fields = self
+                .sample?
+                .fields("/")
+                .filter(|field| field.kind != Some(FieldKind::Json) && !field.path.contains("/0/"));
+            let path = fields
+                .map(|field| field.path)
                 .filter(is_named)
-                .min_by_key(|path| path.len())?;
+                .min_by_key(String::len)?;
             self.catalogue
                 .reference(self.table, column)
                 .is_none()
-                .then(|| MappedColumn::new(&column.name, path))
+                .then(|| MappedColumn::new(&column.name, &path))
         };
         let mapped = self
             .map_column(column)

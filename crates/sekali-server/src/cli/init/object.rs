@@ -15,6 +15,9 @@ use super::names::{holds, normalize, things_in};
 /// The prefix of the fields of a list's element.
 const ELEMENT: &str = "item:/";
 
+/// Where an object has its fields: beside its id, or one step below it, as in JSON:API.
+pub(super) const WRAPPERS: [&str; 5] = ["", "attributes/", "properties/", "fields/", "object/"];
+
 /// A field that events are known to contain.
 #[derive(Clone, Debug)]
 pub(super) struct Field {
@@ -73,8 +76,6 @@ pub(super) struct Object {
     pub(super) is_part: bool,
     /// What the preset says about it. `None` if only its name or a sample does.
     pub(super) description: Option<PayloadObject>,
-    /// The sample's other values, which may be parts of a key.
-    pub(super) outer_paths: Vec<String>,
     /// Whether its provider takes payments.
     pub(super) is_of_gateway: bool,
     /// Where events name their tenant.
@@ -425,13 +426,18 @@ impl Object {
             .find(|field| normalize(&field.name) == name)
     }
 
-    /// Finds a field by an alias.
+    /// Finds a field by an alias, or by its name within a wrapper.
     pub(super) fn aliased(&self, name: &str) -> Option<&Field> {
-        let (_, field) = self
+        match self
             .aliases
             .iter()
-            .find(|(alias, _)| normalize(alias) == normalize(name))?;
-        self.fields.iter().find(|known| known.name == *field)
+            .find(|(alias, _)| normalize(alias) == normalize(name))
+        {
+            Some((_, field)) => self.fields.iter().find(|known| known.name == *field),
+            None => WRAPPERS
+                .iter()
+                .find_map(|wrapper| self.field(&format!("{wrapper}{name}"))),
+        }
     }
 }
 

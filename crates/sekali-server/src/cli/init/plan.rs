@@ -113,6 +113,7 @@ impl InitPlan {
                 is_same_table(other, name) || !waits_for(&written, other, name, written.len())
             },
             provider: init.source_id(),
+            sample: finder.sample,
             is_first_edition: init.add && config.edition < Edition::Second,
             holds_orders: holds(name, "order") && self.object.name != "order",
             object: &self.object.clone(),

@@ -10,12 +10,9 @@ use sekali_db::{Table, TableColumn};
 use sekali_verify::{FieldKind, Json, JsonError, Preset, elements, parse_time};
 
 use super::names::normalize;
-use super::object::{Field, Object};
+use super::object::{Field, Object, WRAPPERS};
 use super::quoted;
 use crate::cli::samples::{self, Sample};
-
-/// Where an object has its fields: beside its id, or one step below it, as in JSON:API.
-const WRAPPERS: [&str; 5] = ["", "attributes/", "properties/", "fields/", "object/"];
 
 /// Every member of a JSON document, at any depth. Only the first element of each array is included.
 pub(super) struct SamplePayload {
@@ -145,7 +142,8 @@ impl SamplePayload {
         envelopes.find_map(|at| self.find(at, names))
     }
 
-    fn fields(&self, at: &str) -> impl Iterator<Item = Field> {
+    /// Lists the fields below a prefix.
+    pub(super) fn fields(&self, at: &str) -> impl Iterator<Item = Field> {
         self.members.iter().filter_map(move |member| {
             Some(Field {
                 name: member.pointer.strip_prefix(at)?.to_owned(),
@@ -153,19 +151,6 @@ impl SamplePayload {
                 kind: member.kind,
             })
         })
-    }
-
-    fn paths_outside(&self, at: &str) -> Vec<String> {
-        let is_outer = |member: &&SampleMember| {
-            !member.pointer.starts_with(at)
-                && !member.pointer.contains("/0/")
-                && member.kind != Some(FieldKind::Json)
-        };
-        self.members
-            .iter()
-            .filter(is_outer)
-            .map(|member| member.pointer.clone())
-            .collect()
     }
 
     /// Adds the sample's fields to a preset's object.
@@ -180,7 +165,6 @@ impl SamplePayload {
             .filter(|field| known.insert(normalize(&field.name)))
             .collect();
         object.fields.extend(fields);
-        object.outer_paths = self.paths_outside(&object.at);
     }
 
     /// Infers the object, at any depth. `entity_paths` are those from which the preset reads entity ids.
@@ -239,7 +223,6 @@ impl SamplePayload {
                 .iter()
                 .filter_map(|wrapper| field.name.strip_prefix(wrapper))
             {
-                aliases.insert(short.to_owned(), field.name.clone());
                 if normalize(short) == "currencycode" {
                     aliases
                         .entry("currency".to_owned())
@@ -259,7 +242,6 @@ impl SamplePayload {
             id: id.pointer[id.parent.len()..].to_owned(),
             aliases,
             fields,
-            outer_paths: self.paths_outside(&id.parent),
             has_order: self.time(&id.parent).is_some(),
             ..Object::default()
         })
@@ -364,6 +346,18 @@ impl SamplePayload {
     }
 }
 
+/// Finds a column such as `message_id`, if it is the only unique one beside a numeric `id`. That `id` is then the application's own.
+fn id_beside_counter(table: &Table) -> Option<&str> {
+    let mut unique = table
+        .columns
+        .iter()
+        .filter(|column| table.is_unique(std::slice::from_ref(&column.name)));
+    let (own, other) = unique.next().zip(unique.next())?;
+    let is_counter = own.is_primary && own.column_type.is_numeric();
+    (is_counter && unique.next().is_none() && normalize(&other.name).ends_with("id"))
+        .then_some(&other.name)
+}
+
 /// Lists the names that the field with a row's id may have, the likeliest first.
 fn id_names(object: &str, table: Option<&Table>, key: Option<&str>) -> Vec<String> {
     let own = format!("{object}_id");
@@ -377,6 +371,7 @@ fn id_names(object: &str, table: Option<&Table>, key: Option<&str>) -> Vec<Strin
         .flat_map(|index| &index.columns);
     let all = (key.iter().flat_map(|key| key.split(',')))
         .chain([&*own])
+        .chain(table.and_then(id_beside_counter))
         .chain(primary.map(|column| &*column.name))
         .chain(["id", "uuid"])
         .chain(unique.map(String::as_str));

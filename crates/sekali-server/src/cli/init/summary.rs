@@ -84,7 +84,10 @@ impl InitPlan {
             );
         }
         for limit in finder.preset.iter().flat_map(|preset| self.limits(preset)) {
-            let _ = writeln!(text, "limit: {limit}");
+            // A new file has the newest revision.
+            if finder.init.add || !limit.starts_with("without revision") {
+                let _ = writeln!(text, "limit: {limit}");
+            }
         }
         text + "\n"
     }

@@ -25,7 +25,10 @@ fn a_guess_fails_until_its_mark_is_deleted(store: &TestStore) {
         "email = \"second@example.com\", id = \"cus_Example1\"",
     );
     assert_eq!(store.query("select count(*) from customers"), "0");
-    let accepting = setup.folder.read("sekali.toml")
+    let accepting = setup
+        .folder
+        .read("sekali.toml")
+        .replace("[store]", "[store]\nallow_unsafe_durability = true")
         + "[check]\naccept = ['guess', 'loose_key', 'database_tls']\n";
     setup.write("sekali.toml", &accepting);
     let marks = [
