@@ -43,7 +43,10 @@ impl Health {
                 .get(id)
                 .is_some_and(|ignored| ignored.causes.contains(&untyped))
         {
-            mismatches.retain(|_, one| !matches!(&one.dismissal, Dismissal::Mismatch { event_type, .. } if event_type == "unknown"));
+            mismatches.retain(|_, one| match &one.dismissal {
+                Dismissal::Mismatch { event_type, .. } => event_type != "unknown",
+                _ => true,
+            });
         }
         if !mismatches.is_empty() {
             self.report(store, id, mismatched(id, mismatches)).await?;

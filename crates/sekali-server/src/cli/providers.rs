@@ -96,7 +96,14 @@ fn to_json(preset: &Preset) -> Value {
             (name.clone(), rule)
         })
         .collect();
-    let scenario = |one: &scenarios::Scenario| json!({ "name": one.name, "about": one.about, "objects": one.tests, "shaped_after": one.shaped_after });
+    let scenario = |one: &scenarios::Scenario| {
+        json!({
+            "name": one.name,
+            "about": one.about,
+            "objects": one.tests,
+            "shaped_after": one.shaped_after,
+        })
+    };
     json!({
         "preset": preset.name,
         "title": preset.title,

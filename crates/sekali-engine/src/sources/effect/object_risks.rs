@@ -62,7 +62,9 @@ impl Effect {
         {
             return None;
         }
-        let objects: Vec<_> = (payloads.objects.iter())
+        let objects: Vec<_> = payloads
+            .objects
+            .iter()
             .filter(|(_, object)| row.key.values().any(|key| is_id_of(key, object)))
             .filter(|(_, object)| !self.types_of(object).is_empty())
             .collect();
@@ -91,7 +93,9 @@ impl Effect {
         if matches!(&self.when[..], [only] if !only.contains('*') && !only.contains("update")) {
             return None;
         }
-        let described = (payloads.objects.iter())
+        let described = payloads
+            .objects
+            .iter()
             .filter(|(_, object)| !self.types_of(object).is_empty())
             .flat_map(|(name, object)| object.names.iter().chain([name]).map(String::as_str));
         let in_types = self

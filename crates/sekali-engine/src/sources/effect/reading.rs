@@ -3,6 +3,7 @@
 use sekali_db::Cell;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::order::EffectOrder;
+use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
 use sekali_verify::Json;
 
@@ -107,7 +108,7 @@ impl Effect {
                 )
         };
         match self.any_row() {
-            Some(row) => (row.columns.iter()).any(|(name, own)| {
+            Some(row) => row.columns.iter().any(|(name, own)| {
                 name.eq_ignore_ascii_case(column) && own.value.paths().any(varies)
             }),
             None => self.paths().into_iter().any(varies),
@@ -124,6 +125,20 @@ impl Effect {
             .into_iter()
             .flat_map(|rule| &rule.guarded_columns)
             .chain(version)
+    }
+
+    /// Returns whether a value is one of the sender's states that never guard a row.
+    #[doc(hidden)]
+    pub fn is_unpaid_state(&self, value: &str) -> bool {
+        let is_in = |patterns: &[String]| {
+            patterns
+                .iter()
+                .any(|pattern| matches_pattern(pattern, value))
+        };
+        self.states().is_some_and(|rule| {
+            let guards = [&rule.states.paid, &rule.states.refunded, &rule.keep];
+            is_in(&rule.states.order) && !guards.iter().any(|states| is_in(states))
+        })
     }
 
     /// Returns whether its condition reads a status that it also writes. That column keeps the last status that passed.

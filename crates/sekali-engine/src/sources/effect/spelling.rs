@@ -91,7 +91,10 @@ impl Effect {
         };
         for value in self.own_values() {
             // A fallback may be there for an API version or an event that the preset does not know.
-            let problems: Option<Vec<UnknownStep>> = (value.from.0.iter())
+            let problems: Option<Vec<UnknownStep>> = value
+                .from
+                .0
+                .iter()
                 .map(|path| self.unknown_in(path, &carried))
                 .collect();
             if let Some(problem) = problems.into_iter().flatten().next() {
@@ -138,7 +141,9 @@ impl Effect {
     }
 
     fn carried<'p>(&self, payloads: &'p Payloads) -> Carried<'p> {
-        let objects: Vec<_> = (payloads.objects.values())
+        let objects: Vec<_> = payloads
+            .objects
+            .values()
             .filter(|object| !self.types_of(object).is_empty())
             .collect();
         let is_described = |types: &String| {

@@ -18,10 +18,14 @@ impl Matcher<'_> {
     /// Describes a provider's id that goes into a column for the number of one of the application's rows.
     fn guess_reference(&self, column: &TableColumn) -> Option<String> {
         let reference = self.catalogue.reference(self.table, column)?;
+        let guess = format!(
+            "gets the provider's id, but {} may number its rows itself; then write a lookup, or remove the column",
+            reference.name
+        );
         let mut counted = reference.table.counted_columns(self.database);
-        counted.any(|name| name == reference.column.name).then(|| {
-        format!("gets the provider's id, but {} may number its rows itself; then write a lookup, or remove the column", reference.name)
-    })
+        counted
+            .any(|name| name == reference.column.name)
+            .then_some(guess)
     }
 
     /// Describes a whole number that goes into a column with decimals, if no preset knows its unit.
@@ -56,15 +60,22 @@ impl Matcher<'_> {
     /// Describes the columns without a field, unless a checked preset and the sample agree that they are the application's own.
     pub(super) fn guess_unwritten(&self, map: &RowMap) -> Option<String> {
         let is_checked = self.object.types_guess.is_none() && self.object.guesses.is_empty();
-        let names: Vec<String> = (map.unmapped.iter())
+        let names: Vec<String> = map
+            .unmapped
+            .iter()
             .filter(|(_, reason)| *reason == NO_FIELD)
             .filter_map(|(name, _)| match self.similar_field(name, map) {
                 Some(field) => Some(format!("{name} (see {})", field.path)),
                 None => (!is_checked).then(|| name.clone()),
             })
             .collect();
-        (!names.is_empty() && map.has_fields())
-            .then(|| format!("no event writes {}, but the provider may send that under another name or in other events", names.join(", ")))
+        if names.is_empty() || !map.has_fields() {
+            return None;
+        }
+        Some(format!(
+            "no event writes {}, but the provider may send that under another name or in other events",
+            names.join(", ")
+        ))
     }
 
     /// Finds an unused field of the sample such as `plan_quantity` for `quantity`, or a null such as `pause` for `pause_mode`.

@@ -96,12 +96,19 @@ impl Finder<'_> {
             objects.extend(all.filter(is_shown).map(completed));
         }
         for object in &mut objects {
-            object.guesses.push(format!("it gets a row for each {}, which the sample shows, although its name suggests something else", object.name));
+            let text = format!(
+                "it gets a row for each {}, which the sample shows, although its name suggests something else",
+                object.name
+            );
+            object.guesses.push(text);
         }
         match self.inferred(preset, sample, name, table) {
             Ok(mut object) => {
                 if meant.description.is_some() && meant.name == name {
-                    object.guesses.push(format!("the sample is not in the form in which the preset knows a {name}, so none of its facts were used"));
+                    let text = format!(
+                        "the sample is not in the form in which the preset knows a {name}, so none of its facts were used"
+                    );
+                    object.guesses.push(text);
                 }
                 objects.push(object);
             }

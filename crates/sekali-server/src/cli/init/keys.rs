@@ -71,7 +71,10 @@ impl Matcher<'_> {
     /// Maps a unique index of several columns. If a column has the provider's id, the index must have it, since other values can change.
     fn composite(&self, single: Option<&TableColumn>) -> Option<Vec<MappedColumn>> {
         let id = single.filter(|key| self.names_id(key).is_some());
-        let (index, mut parts) = (self.table.unique.iter())
+        let (index, mut parts) = self
+            .table
+            .unique
+            .iter()
             .filter(|index| index.is_usable && index.columns.len() > 1)
             .filter(|index| id.is_none_or(|id| index.columns.contains(&id.name)))
             .find_map(|index| {
@@ -123,7 +126,10 @@ impl Matcher<'_> {
         let template = object.entity_template.as_ref()?;
         // With `key`, the preset knows which part applications store.
         let is_open = object.description.as_ref()?.key.is_none();
-        is_open.then(|| format!("is the whole key, but the provider's id has several parts ({template}); check that it gets what you store"))
+        let guess = format!(
+            "is the whole key, but the provider's id has several parts ({template}); check that it gets what you store"
+        );
+        is_open.then_some(guess)
     }
 
     /// Maps one column of a key that has several.

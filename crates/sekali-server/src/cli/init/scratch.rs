@@ -164,7 +164,9 @@ fn copy_table(name: &str, table: &Table, upsert: Option<&RowMap>) -> String {
             sqlite_type(&column.column_type)
         )
     };
-    let unique = (table.unique.iter())
+    let unique = table
+        .unique
+        .iter()
         .filter(|index| index.is_usable && !index.columns.iter().any(String::is_empty))
         .map(|index| &index.columns)
         .chain(&key)

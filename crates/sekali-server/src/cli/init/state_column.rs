@@ -174,7 +174,10 @@ impl Matcher<'_> {
             .find(|own| own.name == column)?
             .default
             .as_deref();
-        let theirs = (self.object.states.iter())
+        let theirs = self
+            .object
+            .states
+            .iter()
             .flat_map(|known| &known.order)
             .chain(&self.object.seen_states)
             .flat_map(|state| state.split(':'))
@@ -186,6 +189,9 @@ impl Matcher<'_> {
                 .any(|pattern| matches_pattern(pattern, &value.to_lowercase()))
                 && !default.is_some_and(|sql| sql.contains(&format!("'{value}'")))
         });
-        (!stored.is_empty()).then(|| format!("{column} has the values {stored:?}, which any event overwrites; list those that must stay in states.keep"))
+        let guess = format!(
+            "{column} has the values {stored:?}, which any event overwrites; list those that must stay in states.keep"
+        );
+        (!stored.is_empty()).then_some(guess)
     }
 }

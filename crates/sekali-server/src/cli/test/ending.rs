@@ -109,7 +109,8 @@ fn is_due(subject: &Subject, given: &Run, index: usize, place: &Difference) -> b
             && status == Some(Status::Processed)
             && later.is_empty()
     };
-    later.iter().all(is_rival) && !writers(subject, index, place).iter().all(has_run_last)
+    let own = writers(subject, index, place);
+    later.iter().all(is_rival) && own.iter().any(|effect| !has_run_last(effect))
 }
 
 /// Lists the effects whose rows should show an event if it is final.
@@ -144,8 +145,10 @@ fn is_payment(subject: &Subject, event: &TestEvent) -> bool {
 
 /// Lists the effects by which an event would write a column.
 fn writers(subject: &Subject, event: usize, place: &Difference) -> Vec<usize> {
-    let mut effects =
-        (subject.events.get(event)).map_or_else(Vec::new, |event| mirroring(subject, event));
+    let mut effects = subject
+        .events
+        .get(event)
+        .map_or_else(Vec::new, |event| mirroring(subject, event));
     effects.retain(|index| {
         subject.source.effects[*index].may_write(&place.table, place.column.as_deref())
     });
@@ -165,16 +168,20 @@ fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
     let Some(column) = &difference.column else {
         return false;
     };
-    let is_kept = |guarded: &String| {
-        let column = (table.clone(), guarded.clone());
-        !values(&given.before, &column).is_disjoint(&values(&given.after, &column))
+    let is_guarded = |effect: &Effect| {
+        effect.guarding_columns().any(|guarded| {
+            let column = (table.clone(), guarded.clone());
+            let kept = &values(&given.before, &column) & &values(&given.after, &column);
+            kept.iter().any(|value| !effect.is_unpaid_state(value))
+        })
     };
-    let mut writers =
-        (subject.source.effects.iter()).filter(|effect| effect.may_write(table, Some(column)));
+    let mut writers = subject
+        .source
+        .effects
+        .iter()
+        .filter(|effect| effect.may_write(table, Some(column)));
     writers.all(|effect| {
-        effect.mirrors_state()
-            && !effect.gives_circumstance(column)
-            && !effect.guarding_columns().any(is_kept)
+        effect.mirrors_state() && !effect.gives_circumstance(column) && !is_guarded(effect)
     })
 }
 

@@ -61,7 +61,9 @@ fn rows_of_application(subject: &Subject) -> BTreeSet<NeededRow> {
         let mut rows = subject.source.effects.iter().filter_map(Effect::any_row);
         rows.any(|row| row.write.kind().inserts() && is_same_table(row.key.table(), table))
     };
-    (subject.events.iter())
+    subject
+        .events
+        .iter()
         .flat_map(|event| event.readings.iter().flatten())
         .filter(|reading| reading.is_taken)
         .flat_map(|reading| &reading.needed_rows)
@@ -71,7 +73,9 @@ fn rows_of_application(subject: &Subject) -> BTreeSet<NeededRow> {
 }
 
 fn insert(row: &NeededRow) -> String {
-    let (columns, values): (Vec<String>, Vec<String>) = (row.key.iter())
+    let (columns, values): (Vec<String>, Vec<String>) = row
+        .key
+        .iter()
         .map(|(column, value)| {
             (
                 format!("\"{column}\""),

@@ -25,7 +25,10 @@ pub(super) async fn find_idle(runner: &Runner<'_>, given: &Run) -> anyhow::Resul
         else {
             continue;
         };
-        let is_compared = !(runner.normalizer.ignored.iter())
+        let is_compared = !runner
+            .normalizer
+            .ignored
+            .iter()
             .any(|(table, column)| effect.may_write(table, Some(column)));
         // Other effects may be invalid without this one.
         if may_miss
@@ -82,7 +85,10 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
                 .push(format!("{name}: its condition was never true: {condition}"));
         }
         if found.has_effect && found.idle_effects.contains(&index) {
-            report.prominent_notes.push(format!("{name} ran, but changed no row; if it needs one of yours, create that with --before"));
+            let text = format!(
+                "{name} ran, but changed no row; if it needs one of yours, create that with --before"
+            );
+            report.prominent_notes.push(text);
         }
     }
     let kept_out = subject.events.iter().filter(|event| event.is_kept_out);
@@ -100,8 +106,11 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
 fn report_unknown(unknown: UnknownName, report: &mut Report) {
     let code = unknown.warning.code;
     if unknown.is_fatal {
+        let remedy = format!(
+            "correct it; if the provider has added it since, write accept = [\"{code}\"] under [check]"
+        );
         report.cases.push(Case {
-            remedy: Some(format!("correct it; if the provider has added it since, write accept = [\"{code}\"] under [check]")),
+            remedy: Some(remedy),
             ..Case::new("names", CaseResult::Fault, unknown.warning.message)
         });
     } else {

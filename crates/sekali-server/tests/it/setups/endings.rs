@@ -141,3 +141,21 @@ fn rows_that_keep_history_are_no_faults() {
             .expect(0, &["ok    ending"]);
     }
 }
+
+#[test]
+fn an_order_that_stays_pending_is_not_kept() {
+    let store = TestStore::sqlite();
+    let setup = Setup::new(&store, TABLES);
+    let reversed = STATES.replace(
+        "'pending', 'expire', 'settlement'",
+        "'settlement', 'expire', 'pending'",
+    );
+    setup.configure("midtrans", &format!("{ORDERS}{reversed}"));
+    setup.write(
+        "before.sql",
+        "insert into orders values ('order-1', 'pending', null)",
+    );
+    setup
+        .test("--scenario two-attempts --before before.sql")
+        .expect(1, &["FAULT ending"]);
+}
