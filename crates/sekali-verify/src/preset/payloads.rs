@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::OnceLock;
 
 use serde::{Deserialize, Serialize};
 
@@ -335,14 +336,17 @@ impl PayloadObject {
 impl Preset {
     /// Returns the description of the provider's payloads, which may be empty.
     pub fn payloads(&self) -> Payloads {
-        FILES
-            .iter()
-            .find(|(name, _)| *name == self.name)
-            .map_or_else(Payloads::default, |(name, text)| {
-                toml::from_str(text).unwrap_or_else(|problem| {
-                    panic!("the payloads of {name} cannot be read: {problem}")
-                })
+        static PARSED: [OnceLock<Payloads>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+        let Some(index) = FILES.iter().position(|(name, _)| *name == self.name) else {
+            return Payloads::default();
+        };
+        let (name, text) = FILES[index];
+        let parse = || {
+            toml::from_str(text).unwrap_or_else(|problem| {
+                panic!("the payloads of {name} cannot be read: {problem}")
             })
+        };
+        PARSED[index].get_or_init(parse).clone()
     }
 }
 

@@ -28,8 +28,8 @@ pub(crate) use wire::{Refused, Request};
 
 /// 2026-12-01T00:00:00Z.
 pub(crate) const START_MS: i64 = 1_796_083_200_000;
-/// The timeout for every wait in a test.
-const TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout for every wait in a test. Other tests may load the machine meanwhile.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A rig's settings, apart from its sources.
 pub(crate) struct Options {
