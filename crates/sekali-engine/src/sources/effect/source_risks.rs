@@ -40,6 +40,10 @@ impl Effect {
                 objects().find_map(|object| self.misspelled_state(object)),
             ),
             (
+                WarningCode::UnknownState,
+                self.misspelled_comparison(mapping, payloads),
+            ),
+            (
                 WarningCode::MixedObjects,
                 self.mixed_objects(mapping, payloads),
             ),

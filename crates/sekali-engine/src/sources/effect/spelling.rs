@@ -7,6 +7,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{PayloadObject, Payloads};
 
 use super::{Effect, ValueDefinition, ValuePath};
+use crate::sources::mapping::Mapping;
 
 /// A name that differs from a known one by more edits than this is no typo of it.
 const MAX_TYPOS: usize = 2;
@@ -167,6 +168,48 @@ impl Effect {
         }
     }
 
+    /// Describes a filter that compares a status with a word that is nearly one of the provider's, as in `.status == "cancelled"`.
+    pub(super) fn misspelled_comparison(
+        &self,
+        mapping: &Mapping,
+        payloads: &Payloads,
+    ) -> Option<String> {
+        let mut known: Vec<&str> = Vec::new();
+        for (name, object) in payloads
+            .objects
+            .iter()
+            .filter(|(_, object)| !self.types_of(object).is_empty())
+        {
+            let of_ties = mapping
+                .rules
+                .progress
+                .iter()
+                .filter_map(|progress| progress.states.get(name));
+            let states = object
+                .states
+                .iter()
+                .map(|states| &states.order)
+                .chain(of_ties)
+                .flatten();
+            known.extend(states.flat_map(|state| state.split([':', '*'])));
+        }
+        let computed = self
+            .own_values()
+            .into_iter()
+            .flat_map(ValueDefinition::paths)
+            .filter_map(|path| match path {
+                ValuePath::Jq(filter) => Some(filter.text()),
+                _ => None,
+            });
+        let mut words = computed.chain(self.condition()).flat_map(compared_states);
+        words.find_map(|word| {
+            let near = nearest(word, known.iter().copied())?;
+            (!known.contains(&word) && is_slip(word, near)).then(|| {
+                format!("compares a status with {word}, but the provider spells it {near}")
+            })
+        })
+    }
+
     /// Describes a state that is nearly one of the provider's, in a list that lacks the provider's spelling.
     pub(super) fn misspelled_state(&self, object: &PayloadObject) -> Option<String> {
         let (rule, known) = self.states().zip(object.states.as_ref())?;
@@ -301,6 +344,15 @@ impl Carried<'_> {
         }
         paths_in_filter(filter).find_map(|path| self.unknown_step(&path))
     }
+}
+
+/// Lists the strings that a jq filter compares a status with.
+fn compared_states(filter: &str) -> impl Iterator<Item = &str> {
+    filter.split("status").skip(1).filter_map(|rest| {
+        let (operator, rest) = rest.split_once('"')?;
+        let (word, _) = rest.split_once('"')?;
+        ["==", "!="].contains(&operator.trim()).then_some(word)
+    })
 }
 
 /// Lists the plain paths in a jq filter as JSON pointers: `/a/b` for `.a.b == "c"`.

@@ -74,7 +74,9 @@ const SUBSCRIPTIONS: &str = "table = 'subscriptions'";
 const CREDITS: &str = "when = ['invoice.paid']";
 
 #[rustfmt::skip]
-const IN_BILLING: [Mistake; 25] = [
+const IN_BILLING: [Mistake; 27] = [
+    [".canceled_at", ".status != \"cancelled\"", "the provider spells it canceled"],
+    [CREDITS, "when = ['invoice.paid']\ncondition = '.data.object.status == \"PAID\"'", "the provider spells it paid"],
     ["'customer.updated'", "'customer.update'", "did you mean customer.updated?"],
     ["subscription.deleted", "subscription.canceled", "takes the type customer.subscription.canceled"],
     ["'customer.subscription.updated'", "'subscription.updated'", "did you mean customer.subscription.updated?"],
@@ -106,7 +108,7 @@ const IN_BILLING: [Mistake; 25] = [
 #[rustfmt::skip]
 const NOTED_IN_BILLING: [Mistake; 3] = [
     [", 'customer.subscription.deleted'", "", "(customer.subscription.deleted) into subscriptions"],
-    [CREDITS, "when = ['invoice.paid']\ncondition = '.data.object.status == \"PAID\"'", "its condition was never true"],
+    [CREDITS, "when = ['invoice.paid']\ncondition = '.data.object.status == \"succeeded\"'", "its condition was never true"],
     ["customer = :customer']\n    no_row = 'wait'", "status = :customer']\nno_row = 'skip'", "ran, but changed no row"],
 ];
 
