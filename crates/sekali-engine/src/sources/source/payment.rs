@@ -124,22 +124,14 @@ impl<'s> PaymentReader<'s> {
         let mut places = object.states.iter().flat_map(|states| &states.state);
         let ordered = places.find_map(|place| match self.filters.get(place) {
             Some(filter) => compute(place, filter),
-            None => value(lookup, place).map(|state| in_words(place, state)),
+            None => value(lookup, place),
         });
         ordered.or_else(|| {
             let names = object.shown.state.as_deref().into_iter();
             names
                 .chain(["status", "attributes/status"])
-                .find_map(|name| field(lookup, object, name).map(|state| in_words(name, state)))
+                .find_map(|name| field(lookup, object, name))
         })
-    }
-}
-
-/// Adds the field's name to a state that says nothing alone. Adyen's is `success: false`.
-fn in_words(place: &str, state: String) -> String {
-    match (place.rsplit('/').next(), &*state) {
-        (Some(name), "true" | "false") => format!("{name}: {state}"),
-        _ => state,
     }
 }
 
@@ -184,13 +176,8 @@ mod tests {
         let credited = json!({ "content": { "credit_note": { "id": "1", "customer_id": "ann" } } });
         let anonymous = json!({ "event": { "app_user_id": "$RCAnonymousID:1", "original_app_user_id": "ann" } });
         for (preset, event_type, body, expected) in [
-            (
-                "adyen",
-                "AUTHORISATION",
-                &refused,
-                "ann 19.90 EUR success: false",
-            ),
-            ("adyen", "REFUND", &refused, "ann 19.90 EUR success: false"),
+            ("adyen", "AUTHORISATION", &refused, "ann 19.90 EUR refused"),
+            ("adyen", "REFUND", &refused, "ann 19.90 EUR failed"),
             (
                 "razorpay",
                 "subscription.charged",

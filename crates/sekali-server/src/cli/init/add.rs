@@ -5,11 +5,13 @@ use std::path::Path;
 use anyhow::{Context as _, bail, ensure};
 use sekali_db::is_same_table;
 use sekali_engine::sources::source::SourceDefinition;
-use sekali_verify::{Preset, Revision};
+use sekali_model::pattern::patterns_overlap;
+use sekali_verify::{MapRule, Preset, Revision};
 
 use super::app::{self, Framework, Project, Target};
 use super::edit::{self, UNUSUAL};
 use super::finder::Finder;
+use super::object::Object;
 use super::plan::InitPlan;
 use super::{Init, deploy, file, trial};
 use crate::cli::{note_env_file, output};
@@ -103,7 +105,8 @@ impl Draft {
             sample: sample.as_ref(),
         };
         let mut plan = InitPlan::new(finder, &self.config).await?;
-        plan.object.guesses.extend(self.old_revision(preset));
+        let guess = self.old_revision(preset, &plan.object);
+        plan.object.guesses.extend(guess);
         if plan.schema.is_some() {
             let hint = plan
                 .similar
@@ -132,9 +135,25 @@ impl Draft {
     }
 
     /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
-    fn old_revision(&self, preset: Option<&Preset>) -> Option<String> {
+    fn old_revision(&self, preset: Option<&Preset>, object: &Object) -> Option<String> {
         let changes = preset?.rules().revision_4.as_ref()?;
-        (self.existing_source()?.revision < Some(Revision::Fourth)).then(|| {
+        // A rule without types is about another form of payload.
+        let has_other_forms = object
+            .description
+            .as_ref()
+            .is_none_or(|known| !known.forms.is_empty());
+        let concerns_object = |rule: &MapRule| {
+            let is_own = |types: &String| {
+                object
+                    .changed
+                    .iter()
+                    .any(|own| patterns_overlap(own, types))
+            };
+            rule.revision == Revision::Fourth
+                && (rule.types.iter().any(is_own) || (rule.types.is_empty() && has_other_forms))
+        };
+        let is_older = self.existing_source()?.revision < Some(Revision::Fourth);
+        (is_older && preset?.rules().rules.iter().any(concerns_object)).then(|| {
             format!("the effects assume revision = 4, which the source does not have: {changes}")
         })
     }

@@ -122,18 +122,23 @@ impl Matcher<'_> {
         })
     }
 
-    /// Makes an order's state show refunds, and marks a state that is not written.
+    /// Makes the state show refunds, unless it is one attempt's and another column does. Also marks a state that is not written.
     pub(super) fn finish_state(&self, map: &mut RowMap) {
         let object = self.object;
         let known = object.states.as_ref().map_or(&[][..], |known| &known.state);
         let status = object.status().map(|field| &field.path);
-        let has_attempts = states::attempt(object, &map.key).is_some();
+        let hides_refunds = object.states.iter().any(|known| !known.refunded.is_empty())
+            && !map
+                .columns
+                .iter()
+                .any(|mapped| mapped.from.contains("refund"));
+        let needs_filter = hides_refunds || states::attempt(object, &map.key).is_some();
         let mut is_written = false;
         for mapped in &mut map.columns {
             // The provider's own field does not change with a refund.
             if let [filter] = known
                 && is_filter(filter)
-                && has_attempts
+                && needs_filter
                 && status == Some(&mapped.from)
             {
                 filter.clone_into(&mut mapped.from);

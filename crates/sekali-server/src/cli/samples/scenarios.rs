@@ -241,6 +241,7 @@ mod tests {
 
     #[test]
     fn events_have_the_fields_and_types_that_their_preset_describes() {
+        let mut wrong = Vec::new();
         for (name, _) in FILES {
             let preset = Preset::find(name).unwrap();
             for scenario in of(preset) {
@@ -273,14 +274,13 @@ mod tests {
                     let mut bodies = samples
                         .iter()
                         .map(|sample| first_event(preset, &sample.body));
-                    assert!(
-                        bodies.any(|body| fits(&body)),
-                        "{name} {}: {object}",
-                        scenario.name
-                    );
+                    if !bodies.any(|body| fits(&body)) {
+                        wrong.push(format!("{name} {}: {object}", scenario.name));
+                    }
                 }
             }
         }
+        assert_eq!(wrong, [""; 0]);
     }
 
     fn first_event<'b>(preset: &Preset, body: &'b [u8]) -> Json<'b> {

@@ -170,3 +170,21 @@ fn doubtful_keys_and_references_are_marked() {
         assert_has(&setup.folder.read("sekali.toml"), guess);
     }
 }
+
+#[test]
+fn an_older_revision_is_marked_only_if_it_concerns_the_table() {
+    for (preset, is_marked) in [("midtrans", true), ("shopify", false)] {
+        let store = TestStore::sqlite();
+        let setup = Setup::new(
+            &store,
+            "create table orders (id text primary key, currency text)",
+        );
+        setup.configure(preset, "");
+        assert_eq!(
+            setup
+                .init("--add --table orders")
+                .contains("assume revision = 4"),
+            is_marked
+        );
+    }
+}
