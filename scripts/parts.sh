@@ -30,7 +30,7 @@ part_of() {
     it::providers::corrections::* | it::providers::objects::* | it::providers::pairs::*) part=presets ;;
     it::providers::round_trip::* | it::providers::tables::* | it::vectors::bits::*) part=presets ;;
     *_for_every_preset | *_for_every_provider | *::each_preset_*) part=presets ;;
-    it::setups::levels::* | it::setups::what_init_writes_*) part=presets ;;
+    it::setups::levels::* | it::setups::mistakes::* | it::setups::what_init_writes_*) part=presets ;;
 
     # These load or break a PostgreSQL server, and mostly wait for leases and timeouts.
     it::nodes::*on_postgres* | it::outages::*on_postgres* | it::incidents::*on_postgres*) part=faults ;;
