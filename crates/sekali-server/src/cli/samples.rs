@@ -278,21 +278,10 @@ pub(super) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         matches!(Json::parse(&text), Ok(Json::Object(members))
             if members.iter().all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key))))
     };
-    // Tools that capture requests add members of their own.
-    let is_captured = |found: &Envelope| {
-        found
-            .body
-            .as_ref()
-            .is_some_and(|body| body.get().starts_with('{'))
-            && found
-                .headers
-                .keys()
-                .any(|name| name.eq_ignore_ascii_case("content-length"))
-    };
     let envelope = serde_json::from_slice::<Envelope>(&text).ok();
-    let Some(envelope) = envelope.filter(|found| {
-        found.payload_hash.is_some() || has_only_known_keys() || is_captured(found)
-    }) else {
+    let Some(envelope) =
+        envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
+    else {
         return Ok(Sample {
             place,
             headers: HeaderMap::new(),

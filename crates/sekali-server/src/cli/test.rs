@@ -59,7 +59,7 @@ pub(crate) struct Test {
     /// Compare the final rows and messages with this TOML file
     #[arg(long, value_name = "FILE")]
     expect: Option<PathBuf>,
-    /// Write the --expect file instead, if there is no fault but in the ending
+    /// Write the --expect file instead, unless there is a fault other than a wrong ending
     #[arg(long, requires = "expect")]
     update: bool,
     /// Leave a table or a column out of the comparison (repeatable)

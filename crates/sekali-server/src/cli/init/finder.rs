@@ -219,6 +219,11 @@ fn guess_from_sample(object: &mut Object, sample: &SamplePayload, event_type: Op
         "when = {} comes from one sample. It must take every type that changes a row and has these fields, and no other{deletions}",
         list(&object.changed)
     ));
+    if object.at.starts_with("/body/") && sample.value("/headers").is_some() {
+        let guess = "the sample may be a captured request, and real events then have no /body; \
+            if so, keep only its members headers and body, and run init again";
+        object.guesses.push(guess.to_owned());
+    }
     if !object.has_order {
         let guess = "nothing was found that orders these events, so a late one overwrites a newer one; \
             set map.entity_id and map.occurred_at, or states, and remove order = \"none\"";

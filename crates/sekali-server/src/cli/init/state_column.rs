@@ -122,7 +122,9 @@ impl Matcher<'_> {
         })
     }
 
-    /// Makes the state show refunds, unless it is one attempt's and another column does. Also marks a state that is not written.
+    /// Makes the state's column show refunds, and marks a state that is not written.
+    ///
+    /// A table of payment attempts keeps the provider's own status if another of its columns shows refunds.
     pub(super) fn finish_state(&self, map: &mut RowMap) {
         let object = self.object;
         let known = object.states.as_ref().map_or(&[][..], |known| &known.state);
