@@ -125,4 +125,5 @@ $same('receipts deleted: 1', exec('vendor/bin/sekali-app prune hooks.php --days 
 
 require __DIR__ . '/options.php';
 require __DIR__ . '/tasks.php';
+require __DIR__ . '/origins.php';
 require __DIR__ . '/statements.php';

@@ -30,7 +30,7 @@ class Attempt:
         if is_forced:
             # A forced replay may be the event's first run.
             await store.open_receipt(tx, first_key, "", "{}")
-        elif self.head["latest_only"] and await store.read_receipt(tx, first_key) is None:
+        elif self.head["latest_only"] and not self.request.action and await store.read_receipt(tx, first_key) is None:
             raise Wait("its order has changed, but its handlers have not run yet")
         was_forwarded = await self._was_forwarded()
         outcome = await self._run_handlers(was_forwarded)
@@ -105,7 +105,8 @@ class Attempt:
     async def _run_handler(self, handler: Handler) -> dict[str, Any] | None:
         """Returns the handler's answer to the provider, if it has one."""
         request, name = self.request, handler.name
-        scope = Scope(self.event.key, self.tx.connection, request.database.is_strict, partial(self.calls.add, name))
+        add_call = (lambda *_: None) if request.action == "import" else partial(self.calls.add, name)
+        scope = Scope(self.event.key, self.tx.connection, request.database.is_strict, add_call)
         arguments = (*self.tx.arguments, *([self.prepared[name]] if handler.prepare else []))
         try:
             with scope.entered():

@@ -169,7 +169,7 @@ class BaseHandlers(ABC):
             end_reads=self._end_reads,
             release=self._release,
         )
-        matching = [handler for handler in self._handlers if _matches(handler, head)]
+        matching = [handler for handler in self._handlers if _is_asked(handler, head) and _matches(handler, head)]
         return Run(Request(database, self._tasks, head, body), matching)
 
     async def _answer(self, signature: str, body: bytes) -> tuple[int, bytes]:
@@ -199,6 +199,9 @@ class BaseHandlers(ABC):
             answer["types"] = [text for handler in of_source for text in handler.types]
         if run.request.action in ("inspect", "only"):
             answer["pending"] = [call.task for call in run.pending]
+        if run.request.action == "latest":
+            withheld = [one.name for one in self._handlers if one.kind != "latest" and _matches(one, run.request.head)]
+            answer |= {"withheld": list(dict.fromkeys(withheld))} if withheld else {}
         return answer
 
     async def _list_or_drop_calls(self, drop: str | None) -> str:
@@ -233,11 +236,13 @@ class BaseHandlers(ABC):
         raise TypeError("these handlers are asynchronous; use their asgi route, or await deliver_async")
 
 
-def _matches(handler: Handler, head: Mapping[str, Any]) -> bool:
+def _is_asked(handler: Handler, head: Mapping[str, Any]) -> bool:
     if head["latest_only"] and handler.kind != "latest":
         return False
-    if head.get("action") == "only" and (handler.kind == "after" or handler.name != head.get("handler")):
-        return False
+    return head.get("action") != "only" or (handler.kind != "after" and handler.name == head.get("handler"))
+
+
+def _matches(handler: Handler, head: Mapping[str, Any]) -> bool:
     pattern = "|".join(re.escape(text).replace(r"\*", ".*") for text in handler.types)
     return handler.source == head["source"] and re.fullmatch(pattern, head["type"]) is not None
 

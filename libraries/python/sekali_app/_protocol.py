@@ -16,7 +16,7 @@ from ._event import Response, parse_json
 
 PROTOCOL = 1
 PROTOCOL_OF_ACTIONS = 2
-ACTIONS = ("inspect", "only", "rollback")
+ACTIONS = ("inspect", "only", "rollback", "import", "latest")
 TOLERANCE_SECONDS = 300
 MAX_BODY_BYTES = 64 << 20
 MAX_RESPONSE_BYTES = 64 << 10

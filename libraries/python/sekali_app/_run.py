@@ -86,7 +86,9 @@ class Run:
             outcome = await (attempt.run_missed() if self.request.action == "only" else attempt.run_all())
             if self.request.action == "rollback":
                 raise _RollBack(outcome)
-            if attempt.calls.has_calls or outcome.duplicate or self.request.action:
+            # A `latest` request may have left calls of a fetched event.
+            is_fetched = self.event.headers.get("sekali-origin") == "fetch"
+            if attempt.calls.has_calls or outcome.duplicate or self.request.action or is_fetched:
                 self.pending = await pending_calls(tx, self.request.base)
             return outcome
 
@@ -98,7 +100,7 @@ class Run:
     async def _follow_up(self) -> None:
         """Runs the pending calls, and then the `after` handlers. One that fails does not hold up the others."""
         steps: list[tuple[str, Callable[[], Awaitable[None]]]] = []
-        if self.request.action in (None, "only"):
+        if self.request.action in (None, "only", "latest"):
             steps += [(call.task, partial(self._run_call, call)) for call in self.pending]
         if self.request.action is None:
             steps += [(handler.name, partial(self._run_after, handler)) for handler in self.plan.after]

@@ -45,7 +45,7 @@ export type Task<Values extends unknown[] = never> = (event: Event, ...values: V
 /** The first line of Sekali's request. */
 export interface Head extends Pick<Event, "source" | "tenant" | "id" | "type" | "entity" | "version" | "attempt" | "key" | "headers"> {
   sekali: number;
-  action?: "inspect" | "only" | "rollback";
+  action?: "inspect" | "only" | "rollback" | "import" | "latest";
   handler?: string;
   wants_handlers?: boolean;
   destination: string;

@@ -172,11 +172,15 @@ export class Handlers<Tx extends object> {
   /** @internal */
   start(head: Head, body: Uint8Array, outer?: Tx): Run<Tx> {
     const isAsked = ({ kind, name }: Registered<Tx>) => (kind === "latest" || !head.latest_only) && (head.action !== "only" || name === head.handler);
-    const matches = (handler: Registered<Tx>) => handler.source === head.source && handler.types.test(head.type) && isAsked(handler);
-    const matching = this.handlers.filter(matches).filter(({ name }, index, all) => all.findIndex((other) => other.name === name) === index);
     const { database, onceTable } = this.settings;
     const begin = outer ? savepoints(database, this.isStrict, outer) : this.begin;
-    return new Run({ begin, check: () => this.check(), onceTable, tasks: this.tasks }, matching, head, body);
+    return new Run({ begin, check: () => this.check(), onceTable, tasks: this.tasks }, this.matching(head.source, head.type).filter(isAsked), head, body);
+  }
+
+  /** Returns the handlers of a source and type. A function that matches twice is listed once. */
+  private matching(source: string, type: string): Registered<Tx>[] {
+    const all = this.handlers.filter((handler) => handler.source === source && handler.types.test(type));
+    return all.filter(({ name }, index) => all.findIndex((other) => other.name === name) === index);
   }
 
   private async check(): Promise<void> {
@@ -185,14 +189,15 @@ export class Handlers<Tx extends object> {
   }
 
   /** Finishes a run, and returns the part of the answer that says how it went. */
-  private async resultOf(run: Run<Tx>, { id, source, action }: Head): Promise<object> {
+  private async resultOf(run: Run<Tx>, { id, source, type, action }: Head): Promise<object> {
     try {
       const outcome = await run.finish();
       const ofSource = this.handlers.filter((handler) => handler.source === source);
       const sources = ofSource.length > 0 ? [] : [...new Set(this.handlers.map((handler) => handler.source))];
       const types = outcome.ran.length > 0 ? [] : ofSource.flatMap((handler) => handler.patterns);
       const pending = action === "inspect" || action === "only" ? run.pending.map((call) => call.task) : undefined;
-      return { result: "done", ...outcome, sources, types, pending };
+      const withheld = action === "latest" ? this.matching(source, type).filter(({ kind }) => kind !== "latest").map(({ name }) => name) : [];
+      return { result: "done", ...outcome, sources, types, pending, ...(withheld.length > 0 && { withheld }) };
     } catch (error) {
       const failure = run.running || run.isOwnFault ? "failed" : "unavailable";
       const result = error instanceof Wait ? "wait" : error instanceof Reject ? "reject" : failure;

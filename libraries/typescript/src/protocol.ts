@@ -8,7 +8,7 @@ export const MAX_BODY_BYTES = 64 << 20;
 const MAX_RESPONSE_BYTES = 64 << 10;
 const TOLERANCE_SECONDS = 300;
 /** A request with one of these has the next version, which older libraries refuse. */
-const ACTIONS: readonly unknown[] = ["inspect", "only", "rollback"];
+const ACTIONS: readonly unknown[] = ["inspect", "only", "rollback", "import", "latest"];
 
 /** The request is not one that Sekali has just sent to these handlers. */
 export class Refused extends Error {}

@@ -87,7 +87,7 @@ export class Run<Tx extends object> {
       this.outcome = await this.commit();
     }
     this.outcome.skipped = plans.filter((plan) => plan.isSkipped).map(({ handler }) => handler.name);
-    if (action === "inspect" || action === "rollback") return this.outcome;
+    if (action === "inspect" || action === "rollback" || action === "import") return this.outcome;
     await this.followUp(action ? [] : wanted.filter(({ handler }) => handler.kind === "after"));
     return this.outcome;
   }
@@ -166,7 +166,7 @@ export class Run<Tx extends object> {
     const { isNew, isNewest } = first ? await openAndAdvance(tx, key, first, token, order) : { isNew: await openReceipt(tx, key, token), isNewest: true };
     if (!isNew) return this.repeat(tx, key, (await readReceipt(tx, key)) ?? "");
     if (!isNewest) late.add(first);
-    if (first_key && latest_only && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
+    if (first_key && latest_only && !action && (await readReceipt(tx, first_key)) === undefined) throw new Wait("its order has changed, but its handlers have not run yet");
     // A forced replay may be the event's first run.
     if (first_key && !latest_only) await openReceipt(tx, first_key, "", "{}");
     if (this.setup.onceTable && once_key && action !== "only") outcome.duplicate = await wasForwarded(tx, this.setup.onceTable, once_key);
@@ -210,6 +210,7 @@ export class Run<Tx extends object> {
     const scope = currentScope();
     const calls = scope && this.calls.get(scope.transaction);
     if (!scope || !calls || scope.transaction.guard.hasEnded) throw new Error("event.after works only while an each or latest handler of this event runs");
+    if (this.head.action === "import") return;
     const { transaction, handler } = scope;
     const { source, id: event } = this.head;
     const [name] = [...this.setup.tasks].find(([, known]) => known === task) ?? [];
@@ -228,7 +229,8 @@ export class Run<Tx extends object> {
   /** Writes the outcome to the receipts. Throws if a handler has ended the transaction. */
   private async close(tx: Transaction<Tx>, { key, earlierKey, token }: { key: string; earlierKey: string | null; token: string }, { ran, late, response }: Outcome): Promise<void> {
     const write = async (): Promise<boolean> => {
-      if (this.calls.get(tx)?.length) this.pending = await readCalls(tx, this.base);
+      // A `latest` request may have left calls of a fetched event.
+      if (this.calls.get(tx)?.length || this.head.headers["sekali-origin"] === "fetch") this.pending = await readCalls(tx, this.base);
       const isLast = !earlierKey && this.head.action !== "rollback";
       return closeReceipt(tx, key, token, asciiJson({ ran, late, response }), isLast);
     };

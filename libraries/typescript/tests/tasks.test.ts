@@ -1,4 +1,4 @@
-// `when`, `lock`, tasks, and the requests of commands. The conformance suite has their races and kills.
+// `when`, `lock`, tasks, and the requests with an action. The conformance suite has their races and kills.
 import { execFileSync } from "node:child_process";
 import { randomUUID } from "node:crypto";
 import { writeFileSync } from "node:fs";
@@ -148,4 +148,54 @@ test("json has plain values, and an event can be cloned", async () => {
     expect(structuredClone(event).type).toBe("paid");
   });
   await deliver(webhooks, "shop", "paid", Buffer.from('{"id": 9007199254740993}'));
+});
+
+/** Sets up a handler of each kind. `log` shows the mails, and whether the options of the other handlers were called. */
+async function setUpShop() {
+  const { webhooks, receipts } = await setUp();
+  const log = [];
+  const option = () => log.push("option");
+  const mail = webhooks.task("mail", (event) => (event.payload.isFlaky && event.attempt === 1 ? fail() : log.push(`mail ${event.id}`)));
+  const notify = () => {};
+  webhooks.latest("shop", ["pay", "change"], { name: "keep" }, (event) => event.after(mail));
+  webhooks.each("shop", "pay", { name: "credit", when: option, lock: option, prepare: option }, () => {});
+  for (const types of [["pay", "send"], "pa*"]) webhooks.after("shop", types, { when: option }, notify);
+  // Events are ordered by their id.
+  const send = (id, fields = {}) => {
+    const ofAction = fields.action && { latest_only: true, key: keyOf(`${id} ${fields.action}`), first_key: keyOf(id) };
+    return ask(webhooks, { id, order: { entity: "entity", position: id, time: id }, ...ofAction, ...fields });
+  };
+  return { send, log, receipts };
+}
+
+const fetched = { headers: { "sekali-origin": "fetch" } };
+const latest = { action: "latest", ...fetched };
+
+test("an import runs only latest handlers, and drops their calls", async () => {
+  const { send, log, receipts } = await setUpShop();
+  expect(await send("probe", { action: "import", type: "test" })).toMatchObject({ result: "done", ran: [] });
+  for (const duplicate of [false, true]) {
+    const answer = await send("b", { action: "import" });
+    expect(answer).toMatchObject({ result: "done", duplicate, ran: ["keep"] });
+    expect(answer).not.toHaveProperty("withheld");
+  }
+  expect([log, JSON.parse(await receipts())]).toMatchObject([[], [{ id: keyOf("b import") }]]);
+  expect(await send("a")).toMatchObject({ ran: ["credit", "notify"], late: ["keep"] });
+});
+
+test("latest withholds the other handlers until an ordinary request", async () => {
+  const { send, log } = await setUpShop();
+  for (const duplicate of [false, true]) expect(await send("a", latest)).toMatchObject({ duplicate, ran: ["keep"], withheld: ["credit", "notify"] });
+  expect(log).toEqual(["mail a"]);
+  expect(await send("a", fetched)).toMatchObject({ ran: ["keep", "credit", "notify"], tasks: [] });
+  expect(await send("b", { ...latest, type: "send" })).toMatchObject({ result: "done", withheld: ["notify"] });
+  for (const fields of [{ type: "change" }, { source: "other" }]) expect(await send("c", { ...latest, ...fields })).not.toHaveProperty("withheld");
+});
+
+test("an ordinary request runs the call that latest left", async () => {
+  const { send } = await setUpShop();
+  const payload = { isFlaky: true };
+  expect(await send("a", { ...latest, payload })).toMatchObject({ result: "failed" });
+  await send("b");
+  expect(await send("a", { ...fetched, payload, attempt: 2 })).toMatchObject({ late: ["keep"], tasks: ["mail"] });
 });

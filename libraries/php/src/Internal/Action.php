@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Sekali\App\Internal;
 
-/** What a command of Sekali asks for in place of a delivery. */
+/** What Sekali asks for in place of an ordinary delivery. */
 enum Action: string
 {
     /** Report the receipt and the pending calls, and write nothing. */
@@ -13,4 +13,8 @@ enum Action: string
     case Only = 'only';
     /** Run the handlers, and roll back. */
     case Rollback = 'rollback';
+    /** Run the `latest` handlers, and drop their calls. */
+    case Import = 'import';
+    /** Run the `latest` handlers and their calls, and name the other handlers. */
+    case Latest = 'latest';
 }

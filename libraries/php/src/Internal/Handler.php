@@ -54,9 +54,7 @@ final class Handler
     {
         $quote = static fn (string $type): string => str_replace('\*', '.*', preg_quote($type, '/'));
         $pattern = '/^(?:' . implode('|', array_map($quote, $this->types)) . ')$/D';
-        return $this->source === $head->fields['source']
-            && ($this->kind === 'latest' || !$head->fields['latest_only'])
-            && preg_match($pattern, $head->fields['type']) === 1;
+        return $this->source === $head->fields['source'] && preg_match($pattern, $head->fields['type']) === 1;
     }
 
     /** Returns whether it is the same function, registered for other types. */

@@ -20,7 +20,7 @@ final class Head
 {
     public const DEFAULT_GROUP = 'default';
 
-    /** What a command asks for, or null for a delivery. */
+    /** What Sekali asks for, or null for an ordinary delivery. */
     public readonly ?Action $action;
     /** The handler that `only` asks for. */
     public readonly ?string $handler;
@@ -30,6 +30,12 @@ final class Head
     {
         $this->action = $fields['sekali'] === 2 ? Action::tryFrom($fields['action'] ?? '') : null;
         $this->handler = $fields['handler'] ?? null;
+    }
+
+    /** Returns whether an earlier request may have left calls, as `latest` does for a fetched event. */
+    public function mayHaveEarlierCalls(): bool
+    {
+        return $this->action !== null || ($this->fields['headers']['sekali-origin'] ?? null) === 'fetch';
     }
 
     /** A named group is shared by all sources and destinations. The default group is not. */

@@ -16,6 +16,8 @@ final class Plan
     public array $after = [];
     /** @var list<string> */
     public array $skipped = [];
+    /** @var list<string> The handlers that `latest_only` leaves out. */
+    public array $withheld = [];
     /** @var array<string, string> The position of each `latest` handler. */
     public array $positions = [];
     /** @var list<string> */
@@ -27,7 +29,9 @@ final class Plan
     public function __construct(array $matching, private readonly Head $head, private readonly Event $event)
     {
         foreach ($matching as $handler) {
-            if ($head->action !== Action::Only || $handler->name === $head->handler) {
+            if ($head->fields['latest_only'] && $handler->kind !== 'latest') {
+                $this->withheld[] = $handler->name;
+            } elseif ($head->action !== Action::Only || $handler->name === $head->handler) {
                 $this->consider($handler);
             }
         }

@@ -10,9 +10,9 @@ final class Report
     /** The handler or task that is to blame for an error. */
     public ?string $running = null;
     public bool $hasReachedTables = false;
-    /** False if the handlers have just run, and have called no task. */
+    /** False if the handlers have just run and called no task, and no earlier request can have left a call. */
     public bool $mayHaveCalls = true;
-    /** @var array<'beside'|'outside'|'pending', list<string>> Fields of the answer. */
+    /** @var array<'beside'|'outside'|'pending'|'withheld', list<string>> Fields of the answer. */
     public array $lists = [];
 
     /** @param 'beside'|'outside' $list */

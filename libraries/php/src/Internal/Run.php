@@ -48,7 +48,13 @@ final class Run
         $this->outcome->missed = self::findMissed($plan, $this->outcome);
         $this->followUp($plan);
         $this->report->running = $this->failure[0] ?? null;
-        return $this->failure === null ? $this->outcome : throw $this->failure[1];
+        if ($this->failure !== null) {
+            throw $this->failure[1];
+        }
+        if ($this->head->action === Action::Latest && $plan->withheld !== []) {
+            $this->report->lists['withheld'] = $plan->withheld;
+        }
+        return $this->outcome;
     }
 
     /** @return list<string> */
@@ -119,11 +125,11 @@ final class Run
         }
     }
 
-    /** Does what follows the transaction. No command runs an `after` handler. */
+    /** Does what follows the transaction. No action runs an `after` handler. */
     private function followUp(Plan $plan): void
     {
         $action = $this->head->action;
-        if ($action === null || $action === Action::Only) {
+        if (in_array($action, [null, Action::Only, Action::Latest], true)) {
             $this->runCalls();
         }
         foreach ($action === null ? $plan->after : [] as $handler) {

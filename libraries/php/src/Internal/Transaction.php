@@ -121,7 +121,7 @@ final class Transaction
 
     private function awaitFirstRun(string $firstKey): void
     {
-        if (!$this->receipts->exists($firstKey)) {
+        if ($this->head->action === null && !$this->receipts->exists($firstKey)) {
             throw new Wait('its order has changed, but its handlers have not run yet');
         }
     }
@@ -141,7 +141,7 @@ final class Transaction
     /** @param array<string, list<mixed>> $prepared */
     private function runHandlers(array $prepared): void
     {
-        [$this->report->hasReachedTables, $this->report->mayHaveCalls] = [true, $this->head->action !== null];
+        [$this->report->hasReachedTables, $this->report->mayHaveCalls] = [true, $this->head->mayHaveEarlierCalls()];
         $late = array_filter(self::sorted($this->plan->positions), fn (string $id): bool => !$this->advance($id));
         foreach ($this->outcome->duplicate ? [] : $this->plan->inside as $handler) {
             if (in_array($this->plan->positions[$handler->name] ?? null, $late, true)) {
@@ -197,6 +197,9 @@ final class Transaction
      */
     private function addCall(string $handler, string $task, array $arguments): void
     {
+        if ($this->head->action === Action::Import) {
+            return;
+        }
         $json = $this->settings->tasks->writeCall($this->event, $task, $arguments, count($this->calls));
         $id = Calls::makeId($this->head, $handler, $task, count(array_keys($this->calls, [$handler, $task], true)));
         (new Calls($this->store))->add($id, $json, $this->event->key, $this->token);
