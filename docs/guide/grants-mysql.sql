@@ -50,6 +50,8 @@ grant select, insert, update, delete on webhook_fields to sekali_receiver@'%';
 -- Only for sources with [source.api].
 grant select, insert, update, delete on webhook_reconciliations to sekali_receiver@'%';
 grant select, insert, update, delete on webhook_missing to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_import_marks to sekali_receiver@'%';
+grant select, insert, update, delete on webhook_unhandled to sekali_receiver@'%';
 -- Only for destinations with kind = "pull", whose attempts are recorded before they finish:
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver@'%';
 -- Replays: progress can change, but not the filter, author or reason.
@@ -87,6 +89,7 @@ grant select, delete,
     on webhook_inbox to sekali_keeper@'%';
 grant select, delete on webhook_row_keys to sekali_keeper@'%';
 grant select, delete on webhook_missing to sekali_keeper@'%';
+grant select, delete on webhook_unhandled to sekali_keeper@'%';
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (source, api_host, pruned_until) on webhook_reconciliations to sekali_keeper@'%';
 -- Erasing an entity replaces its id everywhere.

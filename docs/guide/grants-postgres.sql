@@ -50,8 +50,9 @@ grant select, insert, update, delete on webhook_destinations to sekali_receiver;
 -- grant update (duration_us, status, reason, http_status, message) on webhook_outbox_attempts to sekali_receiver;
 -- The history behind charts and the verdict.
 grant select, insert, update, delete on webhook_traffic, webhook_cursors, webhook_fields to sekali_receiver;
--- Only for sources with [source.api].
-grant select, insert, update, delete on webhook_reconciliations, webhook_missing to sekali_receiver;
+-- Only for sources with [source.api], and for `sekali import`.
+grant select, insert, update, delete on webhook_reconciliations, webhook_missing, webhook_import_marks, webhook_unhandled
+    to sekali_receiver;
 -- Replays: progress can change, but not the filter, author or reason.
 grant select, insert, update (status, next_seq, due_at, replayed, passed_over, ended_at) on webhook_replays to sekali_receiver;
 -- Only with [admin]: access to the console, and the append-only audit log.
@@ -96,7 +97,7 @@ grant update (body, topic, error_message, processing_status, status_reason, next
 grant update (processing_status, status_reason, response, error_message, next_attempt_at, lease_until, lease_token)
     on webhook_inbox to sekali_keeper;
 grant update (headers, body) on webhook_variants to sekali_keeper;
-grant select, delete on webhook_row_keys, webhook_missing to sekali_keeper;
+grant select, delete on webhook_row_keys, webhook_missing, webhook_unhandled to sekali_keeper;
 -- Pruning records how far it got, so that reconciling does not take pruned events for lost ones.
 grant select, insert, update (pruned_until) on webhook_reconciliations to sekali_keeper;
 -- Erasing an entity replaces its id everywhere.

@@ -7,6 +7,7 @@
 
 mod cell;
 mod column_type;
+mod likeness;
 mod nested;
 mod number;
 mod spelling;
@@ -15,6 +16,8 @@ mod time;
 pub use cell::Cell;
 pub use column_type::ColumnType;
 pub(crate) use column_type::Vendor;
+pub use likeness::Likeness;
+pub(crate) use likeness::likeness;
 pub use number::shift_decimal;
 use number::{is_number, parse_boolean};
 

@@ -54,7 +54,7 @@ mod statement_batch;
 mod tables;
 
 pub use conn::{Conn, FromColumn, NamedRow, QueryOutput, Row, TextRows, Value};
-pub use convert::{Cell, ColumnType, shift_decimal};
+pub use convert::{Cell, ColumnType, Likeness, shift_decimal};
 pub use direct::DirectConnection;
 #[doc(hidden)]
 pub use foreign::{TextRow, query_foreign};

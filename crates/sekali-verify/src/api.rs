@@ -184,6 +184,11 @@ pub enum Paging {
         /// The parameter that takes the number.
         parameter: String,
     },
+    /// With the number of items so far, until a page is empty.
+    Offset {
+        /// The parameter that takes the number.
+        parameter: String,
+    },
     /// With the query of a link.
     Link {
         /// A URL in the response, or an array of `{rel, href}`. The default is the `Link` header.

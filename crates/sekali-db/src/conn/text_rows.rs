@@ -17,7 +17,8 @@ pub struct TextRows {
 
 impl Conn<'_> {
     /// Runs a query without parameters. It is not prepared, because only then does a server send every type as text.
-    pub(crate) async fn text_rows(&mut self, sql: &str) -> Result<TextRows, DbError> {
+    #[doc(hidden)]
+    pub async fn text_rows(&mut self, sql: &str) -> Result<TextRows, DbError> {
         let query = AssertSqlSafe(sql.to_owned());
         match self {
             Self::Sqlite { db, .. } => from_sqlite(db, sql),

@@ -63,9 +63,22 @@ pub(super) fn find_older_nodes(namespace: Option<&str>) -> String {
     format!("select 1 from {nodes} where id = 'older'")
 }
 
-/// Returns whether the row is due before this migration: as soon as its table exists, since a later migration may be interrupted.
-fn notes_older_nodes(found: i64, version: i64) -> bool {
-    RELEASED_WITHOUT_REPORTS.contains(&found) && version == RELEASED_WITHOUT_REPORTS.end + 1
+/// The schemas whose nodes would run every effect for a notice or an imported object.
+const RELEASED_WITHOUT_IMPORTS: std::ops::Range<i64> = 1..20;
+
+/// Stands for those nodes until `sekali migrate --finish`. They would show another row of `webhook_nodes` as a node.
+const NOTE_NODES_WITHOUT_IMPORTS: &str = "insert into webhook_cursors (name, last_id) select 'older nodes', 0 \
+    from (select count(*) as notes from webhook_cursors where name = 'older nodes') c where notes = 0";
+
+/// Returns the note that is due before a migration. It is written as early as possible, since a later one may be interrupted.
+fn note_before(version: i64, found: i64) -> Option<&'static str> {
+    if RELEASED_WITHOUT_REPORTS.contains(&found) && version == RELEASED_WITHOUT_REPORTS.end + 1 {
+        Some(NOTE_OLDER_NODES)
+    } else if RELEASED_WITHOUT_IMPORTS.contains(&found) && version == RELEASED_WITHOUT_IMPORTS.end {
+        Some(NOTE_NODES_WITHOUT_IMPORTS)
+    } else {
+        None
+    }
 }
 
 pub(super) async fn postgres(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
@@ -125,8 +138,8 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
         .skip(usize::try_from(current).unwrap_or(0))
     {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
-        if notes_older_nodes(current, version) {
-            db.execute(NOTE_OLDER_NODES).await?;
+        if let Some(note) = note_before(version, current) {
+            db.execute(note).await?;
         }
         let record_version =
             sqlx::query("insert into webhook_schema (version) values ($1)").bind(version);
@@ -271,8 +284,8 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         .skip(usize::try_from(current).unwrap_or(0))
     {
         let version = i64::try_from(index + 1).unwrap_or(i64::MAX);
-        if notes_older_nodes(current, version) {
-            db.execute(NOTE_OLDER_NODES).await?;
+        if let Some(note) = note_before(version, current) {
+            db.execute(note).await?;
         }
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {

@@ -48,6 +48,44 @@ impl RowFinder {
         }
     }
 
+    /// Returns a search that locks nothing.
+    #[must_use]
+    pub fn without_lock(self) -> Self {
+        Self {
+            locks: false,
+            ..self
+        }
+    }
+
+    /// Lists the distinct values of its last key column in order, `limit` at a time. `fixed` has the values of the others.
+    pub async fn values_after(
+        &self,
+        conn: &mut Conn<'_>,
+        fixed: &[Cell],
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<Vec<String>, DbError> {
+        let write = &*self.write;
+        let name = write.columns.keys.last().ok_or(DbError::Gone)?;
+        let equal = write.key_condition(conn).await?;
+        let (start, placeholder) = equal.rsplit_once(" = ").ok_or(DbError::Gone)?;
+        let condition = match after {
+            Some(_) => format!("{start} > {placeholder}"),
+            None => format!("{start} is not null"),
+        };
+        let [table, column] = [write.table(), name].map(|name| quoted(name, super::quote(conn)));
+        let text = super::read::as_text(conn, name);
+        let sql = format!(
+            "select {text} from {table} t where {condition} group by t.{column} order by t.{column} limit {limit}"
+        );
+        let values: Vec<_> = fixed
+            .iter()
+            .map(Cell::as_value)
+            .chain(after.map(Value::Text))
+            .collect();
+        conn.query_column(&sql, &values).await
+    }
+
     /// Returns a write that has only the key's columns.
     pub fn key(&self) -> &Write {
         &self.write

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::{ConvertedRow, Write, quote, quoted, vendor};
-use crate::convert::{Cell, ColumnType};
+use crate::convert::{Cell, Likeness};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{Conn, Row, Transaction};
 
@@ -57,11 +57,7 @@ impl Transaction for ReadRow {
                 differs: false,
             },
             text => StoredValue {
-                differs: differs(
-                    expected.column_type(index),
-                    expected.cell(index),
-                    text.as_deref(),
-                ),
+                differs: expected.likeness(index, text.as_deref()) == Likeness::Different,
                 text,
             },
         };
@@ -166,34 +162,4 @@ pub(super) fn texts(row: &Row<'_>) -> Vec<Option<String>> {
             .unwrap_or_else(|_| Some(char::REPLACEMENT_CHARACTER.into()))
     };
     (0..row.len()).map(text).collect()
-}
-
-/// Returns whether writing `written` cannot result in `stored`. Types that databases respell, such as times and JSON,
-/// are not compared.
-fn differs(column: &ColumnType, written: &Cell, stored: Option<&str>) -> bool {
-    let (text, stored) = match (written.to_text(), stored) {
-        (Some(text), Some(stored)) => (text, stored),
-        (Some(_), None) => return true,
-        // For a null, MySQL may make up a number or a time.
-        (None, Some(_)) => {
-            return *written == Cell::Null && matches!(column, ColumnType::Text { .. });
-        }
-        (None, None) => return false,
-    };
-    match (column, written) {
-        (_, Cell::Bool(true)) => matches!(stored, "0" | "false"),
-        (_, Cell::Bool(false)) => matches!(stored, "1" | "true"),
-        (ColumnType::Text { .. }, _) => text.trim_end() != stored.trim_end(),
-        (ColumnType::Enum(labels), _) => {
-            text != stored && labels.iter().any(|label| *label == *text)
-        }
-        (ColumnType::Integer(_) | ColumnType::Flag(_), _) => {
-            matches!((text.parse::<i128>(), stored.parse::<i128>()), (Ok(one), Ok(other)) if one != other)
-        }
-        // The column may round to whole numbers, or to the six digits of a float.
-        (ColumnType::Number { .. }, _) => {
-            matches!((text.parse::<f64>(), stored.parse::<f64>()), (Ok(one), Ok(other)) if (one - other).abs() > 0.5 + one.abs() * 1e-5)
-        }
-        _ => false,
-    }
 }

@@ -8,7 +8,7 @@ use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_columns, read_table};
 use super::{Write, WriteKind, epoch, vendor};
-use crate::convert::{Cell, ColumnType, Conversion, Converter, Vendor};
+use crate::convert::{Cell, ColumnType, Conversion, Converter, Likeness, Vendor, likeness};
 use crate::error::DbError;
 use crate::{Conn, Value};
 
@@ -275,6 +275,16 @@ impl<'c> ConvertedRow<'c> {
         match &self.conversions[column] {
             Conversion::Becomes(converted) => converted,
             _ => &self.received[column],
+        }
+    }
+
+    /// Compares the value of a column with the text of a stored one.
+    pub fn likeness(&self, column: usize, stored: Option<&str>) -> Likeness {
+        let target = &self.targets.columns[column];
+        match self.cell(column) {
+            // For a null, MySQL may make up a number or a time.
+            Cell::Null if !target.is_nullable => Likeness::Unknown,
+            cell => likeness(&target.column_type, &target.declared, cell, stored),
         }
     }
 
