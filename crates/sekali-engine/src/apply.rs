@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt as _;
 use sekali_model::event::ClaimedEvent;
+use sekali_model::facts::AllowedEffects;
 use sekali_model::limits::Limits;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
@@ -30,7 +31,9 @@ use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
 mod batch;
+pub mod compare;
 mod decide;
+pub mod fetcher;
 mod fit;
 mod forward;
 mod load;
@@ -53,6 +56,9 @@ pub(crate) use worker::Worker;
 use worker::filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub(crate) use worker::watchdog::Watchdog;
 
+/// How many claims of a source may wait for its provider. They occupy no worker, so nothing else would limit them.
+const FETCHING_CLAIMS: u32 = 3;
+
 /// Returns a queue for each source, including retired ones.
 pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
     let queue = |id: Arc<str>, work: Work, forward_cost: Duration| SourceQueue {
@@ -65,7 +71,11 @@ pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<Source
     // Until a forward has been measured, assume that it takes its whole timeout.
     let configured = sources.iter().map(|source| {
         let timeout = source.forward.as_ref().map(|forward| forward.timeout);
-        queue(source.id.clone(), source.work, timeout.unwrap_or_default())
+        let mut work = source.work;
+        if source.fetch().is_some() {
+            work.concurrency.get_or_insert(FETCHING_CLAIMS);
+        }
+        queue(source.id.clone(), work, timeout.unwrap_or_default())
     });
     let retired = retired
         .iter()
@@ -137,6 +147,26 @@ impl Worker {
         self.claims.release(left).await;
     }
 
+    /// Applies events that the caller has admitted under these leases, however long they take.
+    pub(crate) async fn apply_own(&self, mut events: Vec<ClaimedEvent>, leases: Leases) {
+        let leases = Mutex::new(leases);
+        let apply = async {
+            let mut before = usize::MAX;
+            while (1..before).contains(&events.len()) {
+                before = events.len();
+                self.apply_events(events.clone().into(), &leases, None)
+                    .await;
+                events.retain(|event| held(&leases).holding([event.seq].into_iter()) > 0);
+            }
+        };
+        tokio::select! {
+            () = apply => {}
+            () = self.claims.renew(&leases) => {}
+        }
+        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(left).await;
+    }
+
     /// Reads the leased events and applies those that are visible.
     async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
         match self
@@ -169,7 +199,11 @@ impl Worker {
                 self.claims.wake.notify_one();
             }
         }
-        let (unfiltered, mut filtering) = Filtering::start(self, events.held);
+        let mut held = events.held;
+        let notices = Vec::from_iter(
+            held.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
+        );
+        let (unfiltered, mut filtering) = Filtering::start(self, held);
         self.apply_prepared(
             PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
             leases,
@@ -177,6 +211,9 @@ impl Worker {
         .await;
         while let Some(planned) = filtering.next(turn.as_deref_mut()).await {
             self.apply_prepared(planned, leases).await;
+        }
+        if !notices.is_empty() {
+            Box::pin(self.fetch_all(notices, leases, turn)).await;
         }
         if !events.unseen.is_empty() {
             tracing::warn!(

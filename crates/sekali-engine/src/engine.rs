@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
+use crate::apply::fetcher::Fetchers;
 use crate::apply::{
     AllForwardGroups, Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues,
 };
@@ -102,6 +103,26 @@ impl Engine {
     ///
     /// Another engine may still be running on the same store, for example during a configuration reload.
     pub async fn start(store: Store, options: EngineOptions) -> Result<Self> {
+        if let Some(source) = options
+            .sources
+            .iter()
+            .find(|source| source.fetch().is_some())
+        {
+            return Err(Error::config(
+                format!("source.{}.fetch", source.id),
+                "only `sekali serve` can fetch",
+            ));
+        }
+        Self::start_fetching(store, options, Fetchers::default()).await
+    }
+
+    /// Starts an engine whose sources may have `fetch = true`.
+    #[doc(hidden)]
+    pub async fn start_fetching(
+        store: Store,
+        options: EngineOptions,
+        fetchers: Fetchers,
+    ) -> Result<Self> {
         for warning in store.warnings() {
             tracing::warn!(
                 target: "sekali::engine",
@@ -130,6 +151,7 @@ impl Engine {
         let worker = Worker {
             fits: fits.clone(),
             grants,
+            fetchers,
             relay: handover,
             ..worker
         };
@@ -446,6 +468,7 @@ fn worker(
         in_order: Arc::new(in_order.map(|destination| destination.id.clone()).collect()),
         delivery_wakes: delivery.wakes().into(),
         relay: None,
+        fetchers: Fetchers::default(),
         forward_groups: AllForwardGroups::of(sources),
     }
 }

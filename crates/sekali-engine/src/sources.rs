@@ -5,5 +5,6 @@ pub mod effect;
 pub mod forward;
 pub mod handler;
 pub(crate) mod mapping;
+pub mod objects;
 pub mod outbox;
 pub mod source;

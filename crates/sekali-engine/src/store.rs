@@ -86,11 +86,13 @@ pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
-pub(crate) use stalls::{LOCK_PREFIX, ReadDue, RecordStall, STALL_PREFIX, is_idle};
+pub(crate) use stalls::{
+    LOCK_PREFIX, PROVIDER_PREFIX, ReadDue, RecordStall, STALL_PREFIX, is_idle,
+};
 pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};
 pub use variants::VariantRow;
 
-pub use inbox::discard_reconciled;
 pub(crate) use inbox::readmit;
+pub use inbox::{discard_reconciled, erased_at, is_stored};

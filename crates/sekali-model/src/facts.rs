@@ -38,20 +38,28 @@ pub enum EventOrigin {
     Reconciled,
     /// Only its id is known, from the table of an earlier handler.
     Imported,
+    /// It was made of an object that was read from the provider's API.
+    Api,
+    /// It was made of an object in an operator's file.
+    File,
 }
 
-column_codes!(EventOrigin { Webhook, Reconciled = "reconciled", Imported = "imported" });
+column_codes!(EventOrigin { Webhook, Reconciled = "reconciled", Imported = "imported", Api = "api", File = "file" });
 
 /// Which of its source's effects an event may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AllowedEffects {
     /// All that match it.
     All,
-    /// Only those that the order protects. The event was reconciled without an id, so it may repeat a stored event.
+    /// Only those that the order protects. The event is an imported object, or was reconciled without an id.
     Rows,
+    /// Those, and the `latest` handlers of applications. The event is an imported object.
+    RowsAndLatest,
+    /// None. The event is a notice, for which an object is fetched.
+    None,
 }
 
-column_codes!(AllowedEffects { All, Rows = "rows" });
+column_codes!(AllowedEffects { All, Rows = "rows", RowsAndLatest = "rows_and_latest", None = "none" });
 
 /// The form of a forwarded event's `Idempotency-Key`.
 ///

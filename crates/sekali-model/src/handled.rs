@@ -20,6 +20,8 @@ pub struct HandlerReport {
     pub skipped: Vec<String>,
     /// The matching handlers that the event's receipt lacks, if it names others.
     pub missed: Vec<String>,
+    /// The matching handlers that did not get a fetched object, because its effect does not allow that.
+    pub withheld: Vec<String>,
     /// The task of each call that the request has finished.
     pub tasks: Vec<String>,
     /// The task of each call that has not run yet.

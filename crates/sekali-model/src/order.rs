@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Starts the event id of an imported object. The stored order has only positions, so it cannot ask the inbox.
+pub const IMPORT_PREFIX: &str = "(import)";
+
 /// An event's position in its entity's order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Position {
@@ -16,6 +19,12 @@ pub struct Position {
 }
 
 impl Position {
+    /// Returns whether its event is an imported object, which no sender has sent.
+    #[doc(hidden)]
+    pub fn is_import(&self) -> bool {
+        self.event_id.starts_with(IMPORT_PREFIX)
+    }
+
     /// Returns whether it has a version or a time.
     #[doc(hidden)]
     pub fn is_placed(&self) -> bool {

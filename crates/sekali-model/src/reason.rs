@@ -254,6 +254,11 @@ codes! {
     Detail {
         WaitingForTable = "waiting_for_table", "An effect no longer fits its table; the event waits until it does.";
         WaitingForLock = "waiting_for_lock", "Another session has locked a table or row that the event needs; the event waits until it is free.";
+        WaitingForProvider = "waiting_for_provider", "The provider's API cannot be read; the notice waits until it can.";
+        Fetched = "fetched", "The notice has been checked with the provider's API; what it announced is an event of its own.";
+        ObjectUnknown = "object_unknown", "The provider does not know the object that the notice names.";
+        NotConfirmed = "not_confirmed", "The provider's API does not confirm the notice, so it has run nothing.";
+        FullEvent = "full_event", "The source fetches the objects of thin events, so a full event runs nothing.";
         WaitTimedOut = "wait_timed_out", "The event waited for a row for longer than wait_for_row allows.";
         NoHandler = "no_handler", "The application has no handler for the event.";
         GrantMissing = "grant_missing", "An effect needs one of Sekali's tables that the database role may not use.";

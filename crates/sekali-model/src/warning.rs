@@ -164,6 +164,12 @@ pub enum WarningCode {
     TransitionIgnoresAttempts,
     /// Events that have states go to an application's handlers without `follow_states`.
     HandlersIgnoreStates,
+    /// A source makes events of what its provider's API says, and does not say from when.
+    NoStart,
+    /// A statement would run for a fetched payment, and again for each of its refunds.
+    RepeatedByRefund,
+    /// The database role may not use the tables that an import needs.
+    CannotImport,
     /// A statement is ordered within one entity, but finds its row by something else.
     OrderedByEntity,
     /// A late event skips a merge that adds to a column.
@@ -256,6 +262,9 @@ impl WarningCode {
             | Self::UnwatchedSources
             | Self::TransitionIgnoresAttempts
             | Self::HandlersIgnoreStates
+            | Self::NoStart
+            | Self::RepeatedByRefund
+            | Self::CannotImport
             | Self::OrderedByEntity
             | Self::LateMergeSkipped
             | Self::ListElementsCollide

@@ -55,8 +55,10 @@ pub enum Verdict {
 /// The result of comparing an event with its entity, and any anomalies found.
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison {
-    /// Whether it is newer than the entity's last event.
+    /// Whether it is newer than the entity's last event. Imported objects do not make a sent event stale.
     pub standing: Standing,
+    /// The same for its rows, which imported objects have written too.
+    pub row_standing: Standing,
     /// Whether another event has the same version and different content.
     pub has_version_conflict: bool,
     /// Whether it has a lower version but a later time.
@@ -73,6 +75,7 @@ impl Comparison {
     pub(crate) fn new(standing: Standing) -> Self {
         Self {
             standing,
+            row_standing: standing,
             has_version_conflict: false,
             is_version_regressed: false,
             gap_timed_out: false,

@@ -357,6 +357,8 @@ pub struct StatementsPlan<'s> {
     pub writes: Vec<(&'s OrderedTable, TableWrite)>,
     /// Whether `latest_wins` compares the columns that they write. Otherwise any newer event of the entity skips them.
     pub compares_columns: bool,
+    /// How many columns they set, if they are a single update.
+    pub only_sets: Option<usize>,
     /// Whether the event waits if the first statement finds no row.
     pub waits_for_row: bool,
     /// The parameters that are looked up.

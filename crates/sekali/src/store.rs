@@ -23,7 +23,7 @@ pub use sekali_ops::access::{
 pub use sekali_ops::corrections::{DismissVariant, Erase, ResetEntity};
 pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
 pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
-pub use sekali_ops::import::{ImportKeys, ImportedKey};
+pub use sekali_ops::import_keys::{ImportKeys, ImportedKey};
 pub use sekali_ops::messages::{
     ChangeMessages, MessageAction as MessageAct, ReadMessageDestination, RetryMessages, SendRow,
 };

@@ -30,9 +30,13 @@ use crate::sources::source::Source;
 use crate::store::VariantRow;
 
 mod again;
+mod notices;
+mod objects;
 mod usable;
 
 pub(crate) use again::{Reread, reread};
+pub use notices::announced_event;
+pub use objects::{ObjectEvent, Purpose};
 pub use sekali_verify::parse_time;
 use usable::{Needs, Verdict, initial_state};
 
@@ -72,7 +76,42 @@ pub fn identify(
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
     let replay_key = source.has_replay_guard().then(|| verified.signed_digest());
-    read(source, verified.body(), replay_key, arrival)
+    let mut events = read(
+        source,
+        verified.body(),
+        replay_key,
+        arrival,
+        Notices::Recognised,
+    )?;
+    if source.fetch().is_some() {
+        for event in &mut events {
+            event.is_signed &= verified.is_signed();
+        }
+    }
+    Ok(events)
+}
+
+/// Identifies the events of a sample as if its source did not fetch, since a test has no API to ask.
+pub fn identify_sample(
+    source: &Source,
+    verified: &Verified,
+    arrival: Arrival<'_>,
+) -> Result<Vec<NewEvent>, Refusal> {
+    let replay_key = source.has_replay_guard().then(|| verified.signed_digest());
+    read(
+        source,
+        verified.body(),
+        replay_key,
+        arrival,
+        Notices::Ignored,
+    )
+}
+
+/// Whether a delivery can be a notice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Notices {
+    Recognised,
+    Ignored,
 }
 
 /// Identifies the events of a delivery outside of the time window, only to look them up among the known ones.
@@ -81,7 +120,7 @@ pub fn identify_late(
     stale: &Stale,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    read(source, stale.body(), None, arrival)
+    read(source, stale.body(), None, arrival, Notices::Recognised)
 }
 
 /// Whom an event in an unverified request claims to concern. Unlike an event, it cannot be stored.
@@ -111,7 +150,7 @@ pub fn subjects(source: &Source, body: &Bytes, arrival: Arrival<'_>) -> Option<V
             body: event.body,
         })
     };
-    let events = read(source, body, None, arrival)
+    let events = read(source, body, None, arrival, Notices::Ignored)
         .ok()
         .filter(|events| !events.is_empty())?;
     events.into_iter().map(subject).collect()
@@ -134,13 +173,7 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     };
     // A stored variant is always one event, even if it came in a batch.
     let event = source.mapping.look(&headers, &body, |lookup| {
-        let raw = RawEvent {
-            body: &body,
-            replay_key: None,
-            problem: None,
-            stored: None,
-        };
-        map_event(source, lookup, arrival, raw)
+        map_event(source, lookup, arrival, RawEvent::of(&body))
     });
     let mut event = event.map_err(|refusal| Error::Conflict {
         problem: refusal.reason.sentence().into(),
@@ -184,11 +217,29 @@ struct RawEvent<'a> {
     problem: Option<Reason>,
     /// The event as it was stored, if it is read again.
     stored: Option<&'a ClaimedEvent>,
+    /// What is known of it, if it was made of an object.
+    object: Option<&'a ObjectEvent>,
+    /// Whether it runs nothing, and so needs nothing.
+    is_notice: bool,
+}
+
+impl<'a> RawEvent<'a> {
+    fn of(body: &'a Bytes) -> Self {
+        Self {
+            body,
+            replay_key: None,
+            problem: None,
+            stored: None,
+            object: None,
+            is_notice: false,
+        }
+    }
 }
 
 /// A delivery whose body is decoded and parsed.
 struct ParsedDelivery<'a> {
     source: &'a Source,
+    notices: Notices,
     arrival: Arrival<'a>,
     body: &'a Bytes,
     decoded: &'a Opening<'a>,
@@ -201,6 +252,7 @@ fn read(
     body: &Bytes,
     replay_key: Option<Hash>,
     arrival: Arrival<'_>,
+    notices: Notices,
 ) -> Result<Vec<NewEvent>, Refusal> {
     let request = arrival
         .url
@@ -209,6 +261,7 @@ fn read(
     let json = decoded.json();
     let delivery = ParsedDelivery {
         source,
+        notices,
         arrival,
         body,
         decoded: &decoded,
@@ -247,10 +300,17 @@ impl ParsedDelivery<'_> {
         let expects_json = !self.decoded.is_no_json_by_right()
             && (mapping.reads_the_body() || !self.body.is_empty());
         RawEvent {
-            stored: None,
-            body: self.body,
             replay_key,
             problem: self.json.err().filter(|_| expects_json).map(json_reason),
+            ..RawEvent::of(self.body)
+        }
+    }
+
+    fn map(&self, lookup: Lookup<'_>, raw: RawEvent<'_>) -> Result<NewEvent, Refusal> {
+        if self.notices == Notices::Recognised && self.source.fetch().is_some() {
+            notices::map(self.source, lookup, self.arrival, raw)
+        } else {
+            map_event(self.source, lookup, self.arrival, raw)
         }
     }
 
@@ -258,7 +318,7 @@ impl ParsedDelivery<'_> {
         self.source
             .mapping
             .with_inner(self.view, self.json.ok().as_slice(), |lookup| {
-                map_event(self.source, lookup, self.arrival, raw)
+                self.map(lookup, raw)
             })
     }
 
@@ -271,15 +331,10 @@ impl ParsedDelivery<'_> {
             // The document was decoded from a form field or a token, so it is not a slice of the body.
             Bytes::copy_from_slice(&self.decoded.document()[range])
         };
-        let raw = RawEvent {
-            body: &body,
-            replay_key: None,
-            problem: None,
-            stored: None,
-        };
+        let raw = RawEvent::of(&body);
         let view = self.view.of_element(element, &body);
         mapping.with_inner(view, &element.lineage(document), |lookup| {
-            map_event(self.source, lookup, self.arrival, raw)
+            self.map(lookup, raw)
         })
     }
 }
@@ -293,6 +348,7 @@ fn map_event(
     let (mapping, body) = (&source.mapping, raw.body);
     let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
     let event_id = match (raw.stored, event_id(mapping, &rules, &lookup, raw.problem)) {
+        _ if let Some(id) = raw.object.and_then(|object| object.event_id.clone()) => id,
         (Some(stored), read) if read.is_err() || mapping.may_lose_id() => {
             stored.position.event_id.clone()
         }
@@ -393,6 +449,9 @@ fn map_fields<'l>(
             !found.faults.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
         found.may_be_opaque =
             lookup.view.json().is_none() && mapping.may_be_opaque(arrival.headers);
+        if let Some(object) = raw.object {
+            object.complete(source, &mut found);
+        }
         if let Some(stored) = raw.stored {
             mapping.keep_lost(&mut found, rules, stored);
         }
@@ -404,6 +463,9 @@ fn map_fields<'l>(
         verdict.1.is_none().then_some(verdict)
     };
     let found = find(rules);
+    if raw.is_notice {
+        return (found, Ok((InitialState::Due, None)));
+    }
     if let Some(verdict) = if_complete(&found) {
         return (found, Ok(verdict));
     }

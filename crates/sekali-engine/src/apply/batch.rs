@@ -401,7 +401,7 @@ impl<'e> Batch<'e> {
     /// Returns whether an earlier event, stored or in this batch, has the same version and different content.
     fn has_conflict(&self, prepared: &Prepared) -> bool {
         let event = &prepared.event;
-        if !prepared.source.mapping.counts_changes() {
+        if !prepared.source.mapping.counts_changes() || event.position.is_import() {
             return false;
         }
         if self.conflicts.contains(&event.seq) {
@@ -419,6 +419,7 @@ impl<'e> Batch<'e> {
             .iter()
             .any(|(other_key, other)| {
                 other.position.version == Some(version)
+                    && !other.position.is_import()
                     && *other_key == key
                     && !is_same_content(event, other)
             })

@@ -219,7 +219,10 @@ pub(crate) async fn prepare_stored(
                     mapping.read_stored(&event, &lookup).new_entity,
                 )
             });
-        event.event_type = event_type;
+        // An import chooses its type by the effects.
+        if !event.position.is_import() {
+            event.event_type = event_type;
+        }
         if mapping.rules.revision > Revision::First
             && let Some(entity) = new_entity.clone()
         {
@@ -279,15 +282,20 @@ fn prepare_for(
     for (_, plan) in &mut plans {
         redact(plan, &event.private);
     }
+    let may_be_forwarded = match event.allowed_effects {
+        AllowedEffects::All => true,
+        AllowedEffects::RowsAndLatest => source
+            .forward()
+            .is_some_and(|forward| forward.app().is_some()),
+        AllowedEffects::Rows | AllowedEffects::None => false,
+    };
     let has_sequence = !source.mapping.rising().is_empty() && source.feeds_app();
     Ok(Prepared {
         sequence: has_sequence
             .then(|| source.mapping.sequence_value(&headers, &body))
             .flatten(),
-        payload: (source.needs_raw_payload()
-            && event.allowed_effects == AllowedEffects::All
-            && excluded.is_none())
-        .then(|| (headers, body.clone())),
+        payload: (source.needs_raw_payload() && may_be_forwarded && excluded.is_none())
+            .then(|| (headers, body.clone())),
         excluded,
         body,
         answer: None,
@@ -353,9 +361,7 @@ pub(crate) fn plans(
             .iter()
             .enumerate()
             .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
-            .filter(|(_, effect)| {
-                event.allowed_effects == AllowedEffects::All || effect.is_ordered_row()
-            });
+            .filter(|(_, effect)| effect.is_allowed(event, source.mapping.id_places()));
         let plan = |(index, effect): (usize, &Effect)| match effect
             .matches_condition(lookup.view.document())
         {

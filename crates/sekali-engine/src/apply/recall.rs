@@ -4,6 +4,7 @@
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
+use sekali_model::headers;
 use sekali_model::placed::Placed;
 use sekali_model::reason::Reason;
 use sekali_order::{Occasion, SortKey, TiePlace};
@@ -14,7 +15,7 @@ use super::prepare::{Exclusion, Prepared, prepare};
 use super::write::messages::planned;
 use crate::sources::app::{AppEvent, FORWARD};
 use crate::sources::outbox::Destination;
-use crate::sources::source::Sources;
+use crate::sources::source::{ORIGIN_HEADER, Sources};
 use crate::store::{PastEvent, read_attempts, read_placements};
 
 /// A stored event, ready to be sent.
@@ -40,6 +41,14 @@ pub enum Unsendable {
     Damaged,
     /// An unsigned field contradicts its signature.
     Contradicted,
+}
+
+/// Returns whether an event's object was read from the API, and must not reach a handler that runs for each event.
+fn is_for_latest_only(prepared: &Prepared, to: Option<&Destination>) -> bool {
+    let event = &prepared.event;
+    let mut accepting = prepared.source.accepting_fetched(&event.event_type);
+    headers::read(&event.headers).contains_key(ORIGIN_HEADER)
+        && (event.position.is_import() || !accepting.any(|id| to.is_some_and(|to| *to.id == *id)))
 }
 
 /// Recalls one event. As a transaction, it reads the keys that the event was sent with.
@@ -73,7 +82,7 @@ impl Recall {
         if matches!(prepared.excluded, Some(Exclusion::Contradiction(_))) {
             return Err(Unsendable::Contradicted);
         }
-        if !is_routed {
+        if !is_routed || is_for_latest_only(&prepared, to) {
             return Err(Unsendable::NotRouted);
         }
         if !past.status.is_applied() {

@@ -8,6 +8,7 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
+use super::fetcher::Fetchers;
 use super::fit::Fits;
 use super::forward::groups::AllForwardGroups;
 use super::load::Owners;
@@ -19,6 +20,7 @@ use crate::store::Grants;
 
 mod fail;
 pub(super) mod filtering;
+mod notices;
 mod rounds;
 mod schedule;
 pub(super) mod watchdog;
@@ -34,6 +36,8 @@ pub(crate) struct Worker {
     pub(crate) clock: Clock,
     /// Sends events to applications.
     pub(crate) forwarder: Option<Arc<dyn Forwarder>>,
+    /// Reads the objects of notices.
+    pub(crate) fetchers: Fetchers,
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.

@@ -236,6 +236,7 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         each: None,
         incomplete_if: None,
         follow_states: None,
+        accept_fetched: false,
         delete_unknown: false,
         parent: BTreeMap::new(),
         no_row: None,

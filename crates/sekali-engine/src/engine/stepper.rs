@@ -1,8 +1,9 @@
-//! Runs admission and a worker one step at a time, so that a test decides the order of everything.
+//! Runs admission and a worker one step at a time, so that a test or an import decides the order of everything.
 //!
 //! It starts no task and never waits for time to pass. The caller moves the clock, and asks for the work that is then due.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
@@ -11,7 +12,7 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
 use super::{DeliverySetup, EngineOptions, StopSignal, worker};
 use crate::apply::Worker;
 use crate::queue::wake::Wake;
-use crate::store::{Admit, Admitted};
+use crate::store::{Admit, Admitted, Grants, Leases};
 
 /// An engine without tasks. Messages stay in the outbox.
 pub struct Stepper {
@@ -58,6 +59,41 @@ impl Stepper {
             }
         }
         self.apply_due().await?;
+        Ok(receipts)
+    }
+
+    /// Lets it use what the database role may.
+    #[must_use]
+    pub fn with_grants(mut self, grants: Grants) -> Self {
+        Arc::make_mut(&mut self.worker).grants = grants;
+        self
+    }
+
+    /// Admits due events of one source, and tries each of them once. It takes no other work, so it can run beside servers.
+    pub async fn apply_only(&self, deliveries: Arc<[Delivery]>) -> Result<Vec<Receipt>> {
+        let claims = &self.worker.claims;
+        let lease = claims.new_lease();
+        let mut leases = Leases {
+            token: lease.token.clone(),
+            ..Leases::default()
+        };
+        leases.deadline.holds(Instant::now(), claims.limits.lease);
+        let admit = Admit {
+            deliveries: deliveries.clone(),
+            lease: Some(lease),
+        };
+        let Admitted { receipts, leased } = claims.store.write(admit).await?;
+        if let Some(chunk) = leased {
+            let new = deliveries.iter().zip(&receipts);
+            let events = Vec::from_iter(
+                new.filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt)),
+            );
+            leases
+                .chunks
+                .push((chunk, events.iter().map(|event| event.seq).collect()));
+            self.worker.apply_own(events, leases).await;
+            self.check_store()?;
+        }
         Ok(receipts)
     }
 

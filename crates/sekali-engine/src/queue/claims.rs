@@ -130,7 +130,7 @@ impl QueueConsumer {
         )
     }
 
-    fn new_lease(&self) -> WorkerLease {
+    pub(crate) fn new_lease(&self) -> WorkerLease {
         WorkerLease {
             token: self.new_token(),
             ms: self.lease_ms(),

@@ -24,7 +24,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::forward::{Call, Forwarder, scoped_key};
 use super::outbox::Message;
-use super::source::Source;
+use super::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source};
 
 mod answer;
 mod summary;
@@ -66,12 +66,18 @@ pub struct AppEvent {
     pub occurred_at: Option<i64>,
     /// The event as JSON, if the body is a form.
     pub document: Option<Box<RawValue>>,
+    /// The destinations at which all handlers may get it, if its object was fetched.
+    pub accepted_by: Vec<String>,
 }
 
 impl AppEvent {
     /// Creates an event without a version, a time or a place. Its source knows whether the body is a form.
     pub fn new(message: Message, source: Option<&Source>) -> Self {
+        let accepting = source
+            .into_iter()
+            .flat_map(|source| source.accepting_fetched(&message.event_type));
         Self {
+            accepted_by: accepting.map(str::to_owned).collect(),
             document: source
                 .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
             message,
@@ -151,10 +157,30 @@ impl AppRequest<'_> {
             destination: self.forward_key.is_none().then_some(self.destination),
             source: &self.event.message.source,
             event_type: &self.event.message.event_type,
-            is_for_all: !self.event.placed.is_latest_only,
+            is_for_all: !self.is_latest_only(),
             is_done: reply.result.is_ok(),
             report: &reply.report,
         }
+    }
+
+    /// Returns the action for an event whose object was not delivered, if only `latest` handlers may get it.
+    fn limit(&self) -> Option<&'static str> {
+        let origin = self.event.message.headers.get(ORIGIN_HEADER)?;
+        let is_accepted = self
+            .event
+            .accepted_by
+            .iter()
+            .any(|id| id == self.destination);
+        // A resend cannot rely on a first receipt, since the effect may have changed.
+        if origin == FETCHED && (!is_accepted || self.event.placed.is_latest_only) {
+            Some("latest")
+        } else {
+            (origin == IMPORTED).then_some("import")
+        }
+    }
+
+    fn is_latest_only(&self) -> bool {
+        self.event.placed.is_latest_only || self.limit().is_some()
     }
 
     /// Returns what tells this request from the event's first one, if the event is meant to run again.
@@ -166,6 +192,8 @@ impl AppRequest<'_> {
         } = &self.event.placed;
         if *is_latest_only {
             Some(sort_key.clone())
+        } else if let Some(action) = self.limit() {
+            Some(format!("{action}{}", replayed_at.unwrap_or(0)))
         } else {
             replayed_at.map(|at| at.to_string())
         }
@@ -213,6 +241,7 @@ impl AppRequest<'_> {
             version,
             occurred_at,
             document,
+            ..
         } = self.event;
         let Message {
             source,
@@ -223,12 +252,18 @@ impl AppRequest<'_> {
         } = message;
         let has_entity = !entity_id.is_empty();
         let entity = format!("{source}\n{scope}\n{entity_type}\n{entity_id}");
+        // Of two imported objects with one key, the one that was created later wins, not the one that was read later.
+        let created_at = message
+            .headers
+            .get(CREATED_HEADER)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
         let order = match SharedOrder::parse(&placed.sort_key) {
             None => Order {
                 entity: hex::encode(Sha256::digest(&entity)),
                 position: &placed.sort_key,
                 // As for rows, the greater entity wins at equal times.
-                time: time_key(*occurred_at, message.received_at) + &hex::encode(entity),
+                time: time_key(created_at.or(*occurred_at), message.received_at)
+                    + &hex::encode(entity),
             },
             Some(SharedOrder { position, id, time }) => Order {
                 entity: hex::encode(Sha256::digest(id)),
@@ -237,6 +272,7 @@ impl AppRequest<'_> {
             },
         };
         let (sekali, action, handler) = match self.action {
+            None if self.limit().is_some() => (PROTOCOL_WITH_ACTIONS, self.limit(), None),
             None => (PROTOCOL, None, None),
             Some(Action::Inspect) => (PROTOCOL_WITH_ACTIONS, Some("inspect"), None),
             Some(Action::Only(name)) => (PROTOCOL_WITH_ACTIONS, Some("only"), Some(&**name)),
@@ -251,8 +287,8 @@ impl AppRequest<'_> {
             key,
             first_key: self.repeat().map(|_| self.key_of("")),
             once_key,
-            latest_only: placed.is_latest_only,
-            wants_response: self.forward_key.is_some() && !placed.is_latest_only,
+            latest_only: self.is_latest_only(),
+            wants_response: self.forward_key.is_some() && !self.is_latest_only(),
             source,
             tenant: scope,
             id: &message.event_id,
@@ -333,12 +369,17 @@ impl App {
             // An application that comes back may have other handlers.
             self.list_due_at.store(0, Ordering::Relaxed);
         }
-        Reply::read(
+        let reply = Reply::read(
             answer,
             &key,
             &request.event.message.event_type,
             clock.now_ms(),
-        )
+        );
+        if request.event.placed.is_latest_only {
+            reply
+        } else {
+            reply.unless_withheld()
+        }
     }
 
     /// Builds the signed HTTP request.

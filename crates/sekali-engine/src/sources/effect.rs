@@ -30,6 +30,7 @@ mod field;
 mod filter;
 mod follow;
 mod footprint;
+mod imports;
 mod key;
 mod list;
 mod message;
@@ -67,6 +68,7 @@ pub(crate) use definition::Kind;
 pub use field::{EventField, FieldRef, FieldRefs};
 pub use filter::{Filter, FilterSandbox};
 pub use footprint::{ColumnValue, GivenColumn};
+pub use imports::{Narrowing, ObjectForm};
 pub(crate) use key::{Lookups, column_signature};
 pub use key::{RowKey, RowLookup};
 pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
@@ -102,6 +104,8 @@ pub struct Effect {
     order: EffectOrder,
     /// Whether the configuration says which order it wants.
     has_written_order: bool,
+    /// Whether what runs for each event may get the object of a thin one, although that shows a later state.
+    pub(crate) accepts_fetched: bool,
     timeout: Option<Duration>,
     act: EffectAction,
 }
@@ -185,6 +189,7 @@ impl Effect {
         }
         let effect = Self {
             has_written_order: config.order.is_some(),
+            accepts_fetched: config.accept_fetched,
             name: config.name.clone().unwrap_or_else(|| config.default_name()),
             when: config.when.clone(),
             condition: config.condition.as_deref().map(Filter::parse).transpose()?,
@@ -233,6 +238,7 @@ impl Effect {
             condition: None,
             order: EffectOrder::None,
             has_written_order: true,
+            accepts_fetched: false,
             timeout: None,
             act: EffectAction::Handler(handler),
         }
@@ -245,7 +251,8 @@ impl Effect {
     }
 
     /// Returns whether the effect applies to any event type that matches the pattern.
-    pub(crate) fn may_match(&self, types: &str) -> bool {
+    #[doc(hidden)]
+    pub fn may_match(&self, types: &str) -> bool {
         self.when.is_empty()
             || self
                 .when
@@ -279,7 +286,8 @@ impl Effect {
     }
 
     /// Returns whether it is a message to an application's handlers.
-    pub(crate) fn is_for_app(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_for_app(&self) -> bool {
         self.message().is_some_and(|message| message.is_for_app)
     }
 

@@ -31,7 +31,7 @@ pub struct Mapping {
     pub(crate) event_id: EventIds,
     pub(crate) event_id_same_as: Vec<ValueSource>,
     pub scope: Vec<ValueSource>,
-    pub(crate) event_type: Vec<ValueSource>,
+    pub event_type: Vec<ValueSource>,
     pub entity_type: Vec<ValueSource>,
     pub entity_id: Vec<ValueSource>,
     pub(crate) customers: Customers,

@@ -32,12 +32,14 @@ use crate::sources::effect::{
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
 use crate::sources::mapping::{Lookup, Mapping};
+use crate::sources::objects::ObjectApi;
 
 mod addresses;
 mod api;
 mod body_secrets;
 mod config;
 mod environment;
+mod fetch;
 mod map_keys;
 mod mapping;
 mod payment;
@@ -46,11 +48,13 @@ mod sources;
 mod verification;
 
 pub use addresses::{Addresses, Network};
-pub use api::{ApiSettings, ReconcileSettings};
+pub use api::{ApiSettings, ImportSettings, ReconcileSettings, UnfinishedSettings};
 pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use environment::EnvironmentSetting;
+pub(crate) use fetch::{Announced, CREATED_HEADER, FETCHED, IMPORTED};
+pub use fetch::{NOTICE_TYPE, Notice, ORIGIN_HEADER};
 pub use payment::{Payment, PaymentReader};
 pub use sekali_model::answers::{Answers, default_status};
 pub use sekali_model::fingerprint::FingerprintRule;
@@ -137,6 +141,13 @@ pub struct Source {
     pub(crate) derives_message_ids: bool,
     /// The preset that it was made from.
     pub preset: Option<&'static Preset>,
+    /// How its provider's API shows objects.
+    #[doc(hidden)]
+    pub objects: ObjectApi,
+    /// Whether it has `fetch = true`.
+    fetches: bool,
+    /// Whether its provider's log of events is described.
+    knows_log: bool,
     /// The application that gets the event and answers it.
     #[doc(hidden)]
     pub forward: Option<Forward>,
@@ -187,10 +198,12 @@ impl Source {
         let (rules, body_secrets) = (config.rules(preset)?, config.body_secrets());
         config.settle_environment(preset)?;
         let own_order = config.own_order();
-        let config = match preset {
+        let objects = config.objects()?;
+        let mut config = match preset {
             Some(preset) => config.with_preset(preset),
             None => config,
         };
+        config.settle_fetch(&objects)?;
         let (schemes, window) = (config.schemes()?, config.window()?);
         let verifier = match resolve {
             Some(resolve) => verifier(&config, preset, &schemes, window, resolve)?,
@@ -199,25 +212,14 @@ impl Source {
         config.check_handshakes(!schemes.is_empty())?;
         let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
+        config.check_fetching(&objects, &effects)?;
         let has_transitions = effects.iter().any(|effect| effect.machine().is_some());
         let mapping = config.mapping(rules, preset, &schemes);
         let kept_headers = config.kept_headers(&mapping)?;
         config.check_paths(&effects, &mapping, &kept_headers)?;
-        let id: Arc<str> = config.id.as_str().into();
+
         let sync_lease = config.sync_lease(mapping.has_batches())?;
-        let sender = Arc::new(Sender {
-            id: id.clone(),
-            answers: config.answers(preset)?,
-            fingerprinter: config.fingerprinter(),
-            id_rules: mapping
-                .rules
-                .all
-                .iter()
-                .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
-                .cloned()
-                .collect(),
-            has_api: config.api.is_some(),
-        });
+        let sender = Arc::new(config.sender(preset, &mapping, &objects)?);
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
             covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
@@ -229,8 +231,11 @@ impl Source {
             .filter(|_| config.has_one_environment())
             .map_or(&[][..], |mark| &mark.at.0);
         Ok(Self {
-            id,
+            id: sender.id.clone(),
             sender,
+            objects,
+            fetches: config.fetches(),
+            knows_log: config.log_api().is_some(),
             own_order,
             environment: config.environment,
             first_ignored: environment::FirstIgnored::default(),
@@ -431,7 +436,12 @@ impl Source {
     ) -> std::result::Result<Verified, Rejection> {
         match self.active_verifier() {
             None => Ok(Verified::unsigned(request.body.clone())),
-            Some(verifier) => verifier.verify(request, now_ms, documents),
+            Some(verifier) => match verifier.verify(request, now_ms, documents) {
+                Err(Rejection::Signature(_)) if self.is_unsigned_notice(request) => {
+                    Ok(Verified::unsigned(request.body.clone()))
+                }
+                verdict => verdict,
+            },
         }
     }
 
@@ -494,6 +504,14 @@ impl Source {
     /// Returns whether it has access to its provider's API, and so can be reconciled.
     pub fn has_api(&self) -> bool {
         self.sender.has_api
+    }
+
+    /// Lists the effects that an imported object can run.
+    #[doc(hidden)]
+    pub fn importing_effects(&self) -> impl Iterator<Item = &Effect> + Clone {
+        self.effects
+            .iter()
+            .filter(|effect| effect.takes_imports(self.mapping.id_places()))
     }
 
     /// Returns whether deliveries are signed.
@@ -600,7 +618,9 @@ impl Source {
                     .chain(of_source)
                     .chain(unreadable)
             });
-        of_effects.chain(of_forward)
+        of_effects
+            .chain(of_forward)
+            .chain(self.repeated_by_refunds())
     }
 
     /// Returns the tables that its effects write in the order of events.

@@ -86,7 +86,7 @@ pub async fn read_entity(conn: &mut Conn<'_>, key: &EntityKey) -> Result<EntityS
 }
 
 /// Reads entities without locking or creating them.
-pub(crate) async fn read_entities(
+pub async fn read_entities(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EntityKey>,
 ) -> Result<BTreeMap<EntityKey, EntityState>> {

@@ -21,6 +21,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, details, markers, payloads, positions, queue};
 
+mod codes;
 mod erased;
 mod exceptions;
 mod fast_path;
@@ -28,6 +29,8 @@ mod known;
 pub(crate) mod readmit;
 mod reconciled;
 
+pub use codes::is_stored;
+pub use erased::erased_at;
 pub use fast_path::FastAdmit;
 pub use reconciled::discard_reconciled;
 
@@ -87,6 +90,7 @@ impl Transaction for Admit {
         // Use the database's clock. A node whose own clock is ahead would delay its events.
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut all = exceptions::restore_former_ids(conn, &self.deliveries).await?;
+        codes::adopt_stored(conn, &mut all).await?;
         reconciled::redirect(conn, &mut all).await?;
         erased::screen(conn, &mut all).await?;
         let all = &all[..];

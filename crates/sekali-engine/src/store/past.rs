@@ -94,12 +94,15 @@ impl PastEvent {
         let mut damage = None;
         if let Some(key) = event.entity() {
             let state = read_entity(conn, &key).await?;
-            damage = super::decode_origins(&key, &state)
-                .err()
-                .map(|error| chain(&error));
-            is_superseded = state
-                .position
-                .is_some_and(|last| last.event_id != event.position.event_id);
+            let origins = super::decode_origins(&key, &state);
+            damage = origins.as_ref().err().map(|error| chain(error));
+            let last = match state.position {
+                Some(last) if last.is_import() => {
+                    origins.ok().and_then(|origins| origins.last_sent)
+                }
+                last => last,
+            };
+            is_superseded = last.is_some_and(|last| last.event_id != event.position.event_id);
         }
         if is_damaged(&event) {
             event.body = None;

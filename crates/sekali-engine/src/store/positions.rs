@@ -70,7 +70,8 @@ static CONFLICTING: Select = Select::new(
     "i.seq",
     "webhook_positions p join webhook_inbox i on i.seq = p.seq",
     "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and p.source_version = {4} \
-     and p.seq <> {5} and case when i.content_hash is not null and {6} is not null then i.content_hash <> {6} \
+     and p.seq <> {5} and coalesce(i.origin, '') not in ('api', 'file') \
+     and case when i.content_hash is not null and {6} is not null then i.content_hash <> {6} \
      else i.fingerprint <> {7} end",
     &[
         Kind::Key,

@@ -23,6 +23,9 @@ pub(crate) const STALL_PREFIX: &str = "stalled: ";
 /// Follows that prefix if the event is held for a lock. Its detail code says so too, but a role with old grants stores none.
 pub(crate) const LOCK_PREFIX: &str = "waiting for a lock: ";
 
+/// Follows it instead if a notice waits for the provider's API.
+pub(crate) const PROVIDER_PREFIX: &str = "the object cannot be fetched: ";
+
 /// A source whose events are due while none is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -38,6 +41,8 @@ pub struct Stall {
     pub waits_for_table: bool,
     /// Whether they wait for another session's lock. `error` then names it.
     pub waits_for_lock: bool,
+    /// Whether they are notices that wait for the provider's API.
+    pub waits_for_provider: bool,
 }
 
 impl fmt::Display for Stall {
@@ -48,6 +53,7 @@ impl fmt::Display for Stall {
             error,
             waits_for_table,
             waits_for_lock,
+            waits_for_provider,
         } = self;
         let are = if *events == 1 {
             "event is"
@@ -57,7 +63,7 @@ impl fmt::Display for Stall {
         let cause = error
             .as_deref()
             .unwrap_or("check that a worker runs, and read its log");
-        let state = if *waits_for_table || *waits_for_lock {
+        let state = if *waits_for_table || *waits_for_lock || *waits_for_provider {
             "stored and waiting"
         } else {
             "due and none is being applied"
@@ -99,11 +105,16 @@ impl DueEvents {
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
         let is_stalled =
             self.error.is_some() || (is_idle && self.due_for_ms >= timings::STALLED_AFTER.ms());
+        let waits_for_provider = self
+            .error
+            .as_ref()
+            .is_some_and(|error| error.starts_with(PROVIDER_PREFIX));
         is_stalled.then(|| Stall {
+            waits_for_provider,
             source: self.source.clone(),
             events: self.count,
             error: self.error.clone(),
-            waits_for_table: self.is_held && !self.is_locked_out,
+            waits_for_table: self.is_held && !self.is_locked_out && !waits_for_provider,
             waits_for_lock: self.is_locked_out,
         })
     }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 
 use crate::decision::Comparison;
@@ -66,10 +67,30 @@ impl<'a, 's> Entity<'a, 's> {
         }))
     }
 
+    /// Returns the position of the last event that counts for this one. An imported object counts only for rows and for other objects.
+    pub(super) fn last(&self) -> Option<&Position> {
+        match &self.state.position {
+            Some(last) if last.is_import() && !self.event.position.is_import() => {
+                self.origins.last_sent.as_ref()
+            }
+            last => last.as_ref(),
+        }
+    }
+
     /// Compares the event with the entity's last one.
     pub(super) fn compare(&self, occasion: Occasion) -> Result<Comparison> {
+        let newest = self.state.position.as_ref();
+        let mut comparison = self.compare_with(self.last(), occasion)?;
+        comparison.row_standing = if self.last() == newest {
+            comparison.standing
+        } else {
+            self.compare_with(newest, occasion)?.standing
+        };
+        Ok(comparison)
+    }
+
+    fn compare_with(&self, last: Option<&Position>, occasion: Occasion) -> Result<Comparison> {
         let event = self.event;
-        let last = self.state.position.as_ref();
         let (by_position, tie) = PositionedEvent::of(event).compare(last, self.facts)?;
         let mut comparison = Comparison {
             tie,
@@ -158,6 +179,9 @@ impl<'a, 's> Entity<'a, 's> {
         let (Some(gaps), Some(version)) = (event.source.gaps, event.position.version) else {
             return Ok(Gap::Closed);
         };
+        if event.position.is_import() {
+            return Ok(Gap::Closed);
+        }
         let current = self.state.position.as_ref().and_then(|last| last.version);
         let expected = current
             .map(|version| version.saturating_add(1))

@@ -39,7 +39,7 @@ pub(super) fn place(
         comparison,
         occasion,
         snapshot,
-        last: current.and_then(|entity| entity.state.position.as_ref()),
+        last: current.and_then(Entity::last),
         last_reset: current.and_then(|entity| entity.origins.epoch),
     };
     let source = &event.source;
@@ -54,7 +54,7 @@ pub(super) fn place(
         overtakers: Vec::new(),
         by_states: Vec::new(),
     };
-    if source.links_events() && event.position.is_placed() {
+    if source.links_events() && event.position.is_placed() && !event.position.is_import() {
         for at in placing.ties_to_revise(&others) {
             placing.revise(at, &mut placement)?;
         }
@@ -116,7 +116,9 @@ impl<'a> Placing<'a> {
         let follows_reset = self
             .last_reset
             .is_none_or(|reset| other.received_at > reset);
-        follows_reset && (matches!(self.occasion, Occasion::Forward) || self.has_finished(other))
+        follows_reset
+            && !other.position.is_import()
+            && (matches!(self.occasion, Occasion::Forward) || self.has_finished(other))
     }
 
     /// Returns the key of the last event without a time that this one follows, which may be itself.

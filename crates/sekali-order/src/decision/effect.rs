@@ -52,6 +52,9 @@ pub struct EffectDecision<'s> {
     /// Whether it was left out because it needs a row that Sekali deleted.
     #[serde(skip)]
     lacks_row: bool,
+    /// Whether its row shows a payment that no event has reported, and therefore stays as it is.
+    #[serde(skip)]
+    pub is_paid_elsewhere: bool,
 }
 
 impl<'s> EffectDecision<'s> {
@@ -78,6 +81,7 @@ impl<'s> EffectDecision<'s> {
             statement_rows: None,
             note: None,
             lacks_row: false,
+            is_paid_elsewhere: false,
         }
     }
 
@@ -193,6 +197,11 @@ impl<'s> EffectDecision<'s> {
     /// Returns its note, after the effect's name.
     pub fn explanation(&self) -> Option<String> {
         Some(format!("{}: {}", self.effect, self.note.as_ref()?))
+    }
+
+    /// Returns whether a newer event has limited it.
+    pub fn is_late(&self) -> bool {
+        self.reason.is_some() && self.decision != Kind::Unchanged
     }
 
     pub(crate) fn runs(&self) -> bool {

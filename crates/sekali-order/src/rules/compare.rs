@@ -119,6 +119,14 @@ pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: Equal
         && others.all(|rule| rule.decide(event, entity, equal).is_none())
 }
 
+/// Returns whether an imported object is tied with another event. The later arrival then wins.
+///
+/// So a webhook overwrites an object, and an object repairs a row, since it is only stored if the row differs.
+pub(crate) fn is_tied_import(one: &Position, other: &Position) -> bool {
+    let has_same_version = one.version.is_some() && one.version == other.version;
+    (one.is_import() || other.is_import()) && (has_same_version || moment(one) == moment(other))
+}
+
 /// Returns the parts of a position that tied events share.
 pub(crate) fn moment(position: &Position) -> (Option<i64>, Option<i64>, i64) {
     (position.version, position.occurred_at, position.rank)
@@ -126,7 +134,9 @@ pub(crate) fn moment(position: &Position) -> (Option<i64>, Option<i64>, i64) {
 
 /// Returns whether the event has a lower version but a later time. The sender may have been restored from a backup.
 pub fn is_regressed(event: &Position, entity: &Position) -> bool {
-    event.version < entity.version
+    !event.is_import()
+        && !entity.is_import()
+        && event.version < entity.version
         && event.version.is_some()
         && event.occurred_at > entity.occurred_at
 }

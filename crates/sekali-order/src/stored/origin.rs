@@ -6,7 +6,7 @@ use sekali_model::order::{EqualVersion, Position};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::EventRef;
-use crate::rules::compare::{RULES, Standing, compare, is_tied};
+use crate::rules::compare::{RULES, Standing, compare, is_tied, is_tied_import};
 
 /// An event that wrote a row, with all that is needed to order it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -90,7 +90,10 @@ impl Origin {
         let (own, theirs) = (&self.position, &other.position);
         if self.epoch != other.epoch {
             self.epoch > other.epoch
-        } else if !own.is_placed() || is_tied(RULES, own, theirs, EqualVersion::TieBreak) {
+        } else if !own.is_placed()
+            || is_tied_import(own, theirs)
+            || is_tied(RULES, own, theirs, EqualVersion::TieBreak)
+        {
             theirs.is_placed() == own.is_placed() && self.seq > other.seq
         } else {
             compare(RULES, own, Some(theirs), EqualVersion::TieBreak) == Standing::Newer

@@ -54,6 +54,8 @@ pub struct Origins {
     shared: BTreeMap<String, Index>,
     /// When the entity was last reset.
     pub epoch: Option<i64>,
+    /// The newest event that a sender has sent. It is only stored while the entity's last event is an imported object.
+    pub last_sent: Option<Position>,
 }
 
 /// The origins of the row in one table.
@@ -101,6 +103,8 @@ struct StoredOrigins {
     shared: BTreeMap<String, Index>,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_sent: Option<StoredPosition>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -238,13 +242,14 @@ impl Origins {
             tables,
             shared: stored.shared,
             epoch: stored.epoch,
+            last_sent: stored.last_sent.map(Position::from),
         })
     }
 
     /// Returns stored origins with other ids for their events, or `None` if they cannot be read.
     pub fn rename_events(json: &str, rename: impl Fn(&str) -> String) -> Option<String> {
         let mut stored: StoredOrigins = serde_json::from_str(json).ok()?;
-        for StoredPosition(.., event_id) in &mut stored.events {
+        for StoredPosition(.., event_id) in stored.events.iter_mut().chain(&mut stored.last_sent) {
             *event_id = rename(event_id);
         }
         serde_json::to_string(&stored).ok()
@@ -277,12 +282,16 @@ impl Origins {
         for origin in origins.chain(self.shared.values_mut()) {
             *origin = events.renumber(*origin);
         }
+        if !last.is_import() {
+            self.last_sent = None;
+        }
         // A table is listed only if it differs from the unlisted ones.
         self.tables.retain(|_, row| *row != unlisted);
         if unlisted == usual
             && self.tables.is_empty()
             && self.shared.is_empty()
             && self.epoch.is_none()
+            && self.last_sent.is_none()
         {
             return None;
         }
@@ -298,6 +307,7 @@ impl Origins {
                 .collect(),
             shared: self.shared,
             epoch: self.epoch,
+            last_sent: self.last_sent.as_ref().map(StoredPosition::from),
         };
         serde_json::to_string(&stored).ok()
     }

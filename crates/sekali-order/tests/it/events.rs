@@ -328,6 +328,7 @@ impl Sent {
             row: None,
             writes: vec![(SCHEMA.sources["shop"].last().unwrap(), write)],
             compares_columns: true,
+            only_sets: None,
             waits_for_row: false,
             lookups: Vec::new(),
         };

@@ -6,7 +6,7 @@ use sekali_model::facts::EventOrigin;
 use sekali_model::headers;
 use sekali_verify::{EventIds, Request, View};
 
-use super::{Arrival, ParsedDelivery, RawEvent, Refusal};
+use super::{Arrival, Notices, ParsedDelivery, RawEvent, Refusal};
 use crate::sources::source::Source;
 
 /// What a stored body is under the current configuration.
@@ -34,8 +34,16 @@ pub(crate) fn reread(
     let request = Request::post(&headers, &body);
     let decoded = source.mapping.open(&request);
     let json = decoded.json();
+    // Reading it again would let it run without its fetch.
+    if source.fetch().is_some() && origin == EventOrigin::Webhook {
+        return Err(
+            "its source has fetch = true, and so runs only what the provider's API confirms"
+                .to_owned(),
+        );
+    }
     let delivery = ParsedDelivery {
         source,
+        notices: Notices::Ignored,
         arrival: Arrival {
             headers: &headers,
             url: None,

@@ -13,6 +13,9 @@ const MAX_PING_VALUES: usize = 6;
 
 /// Returns how an event fails to match, if it does.
 pub(super) fn mismatch(prepared: &Prepared) -> Option<Detail> {
+    if prepared.event.position.is_import() {
+        return None;
+    }
     if prepared.plans.is_empty() {
         return is_unknown_form(prepared).then_some(Detail::UnknownForm);
     }

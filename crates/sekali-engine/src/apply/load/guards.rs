@@ -68,7 +68,13 @@ impl Loader<'_> {
         let mut rows = vec![Some(GuardedValues::new()); keys.len()];
         let readers: Vec<_> = self.sources.tables().guards(effect).collect();
         for (_, reader) in readers {
-            let Ok(found) = reader.find(conn, keys, offset).await? else {
+            let unlocked = self.is_read_only.then(|| reader.clone().without_lock());
+            let Ok(found) = unlocked
+                .as_ref()
+                .unwrap_or(reader)
+                .find(conn, keys, offset)
+                .await?
+            else {
                 return Ok(Vec::new());
             };
             for (row, cell) in rows.iter_mut().zip(found) {

@@ -32,6 +32,8 @@ pub struct Loader<'s> {
     pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
     /// How often something was locked. A rollback to a savepoint releases the locks that were taken after it.
     pub(crate) lockings: usize,
+    /// Whether it reads what it would lock, and stores nothing. Its decisions are then only forecasts.
+    pub(crate) is_read_only: bool,
 }
 
 /// What the workers of one database know about its tables' owners, and since when. Clones share it.
@@ -62,6 +64,7 @@ impl<'s> Loader<'s> {
             past: HashMap::default(),
             guarded_ahead: HashMap::default(),
             lockings: 0,
+            is_read_only: false,
         }
     }
 

@@ -8,6 +8,7 @@ use sekali_model::event::EntityKey;
 use sekali_order::{Entries, EntryKey, ListId, RowId, SharedList, SharedRow, Unlocked};
 
 use super::loader::Loader;
+use crate::store::entities::read_entities;
 use crate::store::origins::{lock_origins, mark_shared, read_origins};
 use crate::store::{lock_entities, undecodable};
 
@@ -40,7 +41,9 @@ impl Loader<'_> {
         let entities = &mut self.snapshot.entities;
         keys.extend(owners.iter().cloned());
         keys.retain(|key| !entities.contains_key(key));
-        if !keys.is_empty() {
+        if self.is_read_only {
+            entities.append(&mut read_entities(conn, keys.into_iter()).await?);
+        } else if !keys.is_empty() {
             self.lockings += 1;
             entities.append(&mut lock_entities(conn, keys.into_iter(), self.now).await?);
         }
@@ -49,7 +52,7 @@ impl Loader<'_> {
                 .get_mut(owner)
                 .is_some_and(|state| !std::mem::replace(&mut state.is_shared, true))
         });
-        if !owners.is_empty() {
+        if !owners.is_empty() && !self.is_read_only {
             self.lockings += 1;
             mark_shared(conn, &owners, self.now).await?;
         }
@@ -76,7 +79,9 @@ impl Loader<'_> {
         let entries = &mut self.snapshot.entries;
         let wanted = entries.to_lock(&rows, lists);
         self.lockings += usize::from(!wanted.is_empty());
-        let stored = if is_stored {
+        let stored = if is_stored && self.is_read_only {
+            read_origins(conn, &Vec::from_iter(wanted.keys())).await?
+        } else if is_stored {
             lock_origins(conn, &Vec::from_iter(wanted.keys()), self.now).await?
         } else {
             HashMap::new()

@@ -72,7 +72,12 @@ impl Loader<'_> {
             .snapshot
             .infer_owner(id, writer)
             .and_then(|owner| serde_json::to_string(&owner).ok());
-        let owner = decode(&key, claim_owner(conn, &key, json.as_deref()).await?)?;
+        let stored = if self.is_read_only {
+            json
+        } else {
+            claim_owner(conn, &key, json.as_deref()).await?
+        };
+        let owner = decode(&key, stored)?;
         // It may yet be rolled back, so other transactions do not get it.
         self.table_owners(conn)
             .await?

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use foldhash::{HashMap, HashMapExt as _};
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Cell, Conn};
+use sekali_db::{Cell, ChangeKind, Conn};
 use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
 use sekali_order::{
@@ -343,6 +343,15 @@ impl<'s> Planner<'_, '_, 's> {
                 .filter_map(|table| Some((table, effect.write_to(&table.name)?)))
                 .collect(),
             compares_columns: effect.compares_columns && are_changes_known,
+            only_sets: match effect.all() {
+                [only]
+                    if let Some([change]) = only.changes()
+                        && let ChangeKind::Update(columns) = &change.kind =>
+                {
+                    Some(columns.len())
+                }
+                _ => None,
+            },
             waits_for_row: effect.no_row == Some(NoRow::Wait),
             lookups: self.lookups(&effect.lookups, cells, parameter).await?,
         })

@@ -32,12 +32,12 @@ const MIN_ROW_HOLD: Duration = Duration::from_secs(2);
 const MAX_ROW_HOLD: Duration = Duration::from_secs(60);
 
 /// The event's next state after a failure.
-struct NextState {
-    status: Status,
-    reason: Reason,
-    detail: Option<Detail>,
-    next_attempt_in: Option<Duration>,
-    refunds_attempt: bool,
+pub(super) struct NextState {
+    pub(super) status: Status,
+    pub(super) reason: Reason,
+    pub(super) detail: Option<Detail>,
+    pub(super) next_attempt_in: Option<Duration>,
+    pub(super) refunds_attempt: bool,
 }
 
 impl Worker {
@@ -160,7 +160,18 @@ impl Worker {
             next_attempt_in: None,
             refunds_attempt: false,
         };
-        let record = self.failure_record(event, leases, problem, Duration::ZERO, next);
+        self.leave(event, leases, problem, next).await;
+    }
+
+    /// Gives an event that has run nothing its next state.
+    pub(super) async fn leave(
+        &self,
+        event: &ClaimedEvent,
+        leases: &Mutex<Leases>,
+        message: &str,
+        next: NextState,
+    ) {
+        let record = self.failure_record(event, leases, message, Duration::ZERO, next);
         self.record(event, leases, record, Duration::ZERO).await;
     }
 
@@ -306,11 +317,11 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     }
 }
 
-fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
+pub(super) fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0))
 }
 
-fn retry_or_give_up(
+pub(super) fn retry_or_give_up(
     event: &ClaimedEvent,
     failure: &Failure,
     retry: Retry,

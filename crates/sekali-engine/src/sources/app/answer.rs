@@ -10,6 +10,7 @@ use serde::Deserialize;
 use super::PROTOCOL;
 use super::summary::{names, summarize};
 use crate::sources::forward::{clock_remark, header, retry_after};
+use crate::sources::objects::ObjectApi;
 
 /// How every library starts its refusal of a version or an action that it does not know.
 const NEWER_FORM: &str = "it has a newer form";
@@ -85,6 +86,22 @@ impl Reply {
     /// Returns why the result is not `done`. With the reason `destination_unavailable`, other events would fail too.
     pub fn failure(&self) -> Option<&Failure> {
         self.result.as_ref().err()
+    }
+
+    /// Fails the message if a handler did not get its fetched object. A redrive can then make up for that.
+    pub(super) fn unless_withheld(mut self) -> Self {
+        if !self.report.withheld.is_empty() {
+            let problem = format!(
+                "{} would run for each event, {}, and redrive",
+                self.report.withheld.join(", "),
+                ObjectApi::LEDGER_ADVICE
+            );
+            self.result = Err(Failure {
+                is_permanent: true,
+                ..failure(Reason::MessageRefused, problem)
+            });
+        }
+        self
     }
 
     /// Reads the result of the request with the receipt `key`. Only a library's answer to that request counts.

@@ -104,6 +104,7 @@ effect_definition! {
     statements: Vec<String>,
     parameters: BTreeMap<String, ParameterDefinition>,
     only_if_changed: bool,
+    accept_fetched: bool,
     to: Option<String>,
     transform: Option<String>,
     topic: Option<String>,
@@ -214,6 +215,9 @@ impl EffectDefinition {
                 follow_states: keys.follow_states.take(),
             }),
         };
+        if matches!(self.kind, Kind::Sql | Kind::Message) {
+            keys.accept_fetched = false;
+        }
         match keys.leftover() {
             None => Ok(action),
             Some(key) => Err(format!(

@@ -15,7 +15,9 @@ use super::column::UnixTime;
 use super::key::{RowKey, RowLookup, lookup_checks};
 use super::states::{StateRule, StatesDefinition};
 use super::value::{Reader, read_all};
-use super::{ColumnDefinition, Missing, ValueDefinition, ValuePath, check_name, samples};
+use super::{
+    ColumnDefinition, Missing, Narrowing, ValueDefinition, ValuePath, check_name, samples,
+};
 
 /// What it means if an update or a statement finds no row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -230,13 +232,23 @@ impl RowEffect {
     }
 
     pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
-        let mut cells = read_all(self.columns.iter().map(|(name, column)| {
-            let cell = reader.column(name, &column.value, column.missing == Some(Missing::Keep))?;
-            Ok(match (cell, &column.if_null) {
-                (Cell::Null, Some(text)) => Cell::Text(text.clone()),
-                (cell, _) => cell,
-            })
-        }))?;
+        let is_import = reader.event.position.is_import();
+        let narrowing = Narrowing::of(reader.event);
+        let mut cells = read_all(self.columns.iter().enumerate().map(
+            |(index, (name, column))| {
+                let is_imported = is_import && index >= self.write.key_len();
+                if is_imported && narrowing.keeps(self.write.table(), name) {
+                    return Ok(Cell::Keep);
+                }
+                // An imported object may have another API version, so a field that it lacks clears nothing.
+                let keeps = is_imported || column.missing == Some(Missing::Keep);
+                let cell = reader.column(name, &column.value, keeps)?;
+                Ok(match (cell, &column.if_null) {
+                    (Cell::Null, Some(text)) => Cell::Text(text.clone()),
+                    (cell, _) => cell,
+                })
+            },
+        ))?;
         if self.write.columns().version.is_some() {
             cells.push(reader.event.position.version.map_or(Cell::Null, Cell::Int));
         }

@@ -12,6 +12,7 @@ use uuid::{NoContext, Timestamp, Uuid};
 
 use super::computed::Computed;
 use super::filter::FilterError;
+use super::imports::is_undated;
 use super::path::{ValuePath, ValuePaths};
 use super::{EventField, FieldRef, ValueDefinition, context, money};
 use crate::sources::mapping::Lookup;
@@ -403,6 +404,9 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
         EventField::EntityType => text(&event.entity_type),
         EventField::EntityId => text(&event.entity_id),
         EventField::Version => position.version.map_or(Cell::Null, Cell::Int),
+        EventField::OccurredAt if is_undated(position) => {
+            event_field(event, EventField::ReceivedAt)
+        }
         EventField::OccurredAt => position
             .occurred_at
             .map_or(Cell::Null, |at| Cell::Text(instant(i128::from(at)))),

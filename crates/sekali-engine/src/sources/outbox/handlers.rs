@@ -10,7 +10,7 @@ use sekali_model::observer::Observer;
 use super::{Answer, Message, Publisher, Sending};
 use crate::sources::app::{Action, App, AppAnswer, AppEvent, AppRequest, FORWARD, Reply, TooOld};
 use crate::sources::forward::{ForwardConfig, Forwarder, check_target, scoped_key};
-use crate::sources::source::Source;
+use crate::sources::source::{IMPORTED, ORIGIN_HEADER, Source};
 
 /// The publisher of a destination with `kind = "app"`. Commands also reach the application of a forward through it.
 #[derive(Clone)]
@@ -92,6 +92,19 @@ impl Handlers {
             ..self.request(&event)
         };
         self.send_request(&request).await
+    }
+
+    /// Sends such a message as an imported object, to learn whether the library takes those.
+    pub async fn test_import(&self, mut message: Message) -> Result<Reply, TooOld> {
+        message
+            .headers
+            .insert(ORIGIN_HEADER, http::HeaderValue::from_static(IMPORTED));
+        let reply = self.test(message).await;
+        if reply.is_too_old {
+            Err(TooOld)
+        } else {
+            Ok(reply)
+        }
     }
 
     /// Calls the handlers for a stored event.

@@ -1,4 +1,4 @@
-//! A source's `api` and `reconcile` tables. `reconcile::Reconciler` validates and uses them.
+//! A source's `api`, `reconcile` and `import` tables. `sekali_ops` validates and uses them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -24,6 +24,44 @@ pub struct ApiSettings {
     pub settings: BTreeMap<String, String>,
     /// The description of the API, if the preset has none.
     pub description: Option<Api>,
+    /// Keys that describe how objects are read, in place of the preset's.
+    #[doc(hidden)]
+    pub read: Option<serde_json::Map<String, serde_json::Value>>,
+    /// The source's `fetch`, which a file may also have in this table.
+    #[doc(hidden)]
+    pub fetch: Option<bool>,
+}
+
+/// When and how the provider's objects are compared with the rows.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ImportSettings {
+    /// The time between scheduled runs over all objects.
+    pub every: Option<Span>,
+    /// Whether scheduled runs write, or only report.
+    pub write: bool,
+    /// The kinds of objects. The default is all that an effect writes.
+    pub objects: Vec<String>,
+    /// The columns that are compared, as `column` or `table.column`. The default is all.
+    pub columns: Vec<String>,
+    /// Whether rows that exist are left alone.
+    pub missing_only: bool,
+    /// The rows that are asked for more often.
+    pub unfinished: Option<UnfinishedSettings>,
+}
+
+/// The rows that still wait for an event.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct UnfinishedSettings {
+    /// Selects the provider's id of each.
+    pub query: String,
+    /// Their kind of object, if the provider has several.
+    pub object: Option<String>,
+    /// The time between scheduled runs.
+    pub every: Option<Span>,
 }
 
 /// When and how the inbox is compared with the provider's log.

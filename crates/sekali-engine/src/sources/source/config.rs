@@ -21,7 +21,7 @@ use sekali_verify::{
 use serde::Deserialize;
 
 use super::addresses::Addresses;
-use super::api::{ApiSettings, ReconcileSettings};
+use super::api::{ApiSettings, ImportSettings, ReconcileSettings};
 use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 use crate::sources::effect::{Effect, EffectDefinition};
@@ -146,6 +146,12 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub api: Option<ApiSettings>,
     /// When and how the inbox is compared with the provider's log.
     pub reconcile: Option<ReconcileSettings>,
+    /// When and how the provider's objects are compared with the rows.
+    #[doc(hidden)]
+    pub import: Option<ImportSettings>,
+    /// Whether the provider's API is asked for the object of each delivery.
+    #[doc(hidden)]
+    pub fetch: Option<bool>,
     /// What applying an event does.
     #[serde(default = "Vec::new")]
     pub effect: Vec<E>,

@@ -1,11 +1,13 @@
 //! Builds a source's mapping from its settings.
 
 use sekali_db::error::Result;
+use sekali_model::event::Sender;
 use sekali_model::fingerprint::Fingerprinter;
 use sekali_verify::{Customers, Preset, Scheme, ValueSources};
 
 use super::SourceDefinition;
 use crate::sources::mapping::{Mapping, Rules, TimeFormats};
+use crate::sources::objects::ObjectApi;
 
 impl<E> SourceDefinition<E> {
     /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
@@ -83,7 +85,29 @@ impl<E> SourceDefinition<E> {
         customers
     }
 
-    pub(super) fn fingerprinter(&self) -> Fingerprinter {
+    /// Collects the settings that admission needs.
+    pub(super) fn sender(
+        &self,
+        preset: Option<&Preset>,
+        mapping: &Mapping,
+        objects: &ObjectApi,
+    ) -> Result<Sender> {
+        let rules = mapping.rules.all.iter();
+        let own_events = self.api.as_ref().and(objects.own_events.as_ref());
+        Ok(Sender {
+            id: self.id.as_str().into(),
+            answers: self.answers(preset)?,
+            fingerprinter: self.fingerprinter(),
+            id_rules: rules
+                .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
+                .cloned()
+                .collect(),
+            has_api: self.api.is_some(),
+            coded_types: own_events.and_then(|own| own.coded_types.clone()),
+        })
+    }
+
+    fn fingerprinter(&self) -> Fingerprinter {
         let volatile = self.volatile.clone().unwrap_or_default();
         Fingerprinter::new(self.fingerprint, volatile)
     }

@@ -176,7 +176,7 @@ impl Sources {
     /// Returns the ids of the sources that have access to their provider's API.
     pub fn with_api(&self) -> Vec<&str> {
         self.iter()
-            .filter(|source| source.has_api())
+            .filter(|source| source.has_log())
             .map(|source| &*source.id)
             .collect()
     }

@@ -64,6 +64,19 @@ pub(super) async fn screen(conn: &mut Conn<'_>, all: &mut Cow<'_, [Delivery]>) -
     Ok(())
 }
 
+/// Returns when the entity, customer or tenant of each delivery was last erased, in milliseconds UTC.
+pub async fn erased_at(conn: &mut Conn<'_>, all: &[Delivery]) -> Result<Vec<Option<i64>>> {
+    let Some(key) = ErasureKey::read(conn).await? else {
+        return Ok(vec![None; all.len()]);
+    };
+    let last = |marks: Vec<Mark>| marks.iter().filter_map(|mark| mark.erased_at).max();
+    Ok(read_marks(conn, &key, all)
+        .await?
+        .into_iter()
+        .map(last)
+        .collect())
+}
+
 /// Returns the marks of each delivery's entity, customer and tenant.
 async fn read_marks(
     conn: &mut Conn<'_>,

@@ -83,11 +83,16 @@ async fn admit_known(
     if known.origin != EventOrigin::Webhook {
         adopt_replay_key(conn, delivery, known.seq).await?;
     }
-    if is_erased(delivery) || is_same_content(conn, delivery, known).await? {
+    let origins = [known.origin, delivery.event.origin];
+    // An object is never the same twice, and its event is known by its id alone.
+    if is_erased(delivery)
+        || origins.contains(&EventOrigin::Api)
+        || is_same_content(conn, delivery, known).await?
+    {
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
     // A provider's API may render an event differently than its webhook did, so that needs no review.
-    if [known.origin, delivery.event.origin].contains(&EventOrigin::Reconciled) {
+    if origins.contains(&EventOrigin::Reconciled) {
         store_variant(conn, known.seq, delivery, Some("reconciled")).await?;
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }

@@ -102,6 +102,13 @@ impl Permit<'_> {
         self.shared.as_ref().map(|(_, row)| row)
     }
 
+    /// Returns whether a newer event that is no imported object wrote the shared row.
+    pub(super) fn has_newer_sent(&self) -> bool {
+        self.newer_writers
+            .iter()
+            .any(|origin| !origin.position.is_import())
+    }
+
     /// Returns an event that wrote the shared row and is newer.
     pub(super) fn newer(&self) -> Option<&Origin> {
         self.newer_writers.first().map(Arc::as_ref)
@@ -120,7 +127,7 @@ impl<'a, 's> EventOrder<'a, 's> {
         comparison: Comparison,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Self> {
-        let standing = comparison.standing;
+        let standing = comparison.row_standing;
         let order_of = |entity: &'a Entity<'a, 's>| -> Result<_> {
             let positioned = PositionedEvent::of(event);
             let mut origins = entity.origins.clone();
@@ -134,13 +141,18 @@ impl<'a, 's> EventOrder<'a, 's> {
                         Standing::Stale(_) => positioned.is_newer(other, &snapshot.facts),
                     },
                 )?;
+            let last = entity.state.position.as_ref();
+            if event.position.is_import() {
+                if last.is_some_and(|last| !last.is_import()) {
+                    origins.last_sent = last.cloned();
+                }
+            } else if comparison.standing == Standing::Newer && standing != Standing::Newer {
+                origins.last_sent = Some(event.position.clone());
+            }
             Ok(EntityOrder {
                 state: &entity.state,
                 origins_before: &entity.origins,
-                event: origins.add(
-                    positioned.position_after(entity.state.position.as_ref()),
-                    is_newer,
-                ),
+                event: origins.add(positioned.position_after(last), is_newer),
                 origins,
                 is_deleted: None,
                 machine_state: None,

@@ -7,6 +7,7 @@ use super::{Decider, Result};
 use crate::decision::{EffectDecision, IfAbsent, StatementsWrite, Write};
 use crate::event::{Action, Plan, StatementsPlan, TableWrite};
 use crate::ids::RowId;
+use crate::rules::compare::Standing;
 use crate::rules::row::{RowChange, WriteExtent};
 use crate::schema::OrderedTable;
 
@@ -31,7 +32,7 @@ impl<'a, 's> Decider<'a, 's> {
             };
             let permit = self.order.permit(id, &request)?;
             if is_ordered {
-                decision.allow_if(allows_all(&permit.extent), permit.newer());
+                decision.allow_if(self.allows(plan, &request, &permit), permit.newer());
             }
             let writes_nothing = write.change == RowChange::Update && request.columns.is_empty();
             if !writes_nothing {
@@ -96,13 +97,30 @@ impl<'a, 's> Decider<'a, 's> {
     pub(super) fn allows_unnamed(&mut self, plan: &StatementsPlan<'s>) -> Result<bool> {
         for (table, write) in &plan.writes {
             let columns = write.among(&table.columns);
-            if let Some(request) = unnamed_request(table, write, &columns)
-                && !allows_all(&self.order.permit(None, &request)?.extent)
-            {
-                return Ok(false);
+            if let Some(request) = unnamed_request(table, write, &columns) {
+                let permit = self.order.permit(None, &request)?;
+                if !self.allows(plan, &request, &permit) {
+                    return Ok(false);
+                }
             }
         }
         Ok(true)
+    }
+
+    /// Returns whether statements may make one of their writes.
+    ///
+    /// An import has not run them. So it stops them only if all that they do is to set columns that it has written.
+    fn allows(
+        &self,
+        plan: &StatementsPlan<'s>,
+        request: &Request<'_, 's>,
+        permit: &Permit<'s>,
+    ) -> bool {
+        let is_newest_sent =
+            self.comparison.standing == Standing::Newer && !permit.has_newer_sent();
+        let is_replaced =
+            plan.only_sets == Some(request.columns.len()) && permit.extent.columns.is_empty();
+        allows_all(&permit.extent) || (is_newest_sent && !is_replaced)
     }
 
     /// Records a write to a table that names no row. It counts for every row that the event's entity writes there.

@@ -106,6 +106,7 @@ impl<'a, 's> Decider<'a, 's> {
             decision.note(format!(
                 "{column} shows a payment that no event has reported, so the row stays as it is"
             ));
+            decision.is_paid_elsewhere = true;
             forget_unreported(&mut shared, &changes, is_known);
         } else if is_usual {
             self.order.set_row(id.clone(), shared);

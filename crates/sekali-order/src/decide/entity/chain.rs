@@ -48,6 +48,7 @@ pub(crate) fn order_tied<'f>(
 ) -> Result<Tied<'f>> {
     let (mut events, others): (Vec<_>, Vec<_>) = recent
         .into_iter()
+        .filter(|event| !event.position.is_import())
         .partition(|event| moment(&event.position) == moment(at));
     events.truncate(MAX_CHAIN);
     match source.tie {

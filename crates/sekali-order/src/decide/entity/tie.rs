@@ -12,7 +12,7 @@ use sekali_model::reason::Reason;
 
 use super::chain::chain;
 use crate::event::Event;
-use crate::rules::compare::{Standing, compare, is_tied};
+use crate::rules::compare::{Standing, compare, is_tied, is_tied_import};
 use crate::rules::tick::SequenceValue;
 use crate::schema::{Sequence, SourceRules};
 use crate::snapshot::facts::{EventSummary, Facts};
@@ -81,15 +81,17 @@ impl<'a> PositionedEvent<'a> {
             self.source.equal_version
         };
         let rules = self.source.rules;
-        let Some(tied) =
-            last.filter(|last| self.is_untimed || is_tied(rules, self.position, last, equal))
-        else {
+        let Some(tied) = last.filter(|last| {
+            self.is_untimed
+                || is_tied_import(self.position, last)
+                || is_tied(rules, self.position, last, equal)
+        }) else {
             return Ok((compare(rules, self.position, last, equal), None));
         };
         if tied.event_id == self.position.event_id {
             return Ok((Standing::Stale(Reason::AlreadyApplied), None));
         }
-        let (ordering, rule) = self.break_tie(&tied.event_id, facts)?;
+        let (ordering, rule) = self.break_tie(tied, facts)?;
         let standing = match (ordering, rule) {
             (Ordering::Greater, _) => Standing::Newer,
             (_, TieRule::Sequence) => Standing::Stale(Reason::EarlierInSequence),
@@ -99,10 +101,14 @@ impl<'a> PositionedEvent<'a> {
         Ok((standing, Some(rule)))
     }
 
-    fn break_tie(&self, other: &str, facts: &Facts<'_>) -> Result<(Ordering, TieRule)> {
-        if let Some(ordering) = self.by_sequence(other, facts)? {
+    fn break_tie(&self, tied: &Position, facts: &Facts<'_>) -> Result<(Ordering, TieRule)> {
+        let other = &*tied.event_id;
+        // An imported object has neither previous values nor an id of the sender's.
+        let are_sent = !self.position.is_import() && !tied.is_import();
+        let has_sequence = are_sent || matches!(self.source.sequence, Some(Sequence::RisingValue));
+        if has_sequence && let Some(ordering) = self.by_sequence(other, facts)? {
             Ok((ordering, TieRule::Sequence))
-        } else if self.source.tie == Tie::Id && !self.is_untimed {
+        } else if self.source.tie == Tie::Id && are_sent && !self.is_untimed {
             Ok((self.position.event_id.as_str().cmp(other), TieRule::Id))
         } else {
             // A pruned event arrived long ago.

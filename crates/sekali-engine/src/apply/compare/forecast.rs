@@ -1,0 +1,201 @@
+//! Asks the order what a worker would do about the rows that differ.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction as _};
+use sekali_order::{
+    self as order, Decision, IfAbsent, Occasion, Options, SharedRow, Value, Verdict, Write,
+};
+
+use super::row::{Rival, RowState, Slot, rank_of};
+use crate::apply::load::{Loader, Owners, Planned};
+use crate::sources::source::Sources;
+use crate::store::{ReadAppliedEffects, find_event_seq};
+
+/// Corrects the states of slots, which are sorted by event.
+pub(super) async fn judge(
+    conn: &mut Conn<'_>,
+    sources: &Sources,
+    events: &[Planned<'_>],
+    slots: &mut [Slot<'_>],
+) -> Result<()> {
+    let mut groups = Vec::from_iter(slots.chunk_by_mut(|one, other| one.event == other.event));
+    groups.retain(|group| group.iter().any(|slot| slot.row.state != RowState::Equal));
+    let mut loader = Loader::new(sources, &Owners::default(), 0);
+    loader.is_read_only = true;
+    let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].event));
+    loader.lock_batch(conn, &ordered).await?;
+    for group in groups {
+        let planned = &events[group[0].event];
+        let lacks_row = group
+            .iter()
+            .any(|slot| matches!(slot.row.state, RowState::Orphan(_)));
+        let decision = decide(conn, &mut loader, planned, lacks_row).await?;
+        for slot in group {
+            // Any other verdict is the worker's to give, since it may need the event's stored body.
+            if decision.verdict == Verdict::Apply {
+                slot.follow(&decision);
+            }
+            let snapshot = &loader.snapshot;
+            let is_new = snapshot.entries.row(&slot.row.id).is_none()
+                && snapshot
+                    .entities
+                    .get(&planned.event.entity)
+                    .is_some_and(|state| state.position.is_none());
+            let needs_origins = match slot.row.state {
+                RowState::Missing => !is_new,
+                RowState::Differs | RowState::Surplus => !slot.row.is_own,
+                _ => false,
+            };
+            if needs_origins {
+                let known = loader.peek(conn, &slot.row.id).await?;
+                slot.row.rival = slot.rival(planned, &known);
+                if slot.row.state == RowState::Missing
+                    && was_written(conn, sources, slot, &known).await?
+                {
+                    slot.row.state = RowState::Removed;
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn decide<'e, 's: 'e>(
+    conn: &mut Conn<'_>,
+    loader: &mut Loader<'s>,
+    planned: &Planned<'e>,
+    checks_rows_first: bool,
+) -> Result<Decision<'e>> {
+    let occasion = Occasion::Apply(Options {
+        now: planned.event.received_at,
+        checks_rows_first,
+        has_version_conflict: false,
+    });
+    loader.forget_facts();
+    loop {
+        let undecided = match order::decide(&planned.event, occasion, &loader.snapshot) {
+            Ok(decision) => return Ok(decision),
+            Err(undecided) => undecided,
+        };
+        for (plan, need) in loader.load(conn, undecided).await? {
+            loader
+                .read_table(conn, planned, plan, need)
+                .await
+                .step("read the row of an object")?;
+        }
+    }
+}
+
+impl Slot<'_> {
+    /// Keeps only the differences that the decision would remove, or says why it would remove none.
+    fn follow(&mut self, decision: &Decision<'_>) {
+        let mut writes = decision
+            .writes
+            .iter()
+            .filter(|(plan, _)| *plan == self.plan);
+        if self.row.state == RowState::Unlisted {
+            if writes.any(|(_, write)| matches!(write, Write::Leave(_, id) if *id == self.row.id)) {
+                self.row.state = RowState::Surplus;
+            }
+            return;
+        }
+        let write = writes.find_map(|(_, write)| match write {
+            Write::Row(row) if row.element == self.element => Some(row),
+            _ => None,
+        });
+        let is_written = |column: &str| {
+            write.is_some_and(|write| !write.replaced.contains(&(column, Value::Keep)))
+        };
+        let effect = &decision.effects[self.plan];
+        let unwritten = if effect.is_paid_elsewhere {
+            RowState::PaidElsewhere
+        } else if effect.is_late() {
+            RowState::Newer
+        } else {
+            RowState::Kept
+        };
+        let row = &mut self.row;
+        match (&row.state, write) {
+            // Sekali has deleted what it needs.
+            (RowState::Orphan(_) | RowState::NotCreated, None) => row.state = RowState::Equal,
+            (RowState::NotCreated, Some(write))
+                if write.if_absent == Some(IfAbsent::SkipDeleted) =>
+            {
+                row.state = RowState::Equal
+            }
+            (RowState::Differs, _) if row.differences.iter().any(|one| is_written(&one.column)) => {
+                row.differences.retain(|one| is_written(&one.column))
+            }
+            (RowState::Differs, _) | (RowState::Missing | RowState::Surplus, None) => {
+                row.state = unwritten
+            }
+            (RowState::Missing | RowState::Surplus, Some(write))
+                if write.if_absent == Some(IfAbsent::Skip) =>
+            {
+                row.state = RowState::Newer
+            }
+            _ => {}
+        }
+    }
+
+    /// Returns the newest event of another entity that gave the row what differs, unless this event has a better state.
+    fn rival(&self, planned: &Planned<'_>, known: &SharedRow) -> Option<Rival> {
+        let shown = known
+            .reports
+            .shown()
+            .and_then(|report| report.state.as_ref());
+        if self.row.is_own || shown.is_some_and(|(_, merit)| rank_of(*merit) < self.row.merit) {
+            return None;
+        }
+        let of_columns = self
+            .row
+            .differences
+            .iter()
+            .filter_map(|one| known.origins.of_column(&one.column));
+        let newest = match self.row.state {
+            RowState::Differs => of_columns.max_by_key(|origin| origin.time)?,
+            _ => known.origins.presence.as_ref()?,
+        };
+        let own = &planned.event.entity;
+        (newest.entity != *own).then(|| Rival {
+            at: newest.time,
+            is_same_kind: newest.entity.source == own.source
+                && newest.entity.entity_type == own.entity_type,
+        })
+    }
+}
+
+/// Returns whether an event has created a row, and none has deleted it.
+///
+/// An entity assumes that its last event wrote all of its tables, even one that was mapped later. So that event's attempts decide.
+async fn was_written(
+    conn: &mut Conn<'_>,
+    sources: &Sources,
+    slot: &Slot<'_>,
+    known: &SharedRow,
+) -> Result<bool> {
+    let (Some(creator), false) = (&known.origins.presence, known.is_gone()) else {
+        return Ok(false);
+    };
+    let seq = find_event_seq(conn, &creator.entity, &creator.position.event_id).await?;
+    let applied = ReadAppliedEffects {
+        seqs: Vec::from_iter(seq),
+    }
+    .run(conn)
+    .await?;
+    let names = Vec::from_iter(applied.values().flat_map(|effects| effects.keys()));
+    let effects = || sources.iter().flat_map(|source| &source.effects);
+    let may_have_written = |name: &&String| {
+        let mut named = effects()
+            .filter(|effect| effect.name() == **name)
+            .peekable();
+        named.peek().is_none()
+            || named.any(|effect| {
+                effect
+                    .key()
+                    .is_some_and(|key| key.shape.table == slot.row.id.shape.table)
+            })
+    };
+    // If they are pruned, the careful answer is yes.
+    Ok(names.is_empty() || names.iter().any(may_have_written))
+}

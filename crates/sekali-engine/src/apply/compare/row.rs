@@ -1,0 +1,223 @@
+//! One row of a comparison, and what was found about it.
+
+use std::collections::BTreeSet;
+
+use sekali_db::Cell;
+use sekali_order::{Action, Merit, RowChange, RowId};
+use serde::Serialize;
+
+use crate::apply::load::Planned;
+use crate::sources::effect::{Narrowing, ObjectForm, RowEffect};
+
+/// A row that an event names.
+#[derive(Clone, Debug)]
+pub struct ComparedRow {
+    /// The index of the effect in its source.
+    pub effect: usize,
+    /// Its table, as the effect names it.
+    pub table: String,
+    /// The row.
+    pub id: RowId,
+    /// Whether it is keyed by the event's entity, or is in one of its lists. Other entities may write any other row.
+    pub is_own: bool,
+    /// How good the event's state is, from 1, if the effect has `states`.
+    pub merit: i64,
+    /// How it compares.
+    pub state: RowState,
+    /// The columns that differ.
+    pub differences: Vec<ColumnDifference>,
+    /// The columns that were not compared, because their values would not come from the object.
+    pub incidental: Vec<String>,
+    /// The columns for which the object has no field, or whose types cannot be compared.
+    pub unchecked: Vec<String>,
+    /// The event of another entity that the row shows instead.
+    pub rival: Option<Rival>,
+}
+
+/// How a row compares with an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RowState {
+    /// The event would not change it.
+    Equal,
+    /// The event would create it.
+    Missing,
+    /// The event would change columns.
+    Differs,
+    /// The event would delete it.
+    Surplus,
+    /// It is not in its parent's list, and the event would leave it.
+    Unlisted,
+    /// It differs, but a newer event has written it.
+    Newer,
+    /// It differs, but `states` has it show another payment attempt, or keeps the application's value.
+    Kept,
+    /// It shows a payment, the event does not, and `states` protects it.
+    PaidElsewhere,
+    /// Sekali has written it, and something else has deleted it.
+    Removed,
+    /// It is absent, and its effect only updates.
+    NotCreated,
+    /// It needs a row that this table lacks.
+    Orphan(String),
+    /// A value does not fit its column.
+    Unfit(String),
+}
+
+/// A column with another value. Private values are hidden.
+#[derive(Clone, Debug, Serialize)]
+pub struct ColumnDifference {
+    /// Its name.
+    pub column: String,
+    /// What the row has.
+    pub stored: Option<String>,
+    /// What the event has.
+    pub provider: Option<String>,
+}
+
+/// An event of another entity that has written a row.
+#[derive(Clone, Copy, Debug)]
+pub struct Rival {
+    /// When it happened, in nanoseconds UTC.
+    pub at: i64,
+    /// Whether its entity is of the same source and type.
+    pub is_same_kind: bool,
+}
+
+/// A row while it is compared.
+pub(super) struct Slot<'e> {
+    /// The indexes of its event, of that event's plan, and of its element in a list.
+    pub(super) event: usize,
+    pub(super) plan: usize,
+    pub(super) element: usize,
+    pub(super) effect: &'e RowEffect,
+    /// Its values. Lookups are resolved in place.
+    pub(super) cells: Vec<Cell>,
+    /// Whether the effect has only incidental columns, as a soft delete has. They differ if they are null.
+    pub(super) only_marks: bool,
+    pub(super) row: ComparedRow,
+}
+
+impl ComparedRow {
+    pub(super) fn new(effect: usize, table: &str, id: RowId, state: RowState) -> Self {
+        Self {
+            effect,
+            table: table.to_owned(),
+            id,
+            is_own: true,
+            merit: 0,
+            state,
+            differences: Vec::new(),
+            incidental: Vec::new(),
+            unchecked: Vec::new(),
+            rival: None,
+        }
+    }
+}
+
+impl Narrowing {
+    /// Keeps the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
+    pub fn keep_incidental(&mut self, rows: &[ComparedRow]) {
+        let created = rows.iter().filter(|row| row.state == RowState::Missing);
+        let created = BTreeSet::from_iter(created.map(|row| &row.table));
+        for row in rows.iter().filter(|row| !created.contains(&row.table)) {
+            self.kept_columns.extend(
+                row.incidental
+                    .iter()
+                    .map(|column| (row.table.clone(), column.clone())),
+            );
+        }
+    }
+}
+
+pub(super) fn rank_of(merit: Merit) -> i64 {
+    match merit {
+        Merit::Failed => 1,
+        Merit::Pending => 2,
+        Merit::Refunded(_) => 3,
+        Merit::Paid(_) => 4,
+    }
+}
+
+/// Lists the rows of an event, without what a later one of its own effects replaces.
+pub(super) fn slots<'e>(event: usize, planned: &Planned<'e>, form: &ObjectForm) -> Vec<Slot<'e>> {
+    let mut slots: Vec<Slot<'e>> = Vec::new();
+    for (index, plan) in planned.event.plans.iter().enumerate() {
+        let of_earlier_plans = slots.len();
+        for element in 0..planned.prepared.plan(index).map_or(0, |plan| plan.len()) {
+            let (Some(id), Some((effect, cells))) =
+                (plan.row(element), planned.row(index, element))
+            else {
+                continue;
+            };
+            let mut row = ComparedRow::new(
+                planned.prepared.plans[index].0,
+                effect.key.table(),
+                id.clone(),
+                RowState::Equal,
+            );
+            if let Action::Row(plan) = &plan.action {
+                row.is_own = id
+                    .values
+                    .iter()
+                    .flatten()
+                    .any(|value| *value == planned.event.entity.entity_id);
+                let state = plan
+                    .states
+                    .as_ref()
+                    .and_then(|(_, planned)| planned.state.as_ref());
+                row.merit = state.map_or(0, |(_, merit)| rank_of(*merit));
+            }
+            let mut slot = Slot {
+                event,
+                plan: index,
+                element,
+                effect,
+                cells: cells.to_vec(),
+                only_marks: false,
+                row,
+            };
+            slot.leave_out_incidental(form);
+            for earlier in slots[..of_earlier_plans]
+                .iter_mut()
+                .filter(|earlier| earlier.row.id == *id)
+            {
+                earlier.give_way(effect, cells);
+            }
+            slots.push(slot);
+        }
+    }
+    slots.retain(|slot| !slot.cells.is_empty());
+    slots
+}
+
+impl Slot<'_> {
+    fn leave_out_incidental(&mut self, form: &ObjectForm) {
+        let effect = self.effect;
+        let ordered = effect.given(None);
+        let columns = effect.names().zip(effect.columns()).zip(&mut self.cells);
+        for ((name, value), cell) in columns.filter(|((name, _), _)| ordered.contains(name)) {
+            if *cell == Cell::Keep {
+                self.row.unchecked.push(name.to_owned());
+            } else if !form.determines(value) {
+                self.row.incidental.push(name.to_owned());
+            }
+        }
+        self.only_marks = self.row.incidental.len() == ordered.len();
+    }
+
+    /// Drops the values that a later write to the same row replaces. A slot without any is removed.
+    fn give_way(&mut self, later: &RowEffect, cells: &[Cell]) {
+        if [later, self.effect]
+            .iter()
+            .any(|effect| effect.change() == RowChange::Delete)
+        {
+            return self.cells.clear();
+        }
+        let given = later.given(Some(cells));
+        for (name, cell) in self.effect.names().zip(&mut self.cells) {
+            if given.contains(&name) {
+                *cell = Cell::Keep;
+            }
+        }
+    }
+}

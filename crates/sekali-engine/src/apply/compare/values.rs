@@ -1,0 +1,304 @@
+//! Reads the rows of a batch from the user's tables, with a few statements for each effect, and compares their values.
+
+use std::collections::BTreeSet;
+
+use foldhash::{HashMap, HashSet};
+use sekali_db::error::DbError;
+use sekali_db::{Cell, ChildFinder, Conn, ConvertedRow, Likeness, RowFinder, is_same_table};
+use sekali_model::private::HIDDEN;
+use sekali_order::RowChange;
+
+use super::row::{ColumnDifference, ComparedRow, RowState, Slot};
+use crate::apply::load::Planned;
+use crate::apply::load::lookups::{Found, unresolved};
+use crate::sources::effect::NoRow;
+use crate::sources::source::Source;
+
+/// Gives each slot its state, and adds the rows that have left a list.
+pub(super) async fn compare<'e>(
+    conn: &mut Conn<'_>,
+    events: &[Planned<'e>],
+    slots: &mut Vec<Slot<'e>>,
+) -> Result<(), DbError> {
+    let Some(source) = events.first().map(|planned| &*planned.prepared.source) else {
+        return Ok(());
+    };
+    slots.sort_by_key(|slot| slot.row.effect);
+    // The tables in which each event creates a row, which its later effects may need.
+    let mut created: HashMap<usize, BTreeSet<&str>> = HashMap::default();
+    for group in slots.chunk_by_mut(|one, other| one.row.effect == other.row.effect) {
+        let mut absent = look_up(conn, source, group).await?;
+        read_rows(conn, events, group).await?;
+        find_parents(conn, source, group, &mut absent).await?;
+        for (slot, mut absent) in group.iter_mut().zip(absent) {
+            let created = created.entry(slot.event).or_default();
+            let is_created = |table: &str| created.iter().any(|own| is_same_table(own, table));
+            absent.retain(|table| !is_created(table));
+            match (&slot.row.state, absent.pop()) {
+                (RowState::NotCreated, _) if is_created(slot.effect.write.table()) => {
+                    slot.row.state = RowState::Equal
+                }
+                (RowState::Missing | RowState::Differs, Some(table)) => {
+                    slot.row.state = RowState::Orphan(table)
+                }
+                _ => {}
+            }
+            if matches!(slot.row.state, RowState::Missing | RowState::Orphan(_)) {
+                created.insert(slot.effect.write.table());
+            }
+        }
+    }
+    // A list under a new row has no rows yet, and its table may lack an index to show that.
+    let new: HashSet<usize> = slots
+        .iter()
+        .filter(|slot| {
+            slot.row.state == RowState::Missing && source.effects[slot.row.effect].row().is_some()
+        })
+        .map(|slot| slot.event)
+        .collect();
+    for effect in 0..source.effects.len() {
+        slots.extend(left_rows(conn, events, effect, &new).await?);
+    }
+    Ok(())
+}
+
+/// Resolves lookups. A value whose row is absent becomes [`Cell::Default`]. Returns the tables that lack one, for each slot.
+async fn look_up(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    group: &mut [Slot<'_>],
+) -> Result<Vec<Vec<String>>, DbError> {
+    let pending: Vec<_> = group
+        .iter()
+        .map(|slot| unresolved(&slot.effect.lookups, &slot.cells))
+        .collect();
+    let all = Found::of(
+        conn,
+        pending.iter().flatten().collect(),
+        source.time_offset(),
+    )
+    .await?;
+    let mut absent = vec![Vec::new(); group.len()];
+    for ((slot, pending), absent) in group.iter_mut().zip(&pending).zip(&mut absent) {
+        // One refused value must not fail the others.
+        let own = match all {
+            Ok(_) => None,
+            Err(_) => Some(Found::of(conn, pending.iter().collect(), source.time_offset()).await?),
+        };
+        match own.as_ref().unwrap_or(&all) {
+            Ok(found) => {
+                for one in pending {
+                    absent.extend(
+                        found
+                            .get(one)
+                            .is_none()
+                            .then(|| one.lookup.table().to_owned()),
+                    );
+                    slot.cells[one.index] = found.get(one).cloned().unwrap_or(Cell::Default);
+                }
+            }
+            Err(problem) => slot.row.state = RowState::Unfit(problem.clone()),
+        }
+    }
+    Ok(absent)
+}
+
+async fn read_rows(
+    conn: &mut Conn<'_>,
+    events: &[Planned<'_>],
+    group: &mut [Slot<'_>],
+) -> Result<(), DbError> {
+    let source = &events[0].prepared.source;
+    let effect = group[0].effect;
+    let columns = effect.write.columns();
+    let key = columns.keys.iter().cloned().zip(effect.value_sources());
+    let finder = ChildFinder::new(
+        columns.table.clone(),
+        key.collect(),
+        columns.names().cloned().collect(),
+    );
+    let keys: HashSet<&[Cell]> = group.iter().map(|slot| effect.key(&slot.cells)).collect();
+    let keys = Vec::from_iter(keys);
+    let found = finder.find(conn, &keys, source.time_offset(), None).await?;
+    let stored: HashMap<Vec<Cell>, Vec<Cell>> = found
+        .into_iter()
+        .map(|(index, cells)| (keys[index].to_vec(), cells))
+        .collect();
+    for slot in group {
+        let private = &events[slot.event].prepared.event.private;
+        let converted = match &slot.row.state {
+            RowState::Unfit(problem) => Err(problem.clone()),
+            _ => {
+                source
+                    .convert(conn, &effect.write, slot.cells.clone().into())
+                    .await?
+            }
+        };
+        slot.row.state = match (
+            converted,
+            stored.get(effect.key(&slot.cells)),
+            effect.change(),
+        ) {
+            (Err(problem), ..) => RowState::Unfit(private.left_out_of(&problem)),
+            (_, None, RowChange::Upsert) => RowState::Missing,
+            (_, None, RowChange::Update) if effect.no_row == NoRow::Wait => RowState::NotCreated,
+            (_, None, _) => RowState::Equal,
+            (_, Some(_), RowChange::Delete) => RowState::Surplus,
+            (Ok(row), Some(stored), _) => slot.compare(source, &row, stored),
+        };
+    }
+    Ok(())
+}
+
+impl Slot<'_> {
+    fn compare(&mut self, source: &Source, row: &ConvertedRow<'_>, stored: &[Cell]) -> RowState {
+        let columns = self.effect.write.columns();
+        for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
+            let stored = stored[index].to_text();
+            let likeness = match &self.cells[index] {
+                _ if columns.insert_only.contains(name) => Likeness::Same,
+                // Its lookup has found nothing.
+                Cell::Default if stored.is_some() => Likeness::Different,
+                _ if self.row.incidental.contains(name)
+                    && !(self.only_marks && stored.is_none()) =>
+                {
+                    Likeness::Same
+                }
+                _ => row.likeness(index, stored.as_deref()),
+            };
+            match likeness {
+                Likeness::Same => {}
+                Likeness::Unknown => self.row.unchecked.push(name.clone()),
+                Likeness::Different => {
+                    let is_private = self
+                        .effect
+                        .columns()
+                        .nth(index)
+                        .is_some_and(|value| value.may_read(&source.private));
+                    let [stored, provider] = [stored, row.cell(index).to_text()].map(|text| {
+                        if is_private {
+                            Some(HIDDEN.to_owned())
+                        } else {
+                            text.map(Into::into)
+                        }
+                    });
+                    self.row.incidental.retain(|other| other != name);
+                    self.row.differences.push(ColumnDifference {
+                        column: name.clone(),
+                        stored,
+                        provider,
+                    });
+                }
+            }
+        }
+        if self.row.differences.is_empty() {
+            RowState::Equal
+        } else {
+            RowState::Differs
+        }
+    }
+}
+
+/// Adds the tables that lack a row which a foreign key needs.
+async fn find_parents(
+    conn: &mut Conn<'_>,
+    source: &Source,
+    group: &[Slot<'_>],
+    absent: &mut [Vec<String>],
+) -> Result<(), DbError> {
+    let effect = group[0].effect;
+    let table = effect.write.described_table(conn).await?;
+    for foreign in &table.foreign_keys {
+        let mut needed = Vec::new();
+        for (index, slot) in group.iter().enumerate() {
+            let cells = Vec::from_iter(
+                foreign
+                    .columns
+                    .iter()
+                    .map(|(own, _)| effect.cell(&slot.cells, own)),
+            );
+            if slot.row.state != RowState::Equal
+                && cells.iter().all(|cell| cell.to_text().is_some())
+            {
+                needed.push((index, cells));
+            }
+        }
+        if needed.is_empty() || !is_written(source, &foreign.parent) {
+            continue;
+        }
+        let columns = foreign
+            .columns
+            .iter()
+            .map(|(_, theirs)| (theirs.clone(), String::new()));
+        let finder = RowFinder::new(foreign.parent.clone(), columns.collect(), None);
+        let keys = Vec::from_iter(needed.iter().map(|(_, cells)| &cells[..]));
+        let found = finder
+            .find(conn, &keys, source.time_offset())
+            .await?
+            .unwrap_or_default();
+        for ((index, _), _) in needed.iter().zip(found).filter(|(_, row)| row.is_none()) {
+            absent[*index].push(foreign.parent.clone());
+        }
+    }
+    Ok(())
+}
+
+/// The role may not be allowed to read any other table. The write then shows whether its row is there.
+fn is_written(source: &Source, table: &str) -> bool {
+    source
+        .ordered_table_names()
+        .any(|own| is_same_table(own, table))
+}
+
+/// Lists the rows that the table of a list has for the events' parents, and the events lack.
+async fn left_rows<'e>(
+    conn: &mut Conn<'_>,
+    events: &[Planned<'e>],
+    effect: usize,
+    skipped: &HashSet<usize>,
+) -> Result<Vec<Slot<'e>>, DbError> {
+    let source = &*events[0].prepared.source;
+    let Some(list) = source.effects[effect].list() else {
+        return Ok(Vec::new());
+    };
+    let mut owners = HashMap::default();
+    for (event, planned) in events.iter().enumerate() {
+        if let Some(plan) = planned
+            .prepared
+            .plans
+            .iter()
+            .position(|(index, _)| *index == effect)
+            && let Some(list) = planned.prepared.plan(plan).and_then(|plan| plan.list())
+            && list.is_present()
+            && !list.is_cut_short
+            && !skipped.contains(&event)
+        {
+            owners.insert(&list.parent[..], (event, plan));
+        }
+    }
+    let parents = Vec::from_iter(owners.keys().copied());
+    let form = list.rows(conn).await?;
+    let mut left = Vec::new();
+    for child in form
+        .reader
+        .rows(conn, &parents, source.time_offset(), None)
+        .await?
+    {
+        let (event, plan) = owners[parents[child.parent]];
+        if let Some(id) = child.id
+            && events[event].event.plans[plan].rows().all(|own| *own != id)
+        {
+            let row = ComparedRow::new(effect, form.upsert.key.table(), id, RowState::Unlisted);
+            left.push(Slot {
+                event,
+                plan,
+                element: 0,
+                effect: &form.upsert,
+                cells: Vec::new(),
+                only_marks: false,
+                row,
+            });
+        }
+    }
+    Ok(left)
+}

@@ -1,0 +1,202 @@
+//! Takes leased notices to their source's fetcher, outside of any transaction.
+//!
+//! The notices of one object share a read, which begins after all of them have arrived. The claim moves to a background task, so a
+//! slow provider holds up only its own source.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use sekali_db::error::{Error, Result};
+use sekali_model::error::{Failure, chain};
+use sekali_model::event::ClaimedEvent;
+use sekali_model::reason::{Detail, Reason, Status};
+
+use super::Worker;
+use super::fail::{NextState, age, retry_or_give_up};
+use super::filtering::WorkerTurn;
+use crate::admit::identify::announced_event;
+use crate::apply::fetcher::Fetched;
+use crate::sources::objects::Fetch;
+use crate::sources::source::Notice;
+use crate::store::readmit::as_delivery;
+use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX};
+
+/// How many objects one claim reads at once.
+const READS_AT_ONCE: usize = 4;
+/// While the API fails, a notice is tried again after a quarter of its age, within these bounds.
+const MIN_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(60);
+
+/// The notices of one object.
+type Group = Vec<(ClaimedEvent, Notice)>;
+
+impl Worker {
+    /// Fetches and settles notices until the stop signal. The others stay leased.
+    pub(crate) async fn fetch_all(
+        &self,
+        notices: Vec<ClaimedEvent>,
+        leases: &Mutex<Leases>,
+        turn: Option<&mut WorkerTurn>,
+    ) {
+        let mut by_source: BTreeMap<String, Vec<Group>> = BTreeMap::new();
+        for event in notices {
+            let Some(notice) = Notice::of(&event) else {
+                let unseen = Fetched::Unconfirmed(Reason::PayloadUnseen.sentence().to_owned());
+                self.settle_notice(&event, leases, Ok(unseen)).await;
+                continue;
+            };
+            let groups = by_source.entry(event.source.clone()).or_default();
+            let is_same = |group: &&mut Group| {
+                let (other, theirs) = &group[0];
+                other.scope == event.scope
+                    && theirs.object == notice.object
+                    && theirs.id == notice.id
+            };
+            match groups.iter_mut().find(is_same) {
+                Some(group) => group.push((event, notice)),
+                None => groups.push(vec![(event, notice)]),
+            }
+        }
+        if let Some(turn) = turn {
+            turn.holding.keep(|source| by_source.contains_key(source));
+            turn.is_slow.notify_one();
+        }
+        // A chunk has only one source, so they settle their notices side by side.
+        join_all(
+            by_source
+                .values()
+                .map(|groups| self.fetch_groups(groups, leases)),
+        )
+        .await;
+    }
+
+    async fn fetch_groups(&self, groups: &[Group], leases: &Mutex<Leases>) {
+        let mut stop = self.claims.stop.clone();
+        let mut outage: Option<String> = None;
+        for some in groups.chunks(READS_AT_ONCE) {
+            let reads = async {
+                if let Some(cause) = &outage {
+                    return vec![Err(cause.clone()); some.len()];
+                }
+                let results = join_all(some.iter().map(|group| self.fetch_group(group))).await;
+                results
+                    .into_iter()
+                    .map(|result| result.map_err(|error| chain(&error)))
+                    .collect()
+            };
+            let results = tokio::select! {
+                results = reads => results,
+                _ = stop.wait_for(|stop| *stop) => return,
+            };
+            self.claims.scheduler.mark_all_pending();
+            for (group, result) in some.iter().zip(&results) {
+                for (index, (event, _)) in group.iter().enumerate() {
+                    let outcome = result.as_ref().map(|all| all[index].clone());
+                    self.settle_notice(event, leases, outcome.map_err(String::as_str))
+                        .await;
+                }
+            }
+            if results.iter().all(Result::is_err) {
+                outage = results.into_iter().find_map(Result::err);
+            }
+        }
+    }
+
+    async fn fetch_group(&self, group: &Group) -> Result<Vec<Fetched>> {
+        if let Some(fetcher) = self.fetchers.get(&group[0].0.source) {
+            return fetcher.fetch(&self.claims.store, group).await;
+        }
+        let mut outcomes = Vec::new();
+        for (notice, _) in group {
+            outcomes.push(self.pass_on(notice).await?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Settles a notice whose source no longer fetches. A whole event then runs as it would if it arrived now.
+    async fn pass_on(&self, notice: &ClaimedEvent) -> Result<Fetched> {
+        let Some(source) = self.sources.get(&notice.source) else {
+            return Ok(Fetched::Refused(
+                Reason::SourceRetired.sentence().to_owned(),
+            ));
+        };
+        if source.fetch().is_some() {
+            return Err(Error::config("fetch", "this process cannot fetch"));
+        } else if !matches!(source.objects.fetch, Some(Fetch::Confirm(_))) {
+            return Ok(Fetched::Refused(
+                "it has no object; set fetch = true again, and redrive it".to_owned(),
+            ));
+        } else if notice.attempt > 1 || notice.waited_for == Some(Reason::Replayed) {
+            return Ok(Fetched::Refused(
+                "the API has not confirmed it, and fetch is off now; if it is genuine, redrive it"
+                    .to_owned(),
+            ));
+        }
+        let now_ms = self.clock.now_ms();
+        let deliveries = match announced_event(source, notice, now_ms) {
+            Ok(event) => [as_delivery(&source.sender, event, now_ms)].into(),
+            Err(problem) => return Ok(Fetched::Refused(problem)),
+        };
+        self.claims
+            .store
+            .write(Admit {
+                deliveries,
+                lease: None,
+            })
+            .await?;
+        Ok(Fetched::Done(
+            "passed on unconfirmed, since fetch is off now".to_owned(),
+        ))
+    }
+
+    async fn settle_notice(
+        &self,
+        notice: &ClaimedEvent,
+        leases: &Mutex<Leases>,
+        outcome: Result<Fetched, &str>,
+    ) {
+        let now_ms = self.clock.now_ms();
+        let finished = |detail| NextState {
+            status: Status::IgnoredUnmatched,
+            reason: Reason::NoEffect,
+            detail: Some(detail),
+            next_attempt_in: None,
+            refunds_attempt: false,
+        };
+        let failed = |is_permanent| {
+            let failure = Failure {
+                reason: Reason::FieldInvalid,
+                message: String::new(),
+                is_permanent,
+                retry_after: None,
+            };
+            let retry = self.sources.get(&notice.source).map(|source| source.retry);
+            NextState {
+                detail: Some(Detail::NotConfirmed),
+                ..retry_or_give_up(notice, &failure, retry.unwrap_or_default(), now_ms)
+            }
+        };
+        let (message, next) = match outcome {
+            Ok(Fetched::Done(message)) => (message, finished(Detail::Fetched)),
+            Ok(Fetched::Unknown) => (
+                Detail::ObjectUnknown.sentence().to_owned(),
+                finished(Detail::ObjectUnknown),
+            ),
+            Ok(Fetched::Unconfirmed(message)) => (message, failed(false)),
+            Ok(Fetched::Refused(message)) => (message, failed(true)),
+            Err(cause) => {
+                let held = NextState {
+                    status: Status::Received,
+                    reason: Reason::EffectFailed,
+                    detail: Some(Detail::WaitingForProvider),
+                    next_attempt_in: Some((age(notice, now_ms) / 4).clamp(MIN_PAUSE, MAX_PAUSE)),
+                    refunds_attempt: true,
+                };
+                (format!("{STALL_PREFIX}{PROVIDER_PREFIX}{cause}"), held)
+            }
+        };
+        self.leave(notice, leases, &message, next).await;
+    }
+}

@@ -1,0 +1,191 @@
+//! What an effect does with an imported object: whether it runs, and which of its columns say anything about that object.
+
+use std::collections::BTreeSet;
+
+use sekali_db::{Cell, RowFinder};
+use sekali_model::event::ClaimedEvent;
+use sekali_model::facts::AllowedEffects;
+use sekali_model::order::Position;
+use sekali_verify::ValueSource;
+use serde::{Deserialize, Serialize};
+
+use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
+
+/// What an imported object leaves alone. It is the context of its event, so that replays and rebuilds do the same.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Narrowing {
+    /// The tables that it does not write.
+    pub skipped_tables: BTreeSet<String>,
+    /// The columns that keep their values, each after its table.
+    pub kept_columns: BTreeSet<(String, String)>,
+}
+
+impl Narrowing {
+    /// Reads that of an event. It is empty unless the event is an imported object.
+    pub(crate) fn of(event: &ClaimedEvent) -> Self {
+        match &event.context {
+            Some(json) if event.position.is_import() => {
+                serde_json::from_str(json).unwrap_or_default()
+            }
+            _ => Self::default(),
+        }
+    }
+
+    /// Returns the context to store, unless it is empty.
+    pub fn to_context(&self) -> Option<String> {
+        (*self != Self::default()).then(|| serde_json::json!(self).to_string())
+    }
+
+    pub(super) fn keeps(&self, table: &str, column: &str) -> bool {
+        self.kept_columns
+            .iter()
+            .any(|own| own.0 == table && own.1 == column)
+    }
+}
+
+/// Returns whether an object came without a time. It is placed on the first day of 1970, which no column should get.
+pub(super) fn is_undated(position: &Position) -> bool {
+    const DAY_NS: i64 = 86_400_000_000_000;
+    position.is_import()
+        && position
+            .occurred_at
+            .is_some_and(|at| (0..DAY_NS).contains(&at))
+}
+
+/// Which part of an event's body is the object, as opposed to what Sekali has made up around it.
+#[derive(Debug, Default)]
+pub struct ObjectForm {
+    /// The pointer to the object.
+    pub at: String,
+    /// The pointers of the fields that differ anyway.
+    pub volatile: Vec<String>,
+    /// Whether the event's type is a field of the object.
+    pub has_type: bool,
+}
+
+impl ObjectForm {
+    /// Returns whether a value would be the same in a webhook about the same state.
+    pub fn determines(&self, value: &ValueDefinition) -> bool {
+        value.from.0.first().is_some_and(|path| match path {
+            ValuePath::Field(FieldRef::Event(EventField::Type)) => self.has_type,
+            ValuePath::Field(FieldRef::Event(field)) => !is_of_one_event(*field),
+            ValuePath::Field(FieldRef::Place(_)) => {
+                path.places().iter().all(|place| self.has_place(place))
+            }
+            ValuePath::Item(_) | ValuePath::ItemIndex => true,
+            ValuePath::RandomUuid | ValuePath::TimeUuid => false,
+            ValuePath::Jq(filter) => {
+                filter.reads_item() || self.at.split('/').all(|step| filter.text().contains(step))
+            }
+        })
+    }
+
+    fn has_place(&self, place: &ValueSource) -> bool {
+        let ValueSource::Body(path) = place else {
+            return matches!(place, ValueSource::Literal(_));
+        };
+        let path = path.to_string();
+        is_within(&path, &self.at)
+            && !self
+                .volatile
+                .iter()
+                .any(|field| is_within(field, &path) || is_within(&path, field))
+    }
+}
+
+impl ValueDefinition {
+    /// Returns whether it is a literal, so that only an event's type decides it.
+    pub fn is_constant(&self) -> bool {
+        matches!(
+            self.from.0.first().and_then(ValuePath::place),
+            Some(ValueSource::Literal(_))
+        )
+    }
+}
+
+fn is_within(inner: &str, outer: &str) -> bool {
+    inner
+        .strip_prefix(outer)
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+}
+
+fn is_of_one_event(field: EventField) -> bool {
+    matches!(
+        field,
+        EventField::Id | EventField::OccurredAt | EventField::ReceivedAt
+    )
+}
+
+impl Effect {
+    /// Returns whether an imported object runs it. A table with a row for each event is a log, which gets none.
+    ///
+    /// `event_id` has the paths of an event's id.
+    #[doc(hidden)]
+    pub fn takes_imports(&self, event_id: &[ValueSource]) -> bool {
+        let names_event = |path: &ValuePath| match path {
+            ValuePath::Field(FieldRef::Event(field)) => is_of_one_event(*field),
+            _ => path.place().is_some_and(|place| event_id.contains(place)),
+        };
+        let parent = self.list().map(|list| &list.parent);
+        let mut values = self
+            .key()
+            .into_iter()
+            .chain(parent)
+            .flat_map(|key| key.values());
+        self.is_ordered_row() && !values.any(|value| value.paths().any(names_event))
+    }
+
+    /// Finds the column that gets an object's id, which is at `path`. The search also has the literals of the key, which are returned.
+    ///
+    /// `is_entity` says whether that id is the entity's.
+    #[doc(hidden)]
+    pub fn id_column(&self, path: &str, is_entity: bool) -> Option<(RowFinder, Vec<Cell>)> {
+        let row = self.row()?;
+        let is_id = |value: &ValueDefinition| {
+            value.lookup.is_none()
+                && match value.from.0.first() {
+                    Some(ValuePath::Field(FieldRef::Event(EventField::EntityId))) => is_entity,
+                    other => other.is_some_and(|own| own.to_string() == path),
+                }
+        };
+        let (id, _) = row
+            .names()
+            .zip(row.columns())
+            .find(|(_, value)| is_id(value))?;
+        let mut names = Vec::new();
+        let mut literals = Vec::new();
+        for (name, value) in &row.key.columns {
+            if let (None, [ValuePath::Field(FieldRef::Place(ValueSource::Literal(text)))]) =
+                (&value.lookup, &value.from.0[..])
+            {
+                names.push(&**name);
+                literals.push(Cell::Text(text.clone()));
+            }
+        }
+        let keys = names
+            .into_iter()
+            .chain([id])
+            .map(|name| (name.to_owned(), String::new()));
+        Some((
+            RowFinder::new(row.key.table().to_owned(), keys.collect(), None),
+            literals,
+        ))
+    }
+
+    /// Returns whether an event may run it, whatever its type.
+    pub(crate) fn is_allowed(&self, event: &ClaimedEvent, event_id: &[ValueSource]) -> bool {
+        let is_skipped = || {
+            self.key()
+                .is_some_and(|key| Narrowing::of(event).skipped_tables.contains(key.table()))
+        };
+        match event.allowed_effects {
+            AllowedEffects::All => true,
+            AllowedEffects::None => false,
+            AllowedEffects::Rows if !event.position.is_import() => self.is_ordered_row(),
+            AllowedEffects::RowsAndLatest if self.is_for_app() => true,
+            AllowedEffects::Rows | AllowedEffects::RowsAndLatest => {
+                self.takes_imports(event_id) && !is_skipped()
+            }
+        }
+    }
+}

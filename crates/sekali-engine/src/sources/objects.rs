@@ -1,0 +1,407 @@
+//! Describes how a provider's API shows its objects and its webhook endpoints. `docs/reference/import.md` explains the keys.
+//!
+//! This is only data, and `sekali_ops` makes the requests. To describe another provider, add a file to `objects/` and its name to
+//! the list here. In a template, `{name}` is a setting, and `{/pointer}` is a value of the object.
+
+use std::collections::BTreeMap;
+
+use sekali_verify::api::{Auth, Call, Paging};
+use sekali_verify::{Pointer, Span, ValueSources};
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+macro_rules! files {
+    ($($name:literal),+) => { &[$(($name, include_str!(concat!("objects/", $name, ".toml")))),+] };
+}
+
+static FILES: &[(&str, &str)] = files![
+    "clerk",
+    "github",
+    "mercado-pago",
+    "midtrans",
+    "mollie",
+    "paddle",
+    "stripe",
+    "xendit"
+];
+
+/// What can be read from a provider's API. What it leaves unset is taken from the description of the provider's log.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ObjectApi {
+    /// The references that confirm it.
+    pub confirmed: Vec<String>,
+    /// What the provider cannot promise.
+    pub limits: Vec<String>,
+    /// The base URL. The key is sent nowhere else.
+    pub url: Option<String>,
+    /// How the key is sent.
+    pub auth: Option<Auth>,
+    /// Which key is needed.
+    pub permission: String,
+    /// Headers of every request.
+    pub headers: BTreeMap<String, String>,
+    /// The minimum time between two requests.
+    pub interval: Option<Span>,
+    /// How far an answer may be behind (5s).
+    pub lag: Option<Span>,
+    /// The request header that names a tenant.
+    pub tenant_header: Option<String>,
+    /// The request header that asks for the API version of the received events.
+    pub version_header: Option<String>,
+    /// Where an event names its API version.
+    pub api_version: Option<Pointer>,
+    /// Where an error has its status, if the provider answers errors with 200.
+    pub error_status: Option<Pointer>,
+    /// Where the answer about one object has that object. The default is the whole answer.
+    pub one_at: Option<Pointer>,
+    /// Where an object has the time of its creation.
+    pub created_at: Option<Pointer>,
+    /// The flag by which an object says that it is deleted.
+    pub deleted: Option<Pointer>,
+    /// How lists continue.
+    pub pages: Option<Listing>,
+    /// What a webhook has around its object. Without it, the object is the whole body.
+    pub envelope: Option<Envelope>,
+    /// Set if an answer is the very event that a webhook would have been.
+    pub own_events: Option<OwnEvents>,
+    /// The objects, each after those that it refers to.
+    #[serde(rename = "object")]
+    pub objects: Vec<Object>,
+    /// What `fetch = true` does.
+    pub fetch: Option<Fetch>,
+    /// How the provider shows its webhook endpoints.
+    pub endpoint: Option<Endpoints>,
+}
+
+/// The form of a paged list.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Listing {
+    /// How to get the next page.
+    pub next: Paging,
+    /// A flag that is false on the last page.
+    pub has_more: Option<Pointer>,
+    /// The array of items.
+    pub items: Pointer,
+    /// Whether that array is left out if it is empty.
+    #[serde(default)]
+    pub omits_empty: bool,
+}
+
+/// The body of a webhook.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Envelope {
+    /// Where it has the object.
+    pub at: Pointer,
+    /// Templates for its other members. One without a value is left out.
+    #[serde(default)]
+    pub members: BTreeMap<String, String>,
+}
+
+/// How the ids of answers relate to those of webhooks.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct OwnEvents {
+    /// Set if an id ends in `:CODE`, and that may differ. It lists the types for which another code is another event.
+    pub coded_types: Option<Vec<String>>,
+    /// The code that the webhook of each type usually has.
+    pub usual_codes: BTreeMap<String, String>,
+}
+
+/// A kind of object.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Object {
+    /// Its name for users, in the singular.
+    pub name: String,
+    /// Its name at the provider, if that is another.
+    pub kind: Option<String>,
+    /// The member that has the id by which it is asked for (`id`).
+    pub id: Option<String>,
+    /// The form of that id. `*` matches any text.
+    pub id_form: Option<String>,
+    /// The requests that list all such objects together, newest first.
+    pub list: Vec<Call>,
+    /// The kind of object for each of which those requests are made.
+    pub parent: Option<String>,
+    /// Whether some objects are in no list.
+    pub list_is_partial: bool,
+    /// Replaces [`ObjectApi::pages`].
+    pub pages: Option<Listing>,
+    /// The request for one object, whose id is `{/id}`.
+    pub one: Option<Call>,
+    /// The lists in the object that may be cut short, by their pointers, each with the request for all of it.
+    pub inner: BTreeMap<String, Call>,
+    /// Replaces [`ObjectApi::envelope`].
+    pub envelope: Option<Envelope>,
+    /// The fields that differ between two reads, or between a read and a webhook.
+    pub volatile: Vec<Pointer>,
+    /// Its states, latest first. Several may hold.
+    #[serde(rename = "state")]
+    pub states: Vec<State>,
+    /// Templates for its event types in any state, best first.
+    pub types: Vec<String>,
+    /// The type of the event that deletes it.
+    pub deleted_type: Option<String>,
+    /// The types of the bare notices about it. `*` matches any text.
+    pub notice_types: Vec<String>,
+}
+
+/// A state of an object.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct State {
+    /// The values that fields must have, by their pointers.
+    pub when: BTreeMap<String, Vec<String>>,
+    /// An amount that must be above zero.
+    pub total: Option<Pointer>,
+    /// Templates for the types that the provider sends for it, best first.
+    pub types: Vec<String>,
+    /// Set if it proves a payment. The first of these fields that has a value says when.
+    pub paid_at: Vec<Pointer>,
+    /// A template for the id of the event that a bare notice gives for it.
+    pub fact: Option<String>,
+}
+
+/// Which deliveries are notices, and what is read for them.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum Fetch {
+    /// An event has an id and a type, and lacks its object.
+    Thin(Box<ThinEvents>),
+    /// A delivery only names an object.
+    Bare(BareNotices),
+    /// An event is whole, but not all of it is signed.
+    Confirm(Confirmation),
+}
+
+/// The form of thin events.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ThinEvents {
+    /// Where one has its object's id.
+    pub id: ValueSources,
+    /// Where it has that object's kind.
+    pub object: ValueSources,
+    /// Where it has the object's path, which must be the described one.
+    pub path: Option<Pointer>,
+    /// Where it has its tenant.
+    #[serde(default)]
+    pub tenant: ValueSources,
+    /// The request header that names that tenant.
+    pub tenant_header: Option<String>,
+    /// What its type has before that of the full event.
+    #[serde(default)]
+    pub type_prefix: String,
+    /// Replaces [`ObjectApi::endpoint`].
+    pub endpoint: Option<Endpoints>,
+}
+
+/// The form of bare notices.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct BareNotices {
+    /// Where one has its object's id.
+    pub id: ValueSources,
+    /// Whether the provider sends them without a signature.
+    #[serde(default)]
+    pub unsigned: bool,
+}
+
+/// What the API must say about an event, which is about the first kind of object.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Confirmation {
+    /// Where an event has the id to ask for.
+    pub id: ValueSources,
+    /// Where only those events that need a confirmation have a value.
+    pub has: ValueSources,
+    /// The fields that must be equal.
+    pub same: Vec<Pointer>,
+    /// An amount that the event must not have more of than the answer.
+    pub total: Option<Pointer>,
+    /// Templates for the state. The first that has its values is used.
+    pub state: Vec<String>,
+    /// For some states, those that show that they were passed. `*` matches any text.
+    pub followed_by: BTreeMap<String, Vec<String>>,
+}
+
+/// How a provider shows its webhook endpoints.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Endpoints {
+    /// The request for them.
+    pub request: Call,
+    /// Further headers of that request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// The form of the list. Without it, the answer is the source's own endpoint.
+    pub pages: Option<Listing>,
+    /// Where an endpoint has its URL.
+    pub url: Pointer,
+    /// The values that the fields of an enabled endpoint have, by their pointers.
+    pub enabled: BTreeMap<String, Vec<String>>,
+    /// The array of the types that it subscribes to.
+    pub types: Pointer,
+    /// Where an element of that array has its name, unless it is the name.
+    pub type_name: Option<Pointer>,
+    /// The types that come without a subscription.
+    #[serde(default)]
+    pub always_sent: Vec<String>,
+    /// The flag that is true if it gets live events.
+    pub live: Option<Pointer>,
+    /// Its API version.
+    pub api_version: Option<Pointer>,
+    /// Where a user changes it.
+    pub place: String,
+}
+
+impl ObjectApi {
+    /// Reads a preset's description, with a user's keys in place of its own. An object is merged with the one of its name.
+    pub fn of(preset: Option<&str>, own: Option<&Map<String, Value>>) -> Result<Self, String> {
+        let file = FILES.iter().find(|(name, _)| Some(*name) == preset);
+        let mut keys: Map<String, Value> =
+            toml::from_str(file.map_or("", |(_, text)| text)).map_err(|error| error.to_string())?;
+        for (key, value) in own.cloned().unwrap_or_default() {
+            match (keys.get_mut(&key), value) {
+                (Some(Value::Array(known)), Value::Array(own)) if key == "object" => {
+                    own.into_iter().for_each(|own| merge(known, own))
+                }
+                (_, value) => drop(keys.insert(key, value)),
+            }
+        }
+        let mut api: Self =
+            serde_json::from_value(keys.into()).map_err(|error| error.to_string())?;
+        for object in &mut api.objects {
+            object.pages = object.pages.take().or_else(|| api.pages.clone());
+            object.envelope = object.envelope.take().or_else(|| api.envelope.clone());
+        }
+        api.objects
+            .iter()
+            .try_for_each(|object| api.check(object))?;
+        Ok(api)
+    }
+
+    fn check(&self, object: &Object) -> Result<(), String> {
+        let mut pointers = object
+            .states
+            .iter()
+            .flat_map(|state| state.when.keys())
+            .chain(object.inner.keys());
+        let is_listed = |name: &str| {
+            self.object(name)
+                .is_some_and(|parent| parent.list.len() == 1 && parent.parent.is_none())
+        };
+        let problem = if object.name.is_empty() {
+            return Err("each object needs a name".to_owned());
+        } else if object.types.is_empty() && object.states.is_empty() {
+            "types is missing; name the event type that has such an object"
+        } else if object.pages.is_none() && !(object.list.is_empty() && object.inner.is_empty()) {
+            "pages is missing; it says how a list continues"
+        } else if !object.parent.as_deref().is_none_or(is_listed) {
+            "parent must name an object that has one list and no parent"
+        } else if pointers.any(|pointer| !pointer.starts_with('/')) {
+            "the keys of when and inner are pointers, such as \"/status\""
+        } else {
+            return Ok(());
+        };
+        Err(format!("object {}: {problem}", object.name))
+    }
+
+    /// Finds a kind of object by its own name or by the provider's.
+    pub fn object(&self, name: &str) -> Option<&Object> {
+        self.objects
+            .iter()
+            .find(|object| object.name == name || object.kind.as_deref() == Some(name))
+    }
+}
+
+fn merge(known: &mut Vec<Value>, own: Value) {
+    match (
+        known.iter_mut().find(|other| other["name"] == own["name"]),
+        own,
+    ) {
+        (Some(Value::Object(keys)), Value::Object(own)) => keys.extend(own),
+        (_, own) => known.push(own),
+    }
+}
+
+impl Object {
+    /// Returns the member that has its id.
+    pub fn id_member(&self) -> &str {
+        self.id.as_deref().unwrap_or("id")
+    }
+
+    /// Returns the pointer to it in a webhook.
+    pub fn at(&self) -> &str {
+        self.envelope
+            .as_ref()
+            .map_or("", |envelope| envelope.at.as_str())
+    }
+
+    /// Lists the types that can report its payment.
+    pub fn paid_types(&self) -> impl Iterator<Item = &String> {
+        let paid = self.states.iter().filter(|state| !state.paid_at.is_empty());
+        paid.flat_map(|state| &state.types)
+    }
+
+    /// Returns whether every event of a type reports its payment.
+    pub fn proves_payment(&self, event_type: &str) -> bool {
+        let mut states = self
+            .states
+            .iter()
+            .filter(|state| state.types.iter().any(|own| own == event_type))
+            .peekable();
+        states.peek().is_some() && states.all(|state| !state.paid_at.is_empty())
+    }
+
+    /// Returns whether its lists have every such object.
+    pub fn has_whole_list(&self) -> bool {
+        !self.list.is_empty() && !self.list_is_partial
+    }
+
+    /// Lists the types that it can get, as patterns.
+    pub fn type_patterns(&self) -> impl Iterator<Item = String> {
+        let templates = self
+            .states
+            .iter()
+            .flat_map(|state| &state.types)
+            .chain(&self.types);
+        templates.map(|template| match template.split_once('{') {
+            Some((start, _)) => format!("{start}*"),
+            None => template.clone(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sekali_model::pattern::patterns_overlap;
+    use sekali_verify::Preset;
+
+    use super::*;
+
+    #[test]
+    fn objects_get_only_types_that_their_provider_sends() {
+        for (name, _) in FILES {
+            let api = ObjectApi::of(Some(name), None).unwrap();
+            let sent = Preset::find(name).unwrap().payloads().types;
+            for own in api.objects.iter().flat_map(Object::type_patterns) {
+                assert!(
+                    sent.is_empty() || sent.iter().any(|sent| patterns_overlap(sent, &own)),
+                    "{name}: {own}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn every_object_that_init_knows_of_stripe_is_listed() {
+        let api = ObjectApi::of(Some("stripe"), None).unwrap();
+        for name in Preset::find("stripe").unwrap().payloads().objects.keys() {
+            assert!(!api.object(name).unwrap().list.is_empty(), "{name}");
+        }
+    }
+}
