@@ -18,6 +18,7 @@ use crate::actor::Actor;
 use crate::corrections::{AcceptVariant, DismissEvent};
 use crate::event_types::DismissCauses;
 use crate::fields::{DismissFields, FieldFault};
+use crate::findings::unhandled::DismissUnhandled;
 use crate::health::{Health, HealthSettings, SourceProblem};
 use crate::outages::SettleLost;
 use crate::pauses::{PauseDestination, ResumeDestination};
@@ -162,6 +163,9 @@ pub async fn dismiss_problem(
         (SourceProblem::OrderLost, _) if is_active => {
             let change = DismissCauses { source: source.to_owned(), causes: health.lost_parts(source) };
             actor.commit(store, ACTION, &subject, change).await
+        }
+        (SourceProblem::PaymentUnhandled, _) if is_active => {
+            actor.commit(store, ACTION, &subject, DismissUnhandled(source.to_owned())).await
         }
         _ if let Some(causes) = health.dismissals.get(&(problem.kind(), source.to_owned())) => {
             let change = DismissCauses { source: source.to_owned(), causes: causes.clone() };

@@ -10,8 +10,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
 use sekali_engine::sources::app::FORWARD;
+use sekali_engine::sources::source::Source;
 use sekali_model::clock::Clock;
-use sekali_model::handled::{Handled, HandlerReport};
+use sekali_model::handled::{Handled, HandlerReport, Registration};
 
 mod memory;
 mod overview;
@@ -84,6 +85,27 @@ pub async fn record_listing(
     memory.observe_listing(report, Clock::System.now_ms());
     let record = store::RecordMemories(BTreeMap::from([(id.clone(), memory)]));
     if_granted(store.write(record).await).map(drop)
+}
+
+/// Lists the handlers that get a source's events, as their applications last listed them, each after its destination.
+pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String, Registration)>> {
+    let mut found = Vec::new();
+    for (id, memory) in if_granted(store.read(ReadMemories).await)?.unwrap_or_default() {
+        let is_sent = match &id.forward_of {
+            Some(own) => **own == *source.id && source.forward().is_some(),
+            None => source
+                .effects
+                .iter()
+                .any(|effect| effect.destination() == Some(&id.destination)),
+        };
+        let handlers = memory
+            .listing
+            .into_iter()
+            .flat_map(|listing| listing.handlers);
+        let own = handlers.filter(|handler| is_sent && *handler.source == *source.id);
+        found.extend(own.map(|handler| (id.destination.clone(), handler)));
+    }
+    Ok(found)
 }
 
 /// The answers that the database does not know yet.

@@ -1,7 +1,7 @@
 //! Decides whether everything is all right. Alerts, the console, the gauge, `doctor` and `status` all ask here, so they agree.
 //!
 //! Everything comes from the database, so each node gives the same answer. To add a condition, add a [`ProblemKind`],
-//! find it in `receiver`, `queues`, `sources`, `ignored`, `order` or `handlers`, and list it in `docs/reference/monitoring.md`.
+//! find it in `receiver`, `queues`, `sources`, `ignored`, `order`, `provider` or `handlers`, and list it in `docs/reference/monitoring.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use tokio::sync::watch;
 
 use crate::event_types::Dismissed;
 use crate::fields::ReadFieldProblems;
+use crate::findings::Job;
 use crate::handlers::{Application, HandlerOverview, ReadMemories};
 use crate::nodes::{NodeReport, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
@@ -32,6 +33,7 @@ mod handlers;
 mod ignored;
 mod order;
 mod problem;
+mod provider;
 mod queues;
 mod receiver;
 mod rules;
@@ -84,7 +86,9 @@ impl HealthSettings {
 pub struct WatchedSource {
     id: String,
     /// Whether it can be compared with its provider's log.
-    has_api: bool,
+    has_log: bool,
+    /// What asks its provider on a schedule.
+    jobs: Vec<Job>,
     /// Whether its sender does not retry.
     loses_refused: bool,
     /// The expiry of each secret that has one, in milliseconds UTC.
@@ -95,11 +99,18 @@ pub struct WatchedSource {
 
 impl From<&SourceDefinition> for WatchedSource {
     fn from(source: &SourceDefinition) -> Self {
+        let built = Source::without_secrets(source.clone()).ok().map(Arc::new);
         Self {
             id: source.id.clone(),
-            has_api: source.api.is_some(),
+            has_log: built
+                .as_ref()
+                .map_or(source.api.is_some(), |built| built.has_log()),
+            jobs: Job::scheduled_by(source)
+                .into_iter()
+                .map(|(job, _)| job)
+                .collect(),
             loses_refused: source.loses_refused(),
-            built: Source::without_secrets(source.clone()).ok().map(Arc::new),
+            built,
             secret_ends: source
                 .secrets
                 .iter()
@@ -163,7 +174,7 @@ impl Health {
         settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Result<Self> {
-        let with_api = settings.sources.iter().filter(|source| source.has_api);
+        let with_api = settings.sources.iter().filter(|source| source.has_log);
         let with_api: Vec<&str> = with_api.map(|source| &*source.id).collect();
         let mut health = Self {
             problems: Vec::new(),
@@ -224,6 +235,7 @@ impl Health {
         health.judge_queues(settings, &conditions, failing, &last, is_alerted);
         health.judge_ignored(store, settings).await?;
         health.judge_order(store, settings).await;
+        health.judge_providers(store, settings).await?;
         Ok(health)
     }
 

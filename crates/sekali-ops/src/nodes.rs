@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_model::timings;
 use serde::{Deserialize, Serialize};
@@ -16,6 +16,8 @@ use crate::outages::{Outage, OutageKind, REPORT_TIMEOUT};
 const LISTED_MS: i64 = 3_600_000;
 /// The id of the row that a migration writes for nodes that may still run without reporting.
 const OLDER_NODES: &str = "older";
+/// The name of the cursor that a migration writes for nodes that know no notices and no imported objects.
+const NODES_WITHOUT_IMPORTS: &str = "older nodes";
 const DELETE: &str = "delete from webhook_nodes where id = ?";
 /// The size of the write that shows whether a disk has room. It is larger than nearly all deliveries.
 pub const PROBE_BYTES: usize = 256 << 10;
@@ -405,8 +407,50 @@ impl Transaction for FinishUpgrade {
     const STEP: &'static str = "finish the upgrade";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        let deleted = conn.execute(DELETE, &[OLDER_NODES.into()]).await;
-        deleted.step(Self::STEP)
+        let deleted = conn
+            .execute(DELETE, &[OLDER_NODES.into()])
+            .await
+            .step(Self::STEP)?;
+        let note = conn
+            .execute(
+                "delete from webhook_cursors where name = ?",
+                &[NODES_WITHOUT_IMPORTS.into()],
+            )
+            .await;
+        Ok(deleted + note.step(Self::STEP)?)
+    }
+}
+
+/// Fails while a node of 0.1.2 or earlier may run. It holds the name of the feature that such a node would get wrong.
+#[derive(Clone, Copy, Debug)]
+pub struct RequireNewNodes(pub &'static str);
+
+impl Transaction for RequireNewNodes {
+    type Output = ();
+    const STEP: &'static str = "look for nodes of an earlier version";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const NOTE: &str = "select last_id from webhook_cursors where name = ?";
+        let note = conn
+            .query_value::<i64>(NOTE, &[NODES_WITHOUT_IMPORTS.into()])
+            .await
+            .step(Self::STEP)?;
+        if note.is_none()
+            && ReadNodes
+                .run(conn)
+                .await?
+                .running()
+                .all(|node| node.version != "0.1.2")
+        {
+            return Ok(());
+        }
+        let cause = "a node from before the upgrade would run every effect for what is read from the provider";
+        Err(Error::Conflict {
+            problem: format!(
+                "{} cannot be used yet, because {cause}; once none of them runs, run `sekali migrate --finish`",
+                self.0
+            ),
+        })
     }
 }
 

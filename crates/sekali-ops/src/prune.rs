@@ -396,6 +396,7 @@ async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     arrivals.sort_unstable();
     // The last arrival of each source is the one that stays in the map.
     for (source, at) in BTreeMap::from_iter(arrivals) {
+        crate::findings::unhandled::forget_handled(conn, &source).await?;
         let mut rows = Rows::with_capacity(2, 1);
         rows.push([Value::Text(&source), Value::Text("")]);
         conn.change(BulkWrite::insert(&NEW_SOURCE, rows))

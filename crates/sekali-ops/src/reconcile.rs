@@ -1,6 +1,6 @@
 //! Finds webhooks that never came, by comparing a provider's log with the inbox.
 //!
-//! A run pages through the log (`pages`), identifies each item as if it had been delivered (`listed`), and looks its
+//! A run pages through the log (`log`), identifies each item as if it had been delivered (`listed`), and looks its
 //! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`).
 //! To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
 //! Admission's unique key keeps each event from being applied twice, so a run can be killed or repeated at any point.
@@ -11,40 +11,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::Store;
-use sekali_db::error::{Error, Result};
-use sekali_engine::receive::fetch::{FetchClient, FetchPolicy};
+use sekali_db::error::Result;
 use sekali_engine::sources::source::{ReconcileSettings, Source};
 use sekali_model::clock::millis;
 use sekali_model::error::{chain, storable};
 use sekali_model::pattern::matches_pattern;
-use sekali_verify::Settings;
 use sekali_verify::api::Api;
 use tokio::time::sleep;
 
+use crate::provider::ProviderApi;
+pub use crate::provider::ReadSecret;
+use crate::provider::state::{FinishRun, RunLease, RunStart};
 use rest::Rest;
-use store::{FinishRun, LeaseRun, RenewRun, RunLease, RunStart};
 
-mod auth;
-mod client;
 mod compare;
 mod evidence;
 mod fill;
-mod item;
 mod listed;
+mod log;
 mod obstacles;
-mod pages;
 mod report;
 mod rest;
 mod setup;
-mod store;
+pub(crate) mod store;
 
+pub(crate) use compare::tenants;
 pub use report::{MissingEvent, Obstacle, Progress, Recovery, Report};
 
 /// How far back a source's first scheduled run looks.
 const FIRST_WINDOW: Duration = Duration::from_hours(24);
-
-/// Resolves `env:NAME` or `file:PATH`. It is called again for each run, so that a key file can be replaced.
-pub type ReadSecret = Box<dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync>;
 
 /// Receives the progress of a run.
 pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Sync);
@@ -54,15 +49,7 @@ pub struct Reconciler {
     source: Arc<Source>,
     api: Api,
     settings: ReconcileSettings,
-    /// The values for the templates of `api`.
-    values: Settings,
-    base_url: String,
-    /// The host of `base_url`, with its port if it has one.
-    host: String,
-    http: FetchClient,
-    policy: FetchPolicy,
-    key_reference: String,
-    read_secret: ReadSecret,
+    provider: ProviderApi,
     /// How long the inbox keeps keys, if not forever.
     keys_kept_ms: Option<i64>,
 }
@@ -95,24 +82,22 @@ impl Reconciler {
         options: &RunOptions,
         progress: OnProgress<'_>,
     ) -> Result<Report> {
-        let lease = self.new_lease();
-        let leased = loop {
-            match self.take(store, &lease, Duration::ZERO).await? {
-                RunStart::Leased(leased) => break leased,
-                RunStart::Wait(_) => progress(Progress::WaitingForOtherRun),
-            }
-            sleep(Duration::from_millis(500)).await;
-        };
+        let lease = RunLease::new(self.source.id.clone());
+        let leased = lease
+            .wait_for(store, &self.provider.host, || {
+                progress(Progress::WaitingForOtherRun)
+            })
+            .await?;
         let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
         let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
         let rest = Rest::decode(leased.manual_rest.as_deref())
             .filter(|rest| rest.is_asked_for(since, until, options.fill));
-        let result = while_leased(
-            store,
-            &lease,
-            compare::run(self, store, options, &leased, rest, progress),
-        )
-        .await;
+        let result = lease
+            .during(
+                store,
+                compare::run(self, store, options, &leased, rest, progress),
+            )
+            .await;
         store
             .write(FinishRun {
                 lease,
@@ -122,6 +107,14 @@ impl Reconciler {
             })
             .await?;
         result.map(|(report, _)| report)
+    }
+
+    /// Returns the least number of requests that a run takes: one for each tenant.
+    #[doc(hidden)]
+    pub async fn least_requests(&self, store: &Store) -> Result<u64> {
+        Ok(tenants(&self.provider, &self.settings.tenants, store)
+            .await?
+            .len() as u64)
     }
 
     /// Runs on the source's schedule, taking turns with other nodes. Returns only if there is no schedule.
@@ -145,8 +138,8 @@ impl Reconciler {
 
     /// Returns how long to wait before the next try.
     async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
-        let lease = self.new_lease();
-        let leased = match self.take(store, &lease, every).await? {
+        let lease = RunLease::new(self.source.id.clone());
+        let leased = match lease.take(store, &self.provider.host, every).await? {
             RunStart::Leased(leased) => leased,
             RunStart::Wait(wait) => return Ok(wait),
         };
@@ -166,12 +159,12 @@ impl Reconciler {
         let progress = |progress| {
             tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
         };
-        let result = while_leased(
-            store,
-            &lease,
-            compare::run(self, store, &options, &leased, rest, &progress),
-        )
-        .await;
+        let result = lease
+            .during(
+                store,
+                compare::run(self, store, &options, &leased, rest, &progress),
+            )
+            .await;
         let (checked_until, problem) = match &result {
             Ok((report, None)) => (report.until.min(until_ms), report.gap.clone()),
             Ok((report, Some(_))) => (checked_until, report.unknown.clone()),
@@ -196,55 +189,9 @@ impl Reconciler {
             .iter()
             .any(|pattern| matches_pattern(pattern, event_type))
     }
-
-    fn new_lease(&self) -> RunLease {
-        RunLease {
-            source: self.source.id.clone(),
-            token: format!("{:032x}", fastrand::u128(..)),
-        }
-    }
-
-    async fn take(&self, store: &Store, lease: &RunLease, every: Duration) -> Result<RunStart> {
-        store
-            .write(LeaseRun {
-                lease: lease.clone(),
-                api_host: self.host.clone(),
-                every,
-            })
-            .await
-    }
-
-    /// Creates an error about the provider. `problem` must not quote a response, which may repeat the key.
-    fn api_error(&self, problem: impl std::fmt::Display) -> Error {
-        Error::Unreachable {
-            problem: format!("the API at {} {problem}", self.host),
-        }
-    }
 }
 
 /// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
 fn rest_of(result: &Result<(Report, Option<Rest>)>) -> Option<String> {
     result.as_ref().ok()?.1.as_ref()?.encode()
-}
-
-/// Renews a lease while `work` runs, and cancels the work if the lease is lost.
-async fn while_leased<T>(
-    store: &Store,
-    lease: &RunLease,
-    work: impl Future<Output = Result<T>>,
-) -> Result<T> {
-    let renew = async {
-        loop {
-            sleep(RunLease::DURATION / 5).await;
-            if let Ok(false) = store.write(RenewRun(lease.clone())).await {
-                return Error::Conflict {
-                    problem: "another process took over reconciling this source".into(),
-                };
-            }
-        }
-    };
-    tokio::select! {
-        report = work => report,
-        lost = renew => Err(lost),
-    }
 }

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, header};
 use sekali_engine::sources::app::Reply;
 use sekali_engine::sources::outbox::{Answer, Destination, Handlers, Message};
 use sekali_model::clock::Clock;
-use sekali_model::handled::HandlerReport;
+use sekali_model::handled::{HandlerReport, Registration};
 use serde::{Deserialize, Serialize};
 
 use crate::handlers::Application;
@@ -105,6 +105,19 @@ pub struct AppClient {
 }
 
 impl AppClient {
+    /// Lists the application's handlers, and fails unless it takes imported objects. It runs none of them.
+    pub async fn probe_import(&self) -> Result<Vec<Registration>, String> {
+        let reply = self
+            .handlers
+            .test_import(message(PROBE_SOURCE))
+            .await
+            .map_err(|error| error.to_string())?;
+        match reply.failure() {
+            Some(failure) => Err(failure.message.clone()),
+            None => Ok(reply.report.handlers.unwrap_or_default()),
+        }
+    }
+
     /// Asks the application for its handlers, and runs none of them.
     pub async fn probe(&self) -> Reply {
         self.handlers.test(message(PROBE_SOURCE)).await

@@ -23,6 +23,7 @@ mod entities;
 mod events;
 mod handshakes;
 mod help;
+mod import;
 mod import_keys;
 mod init;
 mod listen;
@@ -205,6 +206,11 @@ enum Command {
     ///
     /// Needs `api.key` in the source. Without --fill, it only reports. It is safe to interrupt and to repeat.
     Reconcile(reconcile::ReconcileArgs),
+    /// Import what the provider has, and find rows that are missing or wrong
+    ///
+    /// Needs `api.key` in the source, or --file. Without --yes, it only reports. Objects go through your upserts and updates, and run
+    /// no ledger and no message. It is safe beside the server, and safe to interrupt and to repeat.
+    Import(Box<import::ImportArgs>),
     /// List, pause, resume and cancel replays
     #[command(subcommand)]
     Replays(replays::Replays),
@@ -288,6 +294,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
         Command::Sources(sources) => sources.run().await,
         Command::Doctor { config, json } => doctor::doctor(&config, json).await,
         Command::Migrate(migrate) => migrate.run().await,
+        Command::Import(import) => import.run().await,
         Command::ImportKeys(import) => import.run().await,
         Command::Test(test) => test.run().await,
         Command::Storm(storm) => storm.run().await,

@@ -40,7 +40,7 @@ mod lock;
 #[cfg(test)]
 mod manual;
 mod metrics;
-mod reconcile;
+mod provider;
 mod references;
 mod reload;
 mod retention;
@@ -62,6 +62,7 @@ use listen::Listen;
 use location::line_of;
 pub(crate) use lock::LockConfig;
 use metrics::MetricsConfig;
+pub(crate) use provider::{Provider, Schedule};
 use references::Resolver;
 pub(crate) use references::{resolve_secret, resolve_url};
 pub(crate) use reload::digest_of;
@@ -405,7 +406,9 @@ impl Config {
     }
 
     fn without_api(&self, mut source: SourceDefinition) -> anyhow::Result<Source> {
-        (source.api, source.reconcile) = (None, None);
+        if let Some(api) = &mut source.api {
+            api.url = None;
+        }
         let resolve = |reference: &str| self.resolver.secret(reference);
         self.with_variables(&source)
             .and_then(|source| Source::from_definition(source, &resolve))

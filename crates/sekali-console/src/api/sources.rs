@@ -48,7 +48,7 @@ async fn types(call: ApiCall<SourceQuery>) -> ApiResult<SourceTypes> {
 struct DismissSourceProblem {
     /// The source's id.
     id: String,
-    /// `events_ignored`, `field_missing`, `field_changed`, `times_shifted`, `events_mismatched` or `order_lost`.
+    /// `events_ignored`, `field_missing`, `field_changed`, `times_shifted`, `events_mismatched`, `rows_differ`, `payment_unhandled`, `endpoint_wrong` or `order_lost`.
     problem: String,
     /// The reason, for the audit log.
     why: Option<String>,

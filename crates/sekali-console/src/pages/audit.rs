@@ -61,6 +61,7 @@ const ACTIONS: &[(&str, &str)] = &[
     ("table.swap", "Replaced a table"),
     ("store.prune", "Started deleting old data"),
     ("source.reconcile", "Started filling in missing events"),
+    ("source.import", "Started importing objects"),
     ("keys.import", "Imported event ids"),
     ("event.look", "Viewed an event's body"),
     ("customer.look", "Viewed a customer's events"),

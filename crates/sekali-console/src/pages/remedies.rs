@@ -40,15 +40,22 @@ impl Remedy {
             | Kind::FieldChanged
             | Kind::OrderLost
             | Kind::EventsMismatched
+            | Kind::RowsDiffer
+            | Kind::PaymentUnhandled
+            | Kind::EndpointWrong
             | Kind::TimesShifted => (source_section(&problem.subject), Some("Dismiss")),
-            Kind::EventBacklog | Kind::WrongEnvironment => (of_source("/events", ""), None),
+            Kind::EventBacklog | Kind::WrongEnvironment | Kind::FetchFailed => {
+                (of_source("/events", ""), None)
+            }
             Kind::HandlerMissing | Kind::HandlerSourceUnknown | Kind::HandlerWritesBeside => {
                 ("/destinations#handlers".to_owned(), None)
             }
             Kind::SecretEnded | Kind::SecretEnding => ("/sources".to_owned(), None),
-            Kind::SourceSilent | Kind::Stalled | Kind::EventsMissing | Kind::ReconcileFailed => {
-                (of_source("/", ""), None)
-            }
+            Kind::SourceSilent
+            | Kind::Stalled
+            | Kind::EventsMissing
+            | Kind::ReconcileFailed
+            | Kind::ImportFailed => (of_source("/", ""), None),
         };
         Self { page, button }
     }

@@ -35,6 +35,8 @@ pub fn origin_mark(event: &EventRow) -> &'static str {
     match event.origin {
         EventOrigin::Reconciled => " (reconciled)",
         EventOrigin::Imported => " (imported)",
+        EventOrigin::Api => " (from the API)",
+        EventOrigin::File => " (from a file)",
         _ => "",
     }
 }
@@ -48,6 +50,10 @@ pub fn signature(event: &EventRow) -> &'static str {
         (EventOrigin::Imported, _) => {
             "none; origin = imported: only its id is known, from an earlier handler"
         }
+        (EventOrigin::Api, _) => {
+            "none; origin = api: an object from the provider's API, trusted because of TLS and the API key"
+        }
+        (EventOrigin::File, _) => "none; origin = file: an object that an operator imported",
         (_, Some(_)) => "valid",
         (_, None) => "unsigned source",
     }

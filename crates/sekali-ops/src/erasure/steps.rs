@@ -8,6 +8,7 @@ use sekali_engine::store::erasures::{ErasureKey, Mark, copy_entity, revive};
 
 use super::plan::{HasOtherEvents, IndexedEvents, StoredEvent};
 use crate::corrections::{Erase, overwrite_deleted};
+use crate::findings::unhandled;
 
 const OF_ENTITY: &str = "source = ? and scope = ? and entity_type = ? and entity_id = ?";
 
@@ -159,6 +160,13 @@ impl Transaction for HideEntity {
         let (key, entity) = (&self.key, &self.events.entity);
         overwrite_deleted(conn).await?;
         revive(conn, key, entity).await?;
+        if conn
+            .may("select", "webhook_unhandled")
+            .await
+            .step(Self::STEP)?
+        {
+            unhandled::forget(conn, entity).await?;
+        }
         if HasOtherEvents(entity.clone()).run(conn).await? {
             return Ok(false);
         }

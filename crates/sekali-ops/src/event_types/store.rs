@@ -52,7 +52,7 @@ struct NewEvent {
     received_at: i64,
     status: Option<Status>,
     has_detail: bool,
-    /// An imported key never came here.
+    /// An imported key or object never came here, and a notice is counted by the event that it gives.
     is_imported: bool,
 }
 
@@ -190,7 +190,7 @@ async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut Account) -> Result<
 
 async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> {
     const AFTER: &str = "select seq, source, event_type, received_at, processing_status, status_detail, \
-        case when length(payload_hash) > 0 then 0 else 1 end as is_imported \
+        case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
     conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
         Ok(NewEvent {

@@ -128,7 +128,8 @@ impl Transaction for ListSamples {
         const SAMPLES: &str = "select source, event_type, seq from (select source, event_type, seq, \
             row_number() over (partition by source, event_type order by seq) as place, \
             count(*) over (partition by source, event_type) as total \
-            from webhook_inbox where seq > ? and seq <= ?) i where place <= ? or place + ? > total order by seq";
+            from webhook_inbox where seq > ? and seq <= ? and (allowed_effects is null or origin = 'reconciled')) i \
+            where place <= ? or place + ? > total order by seq";
         let values = [self.after, self.last, self.per_end, self.per_end].map(Value::Int);
         conn.query(SAMPLES, &values, |row| {
             Ok((

@@ -258,7 +258,7 @@ fn what_happened(id: &str, idle: Option<i64>) -> String {
 fn advice(id: &str, cause: &IdleCause) -> String {
     let remedy = match cause {
         IdleCause::Thin => {
-            "a thin event has another type and carries no object, so add a destination with snapshot events at Stripe"
+            "a thin event has another type and carries no object, so set fetch = true and api.key, or add a destination with snapshot events at Stripe"
         }
         IdleCause::Untyped => {
             "correct `map.event_type`, or remove `when` if the sender only notifies you of an id; stored events keep their type"

@@ -381,6 +381,10 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
                 counted(stall.events, "event")
             ),
         ),
+        _ if stall.waits_for_provider => (
+            text,
+            format!("{stall}; they go on by themselves once the provider answers"),
+        ),
         _ if stall.waits_for_table => (
             text,
             format!(

@@ -155,11 +155,11 @@ impl Health {
             .iter()
             .filter(|outage| outage.kind == OutageKind::DeliveriesLost)
         {
-            let has_api = settings
+            let has_log = settings
                 .sources
                 .iter()
-                .any(|source| source.id == lost.subject && source.has_api);
-            self.problems.push(lost_deliveries(lost, has_api));
+                .any(|source| source.id == lost.subject && source.has_log);
+            self.problems.push(lost_deliveries(lost, has_log));
         }
         // Nothing has counted the deliveries of that time, so there may have been none.
         let at_risk = Vec::from_iter(
@@ -241,13 +241,13 @@ fn no_server(last: Option<&Node>, now_ms: i64) -> HealthProblem {
     HealthProblem::new(ProblemKind::NoServer, ALERTS, 0, at, text).with_detail(detail)
 }
 
-fn lost_deliveries(lost: &Outage, has_api: bool) -> HealthProblem {
+fn lost_deliveries(lost: &Outage, has_log: bool) -> HealthProblem {
     let id = &lost.subject;
     let text = format!(
         "source {id} answered 503 to {}, and its sender does not retry",
         deliveries(lost.refused)
     );
-    let remedy = if has_api {
+    let remedy = if has_log {
         format!(
             "run `sekali reconcile {id} --fill --since {}`",
             time(lost.first_at / 60_000 * 60_000 - 60_000)

@@ -31,17 +31,26 @@ pub enum SourceProblem {
     EventsMismatched,
     /// An event has lost against an older one that was stored with another offset.
     TimesShifted,
+    /// Rows differ from its provider's objects.
+    RowsDiffer,
+    /// Its provider has a payment that no event has reported.
+    PaymentUnhandled,
+    /// Its endpoint at the provider does not fit it.
+    EndpointWrong,
 }
 
 impl SourceProblem {
     /// All of them.
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 9] = [
         Self::EventsIgnored,
         Self::FieldMissing,
         Self::FieldChanged,
         Self::OrderLost,
         Self::EventsMismatched,
         Self::TimesShifted,
+        Self::RowsDiffer,
+        Self::PaymentUnhandled,
+        Self::EndpointWrong,
     ];
 
     /// Returns its kind in the verdict.
@@ -53,6 +62,9 @@ impl SourceProblem {
             Self::OrderLost => ProblemKind::OrderLost,
             Self::EventsMismatched => ProblemKind::EventsMismatched,
             Self::TimesShifted => ProblemKind::TimesShifted,
+            Self::RowsDiffer => ProblemKind::RowsDiffer,
+            Self::PaymentUnhandled => ProblemKind::PaymentUnhandled,
+            Self::EndpointWrong => ProblemKind::EndpointWrong,
         }
     }
 

@@ -9,17 +9,19 @@ use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::millis;
 use tokio::time::Instant;
 
-use super::client::Client;
 use super::evidence::Evidence;
 use super::listed::{EntryReader, Listed};
+use super::log::LogReader;
 use super::obstacles::{FirstEntry, safe_from};
-use super::pages::Pages;
 use super::rest::{Limits, Rest};
 use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
 use crate::display::format::counted;
 use crate::outages::SettleCompared;
+use crate::provider::ProviderApi;
+use crate::provider::client::Client;
+use crate::provider::state::Leased;
 use crate::reconcile::store::{
-    EventKey, FindStatuses, HasTenants, Leased, ListTenants, SaveMissing, StoredEvent,
+    EventKey, FindStatuses, HasTenants, ListTenants, SaveMissing, StoredEvent,
 };
 
 /// Logs list the newest events first, so missing ones are collected and filled oldest first. Beyond these limits they
@@ -86,10 +88,11 @@ pub(super) async fn run(
         },
         |rest| (rest.since, rest.until),
     );
+    let on_pause = |pause| progress(Progress::RateLimited(pause));
     let mut run = Run {
         reconciler,
         store,
-        client: Client::new(reconciler, store, progress),
+        client: Client::new(&reconciler.provider, store, &on_pause),
         progress,
         reader: EntryReader {
             reconciler,
@@ -122,10 +125,10 @@ pub(super) async fn run(
     run.evidence.is_confirmed = rest.as_ref().is_some_and(|rest| rest.is_confirmed);
     let (is_continued, missing_before) =
         (rest.is_some(), rest.as_ref().map_or(0, |rest| rest.missing));
-    let tenants = tenants(reconciler, store).await?;
+    let tenants = tenants(&reconciler.provider, &settings.tenants, store).await?;
     let left = run.read_logs(&tenants, rest).await?;
     if run.refused.len() == tenants.len() {
-        return Err(reconciler.api_error(format!(
+        return Err(reconciler.provider.error(format!(
             "refused to list the events of any tenant; api.key needs {}",
             api.permission
         )));
@@ -134,7 +137,9 @@ pub(super) async fn run(
         .objection(reconciler)
         .filter(|_| left.is_none())
     {
-        return Err(reconciler.api_error(format!("{objection}. Nothing was filled")));
+        return Err(reconciler
+            .provider
+            .error(format!("{objection}. Nothing was filled")));
     }
     run.settle_collected().await?;
     let report = run.finish(left.is_some(), is_continued.then_some(missing_before));
@@ -156,16 +161,16 @@ pub(super) async fn run(
     Ok((report, left))
 }
 
-/// Lists the tenants that have a log of their own, in order. The empty one is the key's own account.
-async fn tenants(reconciler: &Reconciler, store: &Store) -> Result<Vec<String>> {
+/// Lists the tenants that are asked for separately, in order. The empty one is the key's own account.
+pub(crate) async fn tenants(
+    api: &ProviderApi,
+    named: &[String],
+    store: &Store,
+) -> Result<Vec<String>> {
     let mut tenants = BTreeSet::new();
-    if reconciler.api.tenant_header.is_some() {
-        tenants.extend(
-            store
-                .read(ListTenants(reconciler.source.id.clone()))
-                .await?,
-        );
-        tenants.extend(reconciler.settings.tenants.iter().cloned());
+    if api.has_tenants() {
+        tenants.extend(store.read(ListTenants(api.source.clone())).await?);
+        tenants.extend(named.iter().cloned());
     }
     Ok(if tenants.is_empty() {
         vec![String::new()]
@@ -246,9 +251,13 @@ impl Run<'_> {
         page.take_if(|_| tenants.get(index) != Some(&first));
         'tenants: while let Some(tenant) = tenants.get(index) {
             self.client.tenant.clone_from(tenant);
-            let mut pages = Pages::new(self.reconciler, &self.reconciler.api.log, since..=until)?
-                .starting_at(page.take());
-            while let Some(cursor) = pages.cursor() {
+            let mut log = LogReader::new(
+                &self.reconciler.provider,
+                &self.reconciler.api.log,
+                since..=until,
+                page.take(),
+            )?;
+            while let Some(cursor) = log.pages.cursor() {
                 if count >= self.limits.pages || (count > 0 && began.elapsed() >= self.limits.time)
                 {
                     let (tenant, page, fill) = (tenant.clone(), Some(cursor), self.options.fill);
@@ -263,7 +272,7 @@ impl Run<'_> {
                         missing: 0,
                     }));
                 }
-                let entries = pages.next(&mut self.client).await?.unwrap_or_default();
+                let entries = log.next(&mut self.client).await?.unwrap_or_default();
                 let reader = EntryReader {
                     tenant,
                     ..self.reader
@@ -277,7 +286,7 @@ impl Run<'_> {
                 .await?;
                 count += 1;
                 (self.progress)(Progress::Compared(self.seen.len()));
-                let is_last = pages.cursor().is_none() && index + 1 == tenants.len();
+                let is_last = log.pages.cursor().is_none() && index + 1 == tenants.len();
                 if self.has_passed_over
                     && (self.evidence.is_confirmed || is_last)
                     && self.evidence.objection(self.reconciler).is_none()
@@ -288,7 +297,7 @@ impl Run<'_> {
                 }
             }
             self.refused
-                .extend(pages.is_refused().then(|| tenant.clone()));
+                .extend(log.pages.is_refused().then(|| tenant.clone()));
             index += 1;
         }
         Ok(None)

@@ -12,10 +12,10 @@ use sekali_verify::Environment;
 use sekali_verify::api::LogKind;
 
 use super::Reconciler;
-use super::item::Item;
 use super::listed::Listed;
-use super::pages::Window;
+use super::log::Window;
 use crate::display::format::counted;
+use crate::provider::item::Item;
 use crate::reports::{EventRow, ListEvents};
 
 /// How many stored events are read to learn the endpoint's mode and API version.

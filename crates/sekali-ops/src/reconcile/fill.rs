@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::compare::Run;
 use super::listed::{EntryReader, Listed};
-use super::pages::Pages;
+use super::log::LogReader;
 use super::{MissingEvent, Progress, Recovery};
 use crate::reconcile::store::AdmitListed;
 
@@ -76,7 +76,8 @@ impl Run<'_> {
                 if began.elapsed() > RESEND_FOR {
                     return Err(self
                         .reconciler
-                        .api_error("resends too slowly for this many events"));
+                        .provider
+                        .error("resends too slowly for this many events"));
                 }
                 sleep_until(next_at).await;
                 let status = self.client.call(request).await?.status();
@@ -91,7 +92,8 @@ impl Run<'_> {
                     _ => {
                         return Err(self
                             .reconciler
-                            .api_error(format!("answered {status} when asked to resend")));
+                            .provider
+                            .error(format!("answered {status} when asked to resend")));
                     }
                 };
                 (self.progress)(Progress::Resending(accepted.len()));
@@ -107,10 +109,11 @@ impl Run<'_> {
             return Ok(());
         };
         let reader = EntryReader { log, ..self.reader };
-        let mut pages = Pages::new(
-            self.reconciler,
+        let mut log = LogReader::new(
+            &self.reconciler.provider,
             log,
             oldest.at_ms..=self.store.clock().now_ms().max(oldest.at_ms),
+            None,
         )?;
         let mut unmatched = HashMap::new();
         for event in events {
@@ -118,7 +121,7 @@ impl Run<'_> {
             unmatched.insert(&event.keys[0], &mut event.resend);
         }
         while !unmatched.is_empty()
-            && let Some(entries) = pages.next(&mut self.client).await?
+            && let Some(entries) = log.next(&mut self.client).await?
         {
             for delivered in entries.iter().flat_map(|entry| reader.read(entry)) {
                 if let Some(resend) = unmatched.remove(&delivered.keys[0]) {

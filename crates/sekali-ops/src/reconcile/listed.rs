@@ -14,10 +14,10 @@ use sekali_verify::api::Log;
 use sekali_verify::{Environment, Pointer, Repeats, ValueSource, ValueSources, Verified};
 use sha2::{Digest as _, Sha256};
 
-use super::item::{ApiRequest, Item};
+use super::log::LogEntry;
 use super::obstacles::FirstEntry;
-use super::pages::LogEntry;
 use super::{MissingEvent, Obstacle, Reconciler};
+use crate::provider::item::{ApiRequest, Item};
 use crate::reconcile::store::EventKey;
 
 /// Starts the id of an event that may only write rows. A later delivery of it is then new and runs all effects. The
@@ -88,7 +88,7 @@ pub(super) struct EntryReader<'r> {
 impl EntryReader<'_> {
     /// Returns the events of an entry. A delivery can carry several.
     pub(super) fn read(self, entry: &LogEntry) -> Vec<Listed> {
-        let (item, values) = (Item(&entry.json), &self.reconciler.values);
+        let (item, values) = (Item(&entry.json), &self.reconciler.provider.values);
         let key_at = |pointer: &Option<Pointer>| {
             let text = item.at(pointer.as_ref()?)?.text();
             (text.len() <= MAX_KEY_BYTES && !text.contains(char::is_control)).then_some(text)
@@ -237,11 +237,12 @@ impl EntryReader<'_> {
             .iter()
             .flatten()
             .map(|(name, value)| (name, Some(Item(value).text())));
-        let described = self
-            .log
-            .header
-            .iter()
-            .map(|(name, template)| (name, item.expand(template, &self.reconciler.values)));
+        let described = self.log.header.iter().map(|(name, template)| {
+            (
+                name,
+                item.expand(template, &self.reconciler.provider.values),
+            )
+        });
         let mut headers: HeaderMap = logged
             .chain(described)
             .filter_map(|(name, value)| {
@@ -273,7 +274,7 @@ impl EntryReader<'_> {
             },
             received_at: now_ms,
             started: Instant::now(),
-            remote_address: Some(self.reconciler.host.clone()),
+            remote_address: Some(self.reconciler.provider.host.clone()),
             only_if_known: None,
         }
     }

@@ -10,8 +10,9 @@ use sekali_verify::api::LogKind;
 
 use super::compare::Run;
 use super::listed::Listed;
-use super::pages::Pages;
+use super::log::LogReader;
 use super::{Obstacle, Reconciler};
+use crate::provider::state::PRUNED_SKEW_MS;
 use crate::reconcile::store::{FindOldest, IsChangedSince};
 
 /// The earliest entry of an event that has been read. A log of deliveries has one for each attempt.
@@ -31,8 +32,6 @@ pub(super) async fn safe_from(
     now_ms: i64,
     pruned_until: Option<i64>,
 ) -> Result<Option<i64>> {
-    /// The provider's clock may be ahead of the one that received a pruned event.
-    const SKEW_MS: i64 = 60_000;
     let by_occurrence = reconciler.api.log.kind == LogKind::Events;
     let start = match reconciler.settings.start {
         Some(start) => Some(start.as_millisecond()),
@@ -54,7 +53,7 @@ pub(super) async fn safe_from(
     };
     // An old dead letter outlives the keys around it, so the oldest event does not show what was pruned.
     let expired_until = reconciler.keys_kept_ms.map_or(0, |kept| now_ms - kept);
-    let pruned_until = pruned_until.map_or(0, |at| at + SKEW_MS);
+    let pruned_until = pruned_until.map_or(0, |at| at + PRUNED_SKEW_MS);
     // Most logs have whole seconds.
     Ok(start.map(|start| (start / 1000 * 1000).max(expired_until).max(pruned_until)))
 }
@@ -82,15 +81,20 @@ impl Run<'_> {
         } else {
             safe_from
         };
-        let mut pages = Pages::new(self.reconciler, &api.log, self.log_start_ms..=until)?;
-        while let Some(entries) = pages.next(&mut self.client).await? {
+        let mut log = LogReader::new(
+            &self.reconciler.provider,
+            &api.log,
+            self.log_start_ms..=until,
+            None,
+        )?;
+        while let Some(entries) = log.next(&mut self.client).await? {
             for event in entries.iter().flat_map(|entry| self.reader.read(entry)) {
                 if let Some(first) = self.seen.get_mut(&event.keys[0]) {
                     *first = event.entry().min(*first);
                 }
             }
-            if pages.count() >= self.limits.pages.max(MAX_EARLIER_PAGES) {
-                return Err(self.reconciler.api_error("has too many pages to find out whether missing events are redeliveries; raise reconcile.max_pages"));
+            if log.pages.count() >= self.limits.pages.max(MAX_EARLIER_PAGES) {
+                return Err(self.reconciler.provider.error("has too many pages to find out whether missing events are redeliveries; raise reconcile.max_pages"));
             }
         }
         Ok(())

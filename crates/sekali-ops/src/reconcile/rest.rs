@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::pages::PageCursor;
+use crate::provider::pages::PageCursor;
 
 /// How much one run may read.
 #[derive(Clone, Copy)]

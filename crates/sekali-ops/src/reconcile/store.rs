@@ -1,12 +1,10 @@
-//! The statements of reconciling: `compare` asks the inbox about listed events, and `state` coordinates the nodes.
+//! The statements of reconciling: `compare` asks the inbox about listed events, and `missing` records those that it lacks.
 
 mod compare;
-mod state;
+mod missing;
 
 pub(crate) use compare::{
     AdmitListed, EventKey, FindOldest, FindStatuses, HasTenants, IsChangedSince, ListTenants,
     StoredEvent,
 };
-pub(crate) use state::{
-    FinishRun, LeaseRun, Leased, PauseApi, ReadApiPause, RenewRun, RunLease, RunStart, SaveMissing,
-};
+pub(crate) use missing::SaveMissing;

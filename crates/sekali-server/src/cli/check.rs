@@ -24,6 +24,8 @@ use super::{ConfigArgs, DONE, output};
 use crate::config::{CheckConfig, Config, GUESS_MARK};
 use crate::{run, telemetry};
 
+mod providers;
+
 #[derive(Debug, Args)]
 pub(crate) struct CheckArgs {
     /// Fail on warnings that `check.accept` does not list. Alone, it ignores the kinds that newer releases add, so it is safe before `serve`
@@ -77,7 +79,9 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     report.check.clone_from(&config.check);
     let sources = config.sources()?;
     let destinations = destinations(&config, &sources)?;
-    config.check_reconcilers(&sources)?;
+    config
+        .providers(&sources)
+        .try_for_each(|provider| provider.check())?;
     check_server(&config, report).await?;
     let database = config.database()?;
     let scratch =
@@ -113,6 +117,9 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
                 "  its signatures cover the URL, which is currently inferred from each request: set public_url",
             );
         }
+    }
+    for provider in config.providers(&sources) {
+        providers::check(&provider, &store, report).await?;
     }
     for Destination { id, .. } in destinations {
         report.line(&format!(

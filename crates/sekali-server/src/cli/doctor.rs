@@ -32,6 +32,7 @@ use crate::run;
 use destinations::Tests;
 
 mod destinations;
+mod endpoint;
 mod handlers;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -154,6 +155,12 @@ async fn run_checks(
                 .await
                 .into_iter()
                 .for_each(&mut report);
+            for provider in config.providers(&sources) {
+                endpoint::findings(&provider, &store)
+                    .await
+                    .into_iter()
+                    .for_each(&mut report);
+            }
             for source in sources
                 .received()
                 .filter(|source| source.environment.is_none())
@@ -344,10 +351,13 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
                 stall.source == problem.subject
                     && stall.error.is_some()
                     && !stall.waits_for_lock
+                    && !stall.waits_for_provider
                     && (running > 0 || !stall.waits_for_table)
             }),
             // The secrets have their own check, which needs no database.
             ProblemKind::SecretEnding => continue,
+            // The provider is asked again.
+            ProblemKind::EndpointWrong => continue,
             _ => false,
         };
         let problem = tests.update(problem);
@@ -359,6 +369,7 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
                 ProblemKind::HandlerMissing
                 | ProblemKind::EventsIgnored
                 | ProblemKind::EventsMismatched
+                | ProblemKind::PaymentUnhandled
                 | ProblemKind::TimesShifted,
             ) => {
                 format!("{}; {types}", problem.text)

@@ -33,7 +33,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Events",
         &["events", "replays", "reconcile", "refusals", "sources"],
     ),
-    ("Entities and your tables", &["entities", "rebuild"]),
+    (
+        "Entities and your tables",
+        &["entities", "import", "rebuild"],
+    ),
     ("Destinations and messages", &["destinations", "messages"]),
 ];
 

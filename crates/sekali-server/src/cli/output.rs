@@ -18,6 +18,9 @@ pub(super) use sekali_ops::display::format::{or_dash, origin_mark, time, time_ns
 use sekali_ops::display::unsafe_text::{escape, escape_json, escape_line};
 
 mod layout;
+mod spinner;
+
+pub(crate) use spinner::Spinner;
 
 /// The first failed write to standard output.
 static FAILURE: OnceLock<io::Error> = OnceLock::new();

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use sekali_db::error::Error;
+use sekali_engine::sources::objects::{Fetch, ObjectApi};
 use sekali_verify::api::Api;
 use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
@@ -133,6 +134,8 @@ fn to_json(preset: &Preset) -> Value {
         "revision_3": preset.rules().revision_3,
         "revision_4": preset.rules().revision_4,
         "environment_mark": environment_mark(preset),
+        "can_import": Vec::from_iter(objects_of(preset).objects.into_iter().map(|object| object.name)),
+        "can_fetch": objects_of(preset).fetch.is_some(),
         "can_reconcile": preset.rules().api.is_some(),
         "scenarios": Vec::from_iter(scenarios::of(preset).iter().map(scenario)),
         "limits": preset.limits,
@@ -314,6 +317,7 @@ fn section(preset: &Preset) -> String {
         .chain(mapping(preset))
         .chain(delivery(preset))
         .chain(preset.rules().api.iter().flat_map(reconciling))
+        .chain(reading(&objects_of(preset)))
         .chain(tables(preset));
     for (name, value) in lines {
         if !value.is_empty() && value != "`-`" {
@@ -469,6 +473,46 @@ fn reconciling(api: &Api) -> Vec<ProviderLine> {
     );
     lines.push(("limits of reconciling".to_owned(), api.limits.join("; ")));
     lines
+}
+
+fn objects_of(preset: &Preset) -> ObjectApi {
+    ObjectApi::of(Some(preset.name), None).unwrap_or_default()
+}
+
+fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
+    let names = |are_listed: bool| {
+        let objects = api
+            .objects
+            .iter()
+            .filter(|object| object.list.is_empty() != are_listed);
+        Vec::from_iter(objects.map(|object| format!("`{}`", object.name))).join(", ")
+    };
+    let fetch = match api.fetch {
+        Some(Fetch::Thin(_)) => "gives thin events their objects",
+        Some(Fetch::Bare(_)) => "makes events of the object that a notice names",
+        Some(Fetch::Confirm(_)) => "holds each notification until the API confirms it",
+        None => "",
+    };
+    let lines = [
+        ("import lists", names(true)),
+        ("import asks by id", names(false)),
+        ("`fetch = true`", fetch.to_owned()),
+        (
+            "endpoint",
+            api.endpoint
+                .iter()
+                .map(|endpoint| format!("`doctor` checks it; change it in {}", endpoint.place))
+                .collect(),
+        ),
+        ("key for reading", api.permission.clone()),
+        ("limits of reading", api.limits.join("; ")),
+        ("reading confirmed by", api.confirmed.join("; ")),
+    ];
+    lines
+        .into_iter()
+        .filter(|(_, text)| !text.is_empty())
+        .map(|(name, text)| (name.to_owned(), text))
+        .collect()
 }
 
 fn seconds(span: Option<sekali_verify::Span>) -> String {

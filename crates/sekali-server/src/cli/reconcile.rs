@@ -1,18 +1,15 @@
 //! `sekali reconcile`: compares a provider's log with the inbox, and fills in what is missing.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use anyhow::ensure;
 use clap::Args;
-use indicatif::ProgressBar;
 use sekali_model::clock::Clock;
 use sekali_ops::display::format::parse_time;
 use sekali_ops::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
 use sekali_verify::Span;
 
-use super::output::{self, or_dash, time};
+use super::output::{self, Spinner, or_dash, time};
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 
@@ -64,7 +61,9 @@ impl ReconcileArgs {
             "--since must be in the past, and before --until"
         );
         let config = self.config.load_for_source(Some(&self.source))?;
-        let reconciler = config.reconciler(&config.sources()?, &self.source)?;
+        let reconciler = config
+            .provider(&config.sources()?, &self.source)?
+            .reconciler()?;
         let store = run::open_store(&config).await?;
         if self.fill {
             let until = self.until.unwrap_or_else(|| Clock::System.now_ms());
@@ -77,25 +76,16 @@ impl ReconcileArgs {
             audit::record(&store, "source.reconcile", &subject).await;
         }
 
-        let spinner = ProgressBar::new_spinner().with_message("asking the provider");
-        spinner.enable_steady_tick(Duration::from_millis(120));
-        let last_period = AtomicU64::new(0);
+        let spinner = Spinner::new("asking the provider");
         let show = |progress: Progress| {
-            let text = progress.to_string();
             let is_wait = matches!(
                 progress,
                 Progress::RateLimited(_) | Progress::WaitingForOtherRun
             );
-            // Without a terminal, a long run prints a line every five seconds.
-            let period = spinner.elapsed().as_secs() / 5;
-            let is_due = last_period.swap(period, Ordering::Relaxed) != period;
-            if (is_wait || is_due) && spinner.is_hidden() && text != spinner.message() {
-                output::note(&text);
-            }
-            spinner.set_message(text);
+            spinner.show(progress.to_string(), is_wait);
         };
         let report = reconciler.run(&store, &self.options(), &show).await;
-        spinner.finish_and_clear();
+        drop(spinner);
         let report = report?;
         for warning in report.gap.iter().chain(&report.other_version) {
             output::note(&format!("warning: {warning}"));

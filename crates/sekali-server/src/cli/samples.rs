@@ -7,7 +7,7 @@ use base64::Engine as _;
 use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::admit::identify::{Arrival, identify_sample};
 use sekali_engine::sources::source::Source;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::reason::Reason;
@@ -171,7 +171,7 @@ impl Sample {
             url: None,
             now_ms: DISTANT_MS,
         };
-        let events = identify(source, &Verified::unsigned(self.body.clone()), arrival);
+        let events = identify_sample(source, &Verified::unsigned(self.body.clone()), arrival);
         let is_unreadable = |event: &NewEvent| {
             matches!(
                 event.initial_state,

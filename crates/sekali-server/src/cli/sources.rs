@@ -100,7 +100,7 @@ pub(crate) struct DismissArgs {
     config: ConfigArgs,
     /// Source id
     source: String,
-    /// events_ignored, field_missing, field_changed, times_shifted, events_mismatched or order_lost
+    /// events_ignored, field_missing, field_changed, times_shifted, events_mismatched, rows_differ, payment_unhandled, endpoint_wrong or order_lost
     problem: SourceProblem,
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT")]

@@ -14,7 +14,7 @@ use crate::run;
 pub(crate) struct MigrateArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// Declare that no node of an earlier version runs any more, so that store.compression can take effect
+    /// Declare that no node of an earlier version runs any more, which store.compression, fetch and `import --yes` wait for
     #[arg(long)]
     finish: bool,
     /// Move Sekali's tables from this PostgreSQL schema to store.schema, or without that key to the default schema. Stop the nodes first

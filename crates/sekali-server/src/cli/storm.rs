@@ -341,7 +341,12 @@ impl Storm {
                 .config
                 .load()
                 .context("name a provider with --preset and --secret, or a config file")?;
-            return config.sender(self.source.as_deref());
+            let source = config.sender(self.source.as_deref())?;
+            anyhow::ensure!(
+                source.fetch().is_none(),
+                "with fetch = true, the provider would be asked about made-up events; use a copy of the file without that key"
+            );
+            return Ok(source);
         };
         let secret = self.secret.as_deref().unwrap_or_default();
         read_secret(secret)?;

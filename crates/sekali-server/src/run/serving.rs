@@ -20,6 +20,7 @@ use sekali_model::error::chain;
 use sekali_model::observer::Observer;
 use sekali_ops::health::{ALERTS, HealthSettings};
 use sekali_ops::last_hour::LastHour;
+use sekali_ops::nodes::RequireNewNodes;
 use tokio::task::JoinHandle;
 
 use super::{history, prune};
@@ -132,11 +133,12 @@ impl Serving {
         );
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
-        let reconcilers = if process.role.applies() {
-            config.scheduled_reconcilers(&sources)?
-        } else {
-            Vec::new()
-        };
+        let mut schedules = Vec::new();
+        if process.role.applies() {
+            for provider in config.providers(&sources) {
+                schedules.extend(provider.schedules()?);
+            }
+        }
         let engine = engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing below can fail, so shared state may change from here on.
@@ -203,14 +205,11 @@ impl Serving {
             ),
             |(store, sources, config)| history::record(store, sources, config),
         ));
-        background_tasks.extend(reconcilers.into_iter().map(|reconciler| {
-            let state = (Arc::new(reconciler), process.store.clone());
-            process.store.supervisor().spawn(
-                "reconciling",
-                state,
-                |(reconciler, store)| async move {
-                    reconciler.run_on_schedule(&store).await;
-                },
+        background_tasks.extend(schedules.into_iter().map(|schedule| {
+            supervisor.spawn(
+                schedule.name(),
+                (schedule, process.store.clone()),
+                |(schedule, store)| schedule.run(store),
             )
         }));
         let routers = [http::public(app.clone()), http::internal(app), admin];
@@ -329,6 +328,15 @@ async fn engine(
         Some(traces) => Arc::new((always, traces.clone())),
         None => always,
     };
+    if sources.iter().any(|source| source.fetch().is_some()) {
+        store.read(RequireNewNodes("fetch = true")).await?;
+    }
+    // A node that only receives needs no API key.
+    let fetchers = if process.workers(config) > 0 {
+        config.fetchers(&sources)?
+    } else {
+        Arc::default()
+    };
     let options = EngineOptions {
         sources,
         destinations,
@@ -340,7 +348,7 @@ async fn engine(
         workers: process.workers(config),
         forwarder: Some(forwarder),
     };
-    Engine::start(store.clone(), options)
+    Engine::start_fetching(store.clone(), options, fetchers)
         .await
         .map_err(|error| config.placed(error).into())
 }

@@ -145,7 +145,7 @@ impl Transaction for HasTenants {
     }
 }
 
-/// Lists the tenants of a source's events. The empty one counts only if a usable webhook had it.
+/// Lists the tenants of a source's events. The empty one counts only if a usable webhook or an object had it.
 pub(crate) struct ListTenants(pub(crate) Arc<str>);
 
 impl Transaction for ListTenants {
@@ -157,7 +157,7 @@ impl Transaction for ListTenants {
         const NEXT: &str =
             "select scope from webhook_inbox where source = ? and scope > ? order by scope limit 1";
         let own = format!(
-            "select scope from webhook_inbox where source = ? and scope = '' and event_type <> 'unknown' and {IS_WEBHOOK} limit 1"
+            "select scope from webhook_inbox where source = ? and scope = '' and event_type <> 'unknown' and ({IS_WEBHOOK} or origin = 'api') limit 1"
         );
         let source = Value::Text(&self.0);
         let mut tenants = Vec::from_iter(

@@ -54,8 +54,16 @@ impl EventInput {
         Ok(input)
     }
 
+    /// Reads a value from each line, whatever the file is called.
+    pub(in crate::cli) fn by_lines(self) -> Self {
+        Self {
+            has_lines: true,
+            ..self
+        }
+    }
+
     /// Names the file, and the line that was read last if it has several events.
-    pub(super) fn place(&self) -> String {
+    pub(in crate::cli) fn place(&self) -> String {
         if self.has_lines {
             format!("{}:{}", self.name, self.line)
         } else {

@@ -1,21 +1,19 @@
-//! What nodes share about reconciling: who runs it, how far it got, what is missing, and the provider's pauses.
+//! What nodes share about asking a provider: who runs each job, how far it got, and the provider's pauses.
 //!
 //! The lease only saves requests. If two runs overlap, admission still stores each event once.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::clock::millis;
-
-use super::EventKey;
+use tokio::time::sleep;
 
 const STEP: &str = "record the state of reconciling";
 
-/// The right to reconcile a source.
+/// The right to run a job. `source` names its row: the source's id for reconciling, and otherwise that of a [`Job`](crate::findings::Job).
 #[derive(Clone)]
 pub(crate) struct RunLease {
     pub(crate) source: Arc<str>,
@@ -26,8 +24,73 @@ impl RunLease {
     /// How long it lasts without renewal.
     pub(crate) const DURATION: Duration = Duration::from_secs(15);
 
+    pub(crate) fn new(source: Arc<str>) -> Self {
+        Self {
+            source,
+            token: format!("{:032x}", fastrand::u128(..)),
+        }
+    }
+
+    /// Takes it if it is free, and if the last scheduled run ended at least `every` ago.
+    pub(crate) async fn take(
+        &self,
+        store: &Store,
+        api_host: &str,
+        every: Duration,
+    ) -> Result<RunStart> {
+        store
+            .write(LeaseRun {
+                lease: self.clone(),
+                api_host: api_host.to_owned(),
+                every,
+            })
+            .await
+    }
+
+    /// Takes it as soon as any other run has ended.
+    pub(crate) async fn wait_for(
+        &self,
+        store: &Store,
+        api_host: &str,
+        on_wait: impl Fn(),
+    ) -> Result<Leased> {
+        loop {
+            match self.take(store, api_host, Duration::ZERO).await? {
+                RunStart::Leased(leased) => return Ok(leased),
+                RunStart::Wait(_) => on_wait(),
+            }
+            sleep(Duration::from_millis(500)).await;
+        }
+    }
+
+    /// Renews it while `work` runs, and cancels the work if it is lost.
+    pub(crate) async fn during<T>(
+        &self,
+        store: &Store,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let renew = async {
+            loop {
+                sleep(Self::DURATION / 5).await;
+                if let Ok(false) = store.write(RenewRun(self.clone())).await {
+                    return Self::lost();
+                }
+            }
+        };
+        tokio::select! {
+            report = work => report,
+            lost = renew => Err(lost),
+        }
+    }
+
+    pub(crate) fn lost() -> Error {
+        Error::Conflict {
+            problem: "another process took over asking this source's provider".into(),
+        }
+    }
+
     /// Returns the values for `where source = ? and lease_token = ?`, after `first`.
-    fn after<'v>(&'v self, first: &[Value<'v>]) -> Vec<Value<'v>> {
+    pub(crate) fn after<'v>(&'v self, first: &[Value<'v>]) -> Vec<Value<'v>> {
         [
             first,
             &[Value::Text(&self.source), Value::Text(&self.token)],
@@ -36,11 +99,10 @@ impl RunLease {
     }
 }
 
-/// Takes the lease if it is free, and if the last scheduled run ended at least `every` ago.
-pub(crate) struct LeaseRun {
-    pub(crate) lease: RunLease,
-    pub(crate) api_host: String,
-    pub(crate) every: Duration,
+struct LeaseRun {
+    lease: RunLease,
+    api_host: String,
+    every: Duration,
 }
 
 /// The result of asking for the lease.
@@ -72,6 +134,16 @@ static NEW_SOURCE: Insert = Insert::new(
     },
 );
 
+/// Creates or locks the row of a job.
+async fn lock_row(conn: &mut Conn<'_>, source: &str, api_host: &str) -> Result<()> {
+    let mut rows = Rows::with_capacity(2, 1);
+    rows.push([source, api_host].map(Value::Text));
+    conn.change(BulkWrite::insert(&NEW_SOURCE, rows))
+        .await
+        .step(STEP)
+        .map(drop)
+}
+
 impl Transaction for LeaseRun {
     type Output = RunStart;
     const STEP: &'static str = STEP;
@@ -82,12 +154,7 @@ impl Transaction for LeaseRun {
         const TAKE: &str =
             "update webhook_reconciliations set lease_until = ?, lease_token = ? where source = ?";
         let source = Value::Text(&self.lease.source);
-        // The upsert also locks the row.
-        let mut rows = Rows::with_capacity(2, 1);
-        rows.push([source, Value::Text(&self.api_host)]);
-        conn.change(BulkWrite::insert(&NEW_SOURCE, rows))
-            .await
-            .step(STEP)?;
+        lock_row(conn, &self.lease.source, &self.api_host).await?;
         let now_ms = conn.now_ms().await.step(STEP)?;
         let (lease_until, scheduled_at, leased): (i64, i64, Leased) = conn
             .query_one(STATE, &[source], |row| {
@@ -124,7 +191,7 @@ impl Transaction for LeaseRun {
 }
 
 /// Extends the lease, and returns whether it was still held.
-pub(crate) struct RenewRun(pub(crate) RunLease);
+struct RenewRun(RunLease);
 
 impl Transaction for RenewRun {
     type Output = bool;
@@ -181,76 +248,10 @@ impl Transaction for FinishRun {
     }
 }
 
-/// Replaces the missing events of a window, and forgets those that have left the provider's log.
-pub(crate) struct SaveMissing {
-    pub(crate) source: Arc<str>,
-    /// The window, unless the events are only added.
-    pub(crate) replaces: Option<RangeInclusive<i64>>,
-    pub(crate) log_start_ms: i64,
-    /// Without a schedule, the problem of an earlier one is cleared.
-    pub(crate) has_schedule: bool,
-    /// Each event with the time under which it is listed.
-    pub(crate) events: Vec<(EventKey, i64)>,
-}
-
-static MISSING: Insert = Insert::new(
-    "webhook_missing",
-    &[
-        ("source", Kind::Key),
-        ("scope", Kind::Key),
-        ("event_id", Kind::Key),
-        ("listed_at", Kind::Int),
-    ],
-    OnConflict::Ignore,
-);
-
-impl Transaction for SaveMissing {
-    type Output = ();
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
-        const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
-        let source = Value::Text(&self.source);
-        let (since_ms, until_ms) = self
-            .replaces
-            .clone()
-            .map_or((1, 0), RangeInclusive::into_inner);
-        let window = [
-            source,
-            since_ms.into(),
-            until_ms.into(),
-            self.log_start_ms.into(),
-        ];
-        conn.execute(CLEAR, &window).await.step(STEP)?;
-        for events in self.events.chunks(500) {
-            let mut rows = Rows::with_capacity(4, events.len());
-            for (key, at) in events {
-                rows.push([
-                    source,
-                    Value::Text(&key.scope),
-                    Value::Text(&key.event_id),
-                    (*at).into(),
-                ]);
-            }
-            conn.change(BulkWrite::insert(&MISSING, rows))
-                .await
-                .step(STEP)?;
-        }
-        let now = conn.now_ms().await.step(STEP)?;
-        conn.execute(
-            COMPARED,
-            &[now.into(), i64::from(self.has_schedule).into(), source],
-        )
-        .await
-        .step(STEP)
-        .map(drop)
-    }
-}
-
 /// Keeps all nodes from calling a source's API host for a while.
 pub(crate) struct PauseApi {
     pub(crate) source: Arc<str>,
+    pub(crate) host: String,
     pub(crate) pause: Duration,
 }
 
@@ -260,6 +261,7 @@ impl Transaction for PauseApi {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const PAUSE: &str = "update webhook_reconciliations set paused_until = ? where source = ?";
+        lock_row(conn, &self.source, &self.host).await?;
         let until = conn.now_ms().await.step(STEP)? + millis(self.pause);
         conn.execute(PAUSE, &[until.into(), Value::Text(&self.source)])
             .await
@@ -286,3 +288,25 @@ impl Transaction for ReadApiPause {
         Ok(Duration::from_millis(left.try_into().unwrap_or(0)))
     }
 }
+
+/// Reads the time up to which a source's events may have been pruned, in milliseconds UTC. Their ids no longer make a duplicate.
+pub(crate) struct ReadPruned(pub(crate) Arc<str>);
+
+impl Transaction for ReadPruned {
+    type Output = Option<i64>;
+    const STEP: &'static str = "read how far events are pruned";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
+        const PRUNED: &str = "select pruned_until from webhook_reconciliations where source = ?";
+        let until = conn
+            .query_value::<Option<i64>>(PRUNED, &[Value::Text(&self.0)])
+            .await;
+        Ok(until
+            .step(Self::STEP)?
+            .flatten()
+            .map(|at| at + PRUNED_SKEW_MS))
+    }
+}
+
+/// The provider's clock may be ahead of the one that received a pruned event.
+pub(crate) const PRUNED_SKEW_MS: i64 = 60_000;

@@ -2,9 +2,10 @@
 //!
 //! The JSON is never serialized again, so a payload keeps its bytes, and its numbers keep their digits.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use sekali_model::pattern::matches_pattern;
 use sekali_verify::api::Call;
 use sekali_verify::{Pointer, Settings};
 use serde_json::value::RawValue;
@@ -12,22 +13,22 @@ use serde_json::{Map, Value};
 
 /// A JSON value of a response.
 #[derive(Clone, Copy)]
-pub(super) struct Item<'j>(pub(super) &'j RawValue);
+pub(crate) struct Item<'j>(pub(crate) &'j RawValue);
 
 impl<'j> Item<'j> {
-    pub(super) const NONE: Self = Self(RawValue::NULL);
+    pub(crate) const NONE: Self = Self(RawValue::NULL);
 
-    pub(super) fn parse(json: &'j [u8]) -> Option<Self> {
+    pub(crate) fn parse(json: &'j [u8]) -> Option<Self> {
         serde_json::from_slice(json).ok().map(Self)
     }
 
     /// Returns the value at a pointer, unless it is null.
-    pub(super) fn at(self, pointer: &Pointer) -> Option<Self> {
+    pub(crate) fn at(self, pointer: &Pointer) -> Option<Self> {
         Self::unless_null(pointer.find_raw(self.0)?)
     }
 
     /// Returns a member of an object, unless it is null.
-    pub(super) fn member(self, name: &str) -> Option<Self> {
+    pub(crate) fn member(self, name: &str) -> Option<Self> {
         Self::unless_null(self.members()?.get(name)?)
     }
 
@@ -35,22 +36,51 @@ impl<'j> Item<'j> {
         (value.get() != "null").then_some(Self(value))
     }
 
-    pub(super) fn members(self) -> Option<HashMap<String, &'j RawValue>> {
+    pub(crate) fn members(self) -> Option<HashMap<String, &'j RawValue>> {
         serde_json::from_str(self.0.get()).ok()
     }
 
-    pub(super) fn elements(self) -> Option<Vec<Self>> {
+    pub(crate) fn elements(self) -> Option<Vec<Self>> {
         let elements: Vec<&RawValue> = serde_json::from_str(self.0.get()).ok()?;
         Some(elements.into_iter().map(Self).collect())
     }
 
     /// Returns a string's content, or any other value as it is written.
-    pub(super) fn text(self) -> String {
+    pub(crate) fn text(self) -> String {
         serde_json::from_str(self.0.get()).unwrap_or_else(|_| self.0.get().to_owned())
     }
 
+    /// Returns whether fields have one of their values. `*` matches any text, and a missing field counts as empty.
+    pub(crate) fn has_values(self, values: &BTreeMap<String, Vec<String>>) -> bool {
+        values.iter().all(|(pointer, patterns)| {
+            let text = self.find(pointer).map(Self::text).unwrap_or_default();
+            patterns
+                .iter()
+                .any(|pattern| matches_pattern(pattern, &text))
+        })
+    }
+
+    /// Returns the value at the text of a pointer, unless it is null.
+    pub(crate) fn find(self, pointer: &str) -> Option<Self> {
+        self.at(&pointer.parse().ok()?)
+    }
+
+    /// Returns the amount at a pointer, or zero. It is only fit for comparing.
+    pub(crate) fn amount(self, pointer: &Pointer) -> f64 {
+        self.at(pointer)
+            .and_then(|value| value.text().parse().ok())
+            .unwrap_or(0.0)
+    }
+
+    /// Returns its text, with another in place of one of its own values.
+    pub(crate) fn replacing(self, part: Self, text: &str) -> String {
+        let whole = self.0.get();
+        let start = part.0.get().as_ptr().addr() - whole.as_ptr().addr();
+        [&whole[..start], text, &whole[start + part.0.get().len()..]].concat()
+    }
+
     /// Fills a template with settings and this item's values. Returns `None` if one is missing.
-    pub(super) fn expand(self, template: &str, values: &Settings) -> Option<String> {
+    pub(crate) fn expand(self, template: &str, values: &Settings) -> Option<String> {
         self.expand_with(template, values, str::to_owned)
     }
 
@@ -82,7 +112,7 @@ impl<'j> Item<'j> {
     }
 
     /// Fills all templates of a request.
-    pub(super) fn request(self, call: &Call, values: &Settings) -> Option<ApiRequest> {
+    pub(crate) fn request(self, call: &Call, values: &Settings) -> Option<ApiRequest> {
         let mut request = ApiRequest {
             path: self.expand_with(&call.path, values, url_encode)?,
             query: String::new(),
@@ -100,16 +130,16 @@ impl<'j> Item<'j> {
 
 /// A request below the API's base URL.
 #[derive(Clone, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-pub(super) struct ApiRequest {
-    pub(super) path: String,
+pub(crate) struct ApiRequest {
+    pub(crate) path: String,
     /// Percent-encoded, without the `?`.
-    pub(super) query: String,
-    pub(super) body: Option<Map<String, Value>>,
+    pub(crate) query: String,
+    pub(crate) body: Option<Map<String, Value>>,
 }
 
 impl ApiRequest {
     /// Returns a copy with one more parameter, in the body if there is one.
-    pub(super) fn with(&self, name: &str, value: Value) -> Self {
+    pub(crate) fn with(&self, name: &str, value: Value) -> Self {
         let mut request = self.clone();
         match (&mut request.body, value) {
             (Some(body), value) => drop(body.insert(name.to_owned(), value)),

@@ -12,7 +12,7 @@ use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use super::Reconciler;
+use super::ProviderApi;
 
 /// The header that authenticates a request.
 #[derive(Clone, PartialEq)]
@@ -34,14 +34,12 @@ impl Credential {
 }
 
 /// Reads the key. With OAuth, the result is for the token endpoint.
-pub(super) fn credential(reconciler: &Reconciler, now_ms: i64) -> Result<Credential> {
-    let error =
-        |problem: &str| Error::config(format!("source.{}.api.key", reconciler.source.id), problem);
-    let key =
-        (reconciler.read_secret)(&reconciler.key_reference).map_err(|problem| error(&problem))?;
+pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<Credential> {
+    let error = |problem: &str| Error::config(format!("source.{}.api.key", api.source), problem);
+    let key = (api.read_secret)(&api.key_reference).map_err(|problem| error(&problem))?;
     let key = String::from_utf8(key).map_err(|_| error("is not UTF-8"))?;
     let key = key.trim_start_matches('\u{feff}').trim();
-    let credential = match &reconciler.api.auth {
+    let credential = match &api.access.auth {
         _ if key.is_empty() => return Err(error("is empty")),
         Auth::Oauth(_) if !key.contains(':') => {
             return Err(error("must have the form CLIENT_ID:SECRET"));
@@ -55,7 +53,7 @@ pub(super) fn credential(reconciler: &Reconciler, now_ms: i64) -> Result<Credent
             .parse()
             .ok()
             .and_then(|name| Credential::new(name, key)),
-        Auth::JwtIssuer(setting) => match reconciler.values.get(setting) {
+        Auth::JwtIssuer(setting) => match api.values.get(setting) {
             Some(issuer) => Credential::bearer(&jwt(key, issuer, now_ms).ok_or_else(|| {
                 error(&format!(
                     "must be an RSA private key in PEM, since api.settings.{setting} is set"

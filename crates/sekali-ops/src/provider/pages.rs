@@ -1,52 +1,50 @@
-//! Pages through a provider's log.
+//! Pages through a list of a provider's API.
 //!
 //! A response that does not look as described is an error. Skipping it would report that nothing is missing.
 
 use std::collections::HashSet;
-use std::ops::RangeInclusive;
 
 use http::{HeaderMap, StatusCode};
-use jiff::Timestamp;
+
 use sekali_db::error::Result;
+use sekali_engine::sources::objects::Listing;
 use sekali_model::event::Hash;
-use sekali_verify::api::{Log, Paging};
-use sekali_verify::{NumberUnit, Settings, parse_any};
+use sekali_verify::api::Paging;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use super::Reconciler;
-use super::client::Client;
+use super::client::{Client, Response};
 use super::item::{ApiRequest, Item};
-use super::setup::host_of;
+use super::{ProviderApi, host_of};
 
-/// A span of time in milliseconds UTC.
-pub(super) type Window = RangeInclusive<i64>;
-
-/// An item of a log.
-pub(super) struct LogEntry {
-    pub(super) at_ms: i64,
-    pub(super) json: Box<RawValue>,
-}
-
-/// A provider may filter after paging, so some pages are empty. More than this many in a row means that the log never ends.
+/// A provider may filter after paging, so some pages are empty. More than this many in a row means that the list never ends.
 const MAX_EMPTY_PAGES: u32 = 100;
 
 /// The page that a reader will ask for next.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct PageCursor {
+pub(crate) struct PageCursor {
     request: ApiRequest,
     /// How many pages came before it.
     before: u32,
+    /// How many items came before it.
+    #[serde(default)]
+    offset: usize,
     /// How many of the last ones were empty.
     empty: u32,
 }
 
-/// The position of a reader in a log.
-pub(super) struct Pages<'r> {
-    reconciler: &'r Reconciler,
-    log: &'r Log,
-    window: Window,
+/// One page of a list.
+pub(crate) struct Page {
+    pub(crate) items: Vec<Box<RawValue>>,
+    pub(crate) response: Response,
+}
+
+/// The position of a reader in a list.
+pub(crate) struct Pages<'r> {
+    api: &'r ProviderApi,
+    listing: Listing,
+    offset: usize,
     first: ApiRequest,
     next: Option<ApiRequest>,
     count: u32,
@@ -58,39 +56,39 @@ pub(super) struct Pages<'r> {
 }
 
 impl<'r> Pages<'r> {
-    pub(super) fn new(reconciler: &'r Reconciler, log: &'r Log, window: Window) -> Result<Self> {
-        let first = Item::NONE
-            .request(&log.request, &with_window(&reconciler.values, &window))
-            .ok_or_else(|| {
-                reconciler.api_error(
-                    "is described wrongly: the request for a log cannot use a value of an item",
-                )
-            })?;
-        Ok(Self {
-            reconciler,
-            log,
-            window,
+    pub(crate) fn new(api: &'r ProviderApi, listing: Listing, first: ApiRequest) -> Self {
+        Self {
+            api,
+            listing,
             next: Some(first.clone()),
             first,
             count: 0,
             empty: 0,
+            offset: 0,
             is_refused: false,
             seen: HashSet::new(),
             requested: HashSet::new(),
-        })
+        }
+    }
+
+    /// Reads no further page.
+    pub(crate) fn stop(&mut self) {
+        self.next = None;
     }
 
     /// Continues where an earlier run stopped.
-    pub(super) fn starting_at(self, cursor: Option<PageCursor>) -> Self {
+    pub(crate) fn starting_at(self, cursor: Option<PageCursor>) -> Self {
         match cursor {
-            // The settings may name another log by now.
+            // The settings may name another list by now.
             Some(PageCursor {
                 request,
                 before,
+                offset,
                 empty,
             }) if request.path == self.first.path => Self {
                 next: Some(request),
                 count: before,
+                offset,
                 empty,
                 ..self
             },
@@ -99,30 +97,32 @@ impl<'r> Pages<'r> {
     }
 
     /// Returns the next page, unless the last one has been read.
-    pub(super) fn cursor(&self) -> Option<PageCursor> {
+    pub(crate) fn cursor(&self) -> Option<PageCursor> {
         Some(PageCursor {
             request: self.next.clone()?,
             before: self.count,
+            offset: self.offset,
             empty: self.empty,
         })
     }
 
     /// Returns how many pages have been read.
-    pub(super) fn count(&self) -> u32 {
+    pub(crate) fn count(&self) -> u32 {
         self.count
     }
 
-    /// Returns whether the key may not read this tenant's log, as happens after an account was disconnected.
-    pub(super) fn is_refused(&self) -> bool {
+    /// Returns whether the key may not read this tenant's list, as happens after an account was disconnected.
+    pub(crate) fn is_refused(&self) -> bool {
         self.is_refused
     }
 
-    /// Returns the next page's entries that lie in the window, or `None` after the last page.
-    pub(super) async fn next(&mut self, client: &mut Client<'_>) -> Result<Option<Vec<LogEntry>>> {
+    /// Returns the next page, or `None` after the last one.
+    pub(crate) async fn next(&mut self, client: &mut Client<'_>) -> Result<Option<Page>> {
         let Some(request) = self.next.take() else {
             return Ok(None);
         };
-        let (log, reconciler) = (self.log, self.reconciler);
+        let listing = &self.listing;
+        let api = self.api;
         let response = client.call(&request).await?;
         self.is_refused = self.count == 0
             && !client.tenant.is_empty()
@@ -134,72 +134,45 @@ impl<'r> Pages<'r> {
             return Ok(None);
         }
         let page = client.json(&response)?;
-        let items = match page.at(&log.items) {
+        let items = match page.at(&listing.items) {
             Some(items) => items.elements(),
-            None => (log.omits_empty && is_plain_object(page)).then(Vec::new),
+            None => (listing.omits_empty && is_plain_object(page)).then(Vec::new),
         }
-        .ok_or_else(|| {
-            reconciler.api_error(format!("answered without a list at \"{}\"", log.items))
-        })?;
+        .ok_or_else(|| api.error(format!("answered without a list at \"{}\"", listing.items)))?;
         let content = items
             .iter()
             .fold(Sha256::new(), |hash, item| hash.chain_update(item.0.get()));
         if !self.requested.insert(request.clone())
             || !(items.is_empty() || self.seen.insert(content.finalize().into()))
         {
-            return Err(reconciler.api_error("returned the same page twice"));
+            return Err(api.error("returned the same page twice"));
         }
 
         self.count += 1;
+        self.offset += items.len();
         self.empty = if items.is_empty() { self.empty + 1 } else { 0 };
         if self.empty > MAX_EMPTY_PAGES {
-            return Err(reconciler.api_error(format!(
+            return Err(api.error(format!(
                 "returned more than {MAX_EMPTY_PAGES} empty pages in a row"
             )));
         }
-        let mut entries = Vec::new();
-        let mut is_past_window = false;
-        for item in &items {
-            let at_ms = item
-                .at(&log.time)
-                .and_then(|time| parse_any(&time.text(), NumberUnit::Auto, None))
-                .ok_or_else(|| {
-                    reconciler
-                        .api_error(format!("listed an item without a time at \"{}\"", log.time))
-                })?
-                / 1_000_000;
-            is_past_window = log.newest_first && at_ms < *self.window.start();
-            let expand = |template| item.expand(template, &reconciler.values);
-            if self.window.contains(&at_ms)
-                && log
-                    .only
-                    .iter()
-                    .all(|(one, other)| expand(one) == expand(other))
-            {
-                entries.push(LogEntry {
-                    at_ms,
-                    json: item.0.to_owned(),
-                });
-            }
-        }
-        let has_more = log
+        let has_more = listing
             .has_more
             .as_ref()
             .and_then(|flag| page.at(flag))
             .map(|flag| flag.text() == "true");
-        if !is_past_window && has_more != Some(false) {
+        if has_more != Some(false) {
             self.next = self.after(page, items.last(), response.headers())?;
             if self
                 .next
                 .as_ref()
                 .map_or(has_more == Some(true), |next| *next == request)
             {
-                return Err(
-                    reconciler.api_error("has more pages, but named no way to the next one")
-                );
+                return Err(api.error("has more pages, but named no way to the next one"));
             }
         }
-        Ok(Some(entries))
+        let items = items.iter().map(|item| item.0.to_owned()).collect();
+        Ok(Some(Page { items, response }))
     }
 
     /// Returns the request for the page after this one, if there is one.
@@ -213,24 +186,25 @@ impl<'r> Pages<'r> {
             let cursor = cursor.map(Item::text).filter(|cursor| !cursor.is_empty())?;
             Some(self.first.with(parameter, cursor.into()))
         };
-        match &self.log.next {
+        match &self.listing.next {
             Paging::LastItem { parameter, at } => last
                 .map(|item| {
-                    with_cursor(parameter, item.at(at)).ok_or_else(|| {
-                        self.reconciler
-                            .api_error(format!("listed an item without \"{at}\""))
-                    })
+                    with_cursor(parameter, item.at(at))
+                        .ok_or_else(|| self.api.error(format!("listed an item without \"{at}\"")))
                 })
                 .transpose(),
             Paging::Cursor { parameter, at } => Ok(with_cursor(parameter, page.at(at))),
             Paging::Page { parameter } => {
                 Ok(last.map(|_| self.first.with(parameter, (self.count + 1).into())))
             }
+            Paging::Offset { parameter } => {
+                Ok(last.map(|_| self.first.with(parameter, self.offset.into())))
+            }
             Paging::Link { at: Some(at) } => self.follow(page.at(at).and_then(link_in_body)),
             Paging::Link { at: None } => self.follow(link_in_headers(headers)),
             _ => Err(self
-                .reconciler
-                .api_error("pages in a way that this version does not know")),
+                .api
+                .error("pages in a way that this version does not know")),
         }
     }
 
@@ -239,15 +213,17 @@ impl<'r> Pages<'r> {
         let Some(link) = link.filter(|link| !link.is_empty()) else {
             return Ok(None);
         };
-        let Reconciler { api, host: own, .. } = self.reconciler;
+        let ProviderApi {
+            access, host: own, ..
+        } = self.api;
         let is_known = |host: String| {
-            host == *own || api.link_hosts.contains(&host) || Some(host) == host_of(&api.url)
+            host == *own || access.link_hosts.contains(&host) || Some(host) == host_of(&access.url)
         };
         let is_relative = link.starts_with(['/', '?']) && !link.starts_with("//");
         if !is_relative && !host_of(&link).is_some_and(is_known) {
             return Err(self
-                .reconciler
-                .api_error("named a next page on another host, which was not followed"));
+                .api
+                .error("named a next page on another host, which was not followed"));
         }
         let (_, query) = link.split_once('?').unwrap_or_default();
         Ok(Some(ApiRequest {
@@ -255,25 +231,6 @@ impl<'r> Pages<'r> {
             ..self.first.clone()
         }))
     }
-}
-
-/// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses fractions. They are a
-/// second wider, since some providers exclude them.
-pub(super) fn with_window(values: &Settings, window: &Window) -> Settings {
-    let mut values = values.clone();
-    for (name, second) in [
-        ("since", window.start() / 1000 - 1),
-        ("until", window.end() / 1000 + 1),
-    ] {
-        values.insert(
-            name,
-            Timestamp::from_second(second)
-                .unwrap_or_default()
-                .to_string(),
-        );
-        values.insert(format!("{name}_unix"), second.to_string());
-    }
-    values
 }
 
 /// Returns whether a response is an object that reports no error.

@@ -1,5 +1,7 @@
 //! Calls the provider's API within its rate limits, retries failures, and renews expired credentials.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,53 +19,64 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::auth::{self, Credential};
 use super::item::{ApiRequest, Item};
-use super::setup::LIMITS;
-use super::{OnProgress, Progress, Reconciler};
-use crate::reconcile::store::{PauseApi, ReadApiPause};
+use super::state::{PauseApi, ReadApiPause};
+use super::{LIMITS, ProviderApi};
 
 /// The delays after failures, and after rate limits that name no time.
 const BACKOFF: Backoff = Backoff {
     first: Duration::from_millis(500),
     cap: MAX_PAUSE,
 };
-/// How often a request is repeated after a server error or a lost connection.
-const MAX_RETRIES: u32 = 4;
+
 /// How often a request is repeated after a rate limit. Without a hint from the provider, that takes two minutes.
 const MAX_PAUSES: u32 = 8;
 /// Limits the harm of a wrong header. The longest known rate window is an hour.
 const MAX_PAUSE: Duration = Duration::from_mins(65);
 
-pub(super) type Response = http::Response<Bytes>;
+pub(crate) type Response = http::Response<Bytes>;
+
+/// Is told when a rate limit makes a client wait, and for how long.
+pub(crate) type OnPause<'a> = &'a (dyn Fn(Duration) + Sync);
+
+/// When the request of a response was sent. It is among the response's extensions.
+#[derive(Clone, Copy)]
+pub(crate) struct SentAt(pub(crate) Instant);
 
 /// The API client of one run.
-pub(super) struct Client<'r> {
-    reconciler: &'r Reconciler,
+pub(crate) struct Client<'r> {
+    pub(crate) api: &'r ProviderApi,
     store: &'r Store,
-    progress: OnProgress<'r>,
+    on_pause: OnPause<'r>,
     credential: Option<Credential>,
-    next_request_at: Instant,
-    /// The tenant whose log is being read, or `""` for the key's own account.
-    pub(super) tenant: String,
+    /// How often a request is repeated after a server error or a lost connection.
+    pub(crate) max_retries: u32,
+    /// The headers of each request.
+    pub(crate) headers: BTreeMap<String, String>,
+    /// The header that names the tenant.
+    pub(crate) tenant_header: Option<&'r str>,
+    /// The tenant that is being read, or `""` for the key's own account.
+    pub(crate) tenant: String,
+    /// Counts the requests.
+    pub(crate) requests: Option<&'r AtomicU64>,
 }
 
 impl<'r> Client<'r> {
-    pub(super) fn new(
-        reconciler: &'r Reconciler,
-        store: &'r Store,
-        progress: OnProgress<'r>,
-    ) -> Self {
+    pub(crate) fn new(api: &'r ProviderApi, store: &'r Store, on_pause: OnPause<'r>) -> Self {
         Self {
-            reconciler,
+            api,
             store,
-            progress,
+            on_pause,
             credential: None,
-            next_request_at: Instant::now(),
+            requests: None,
+            max_retries: 4,
+            headers: api.access.headers.clone(),
+            tenant_header: api.access.tenant_header.as_deref(),
             tenant: String::new(),
         }
     }
 
     /// Sends a request, and returns the provider's final response, whatever its status.
-    pub(super) async fn call(&mut self, request: &ApiRequest) -> Result<Response> {
+    pub(crate) async fn call(&mut self, request: &ApiRequest) -> Result<Response> {
         let target = if request.query.is_empty() {
             request.path.clone()
         } else {
@@ -89,13 +102,18 @@ impl<'r> Client<'r> {
     }
 
     /// Returns the JSON of a successful response.
-    pub(super) fn json<'j>(&self, response: &'j Response) -> Result<Item<'j>> {
-        let (status, permission) = (response.status(), &self.reconciler.api.permission);
+    pub(crate) fn json<'j>(&self, response: &'j Response) -> Result<Item<'j>> {
+        match Item::parse(response.body()) {
+            Some(json) if response.status().is_success() => Ok(json),
+            _ => Err(self.failure(response.status())),
+        }
+    }
+
+    /// Explains an answer that has no usable JSON.
+    pub(crate) fn failure(&self, status: StatusCode) -> Error {
+        let permission = &self.api.access.permission;
         let problem = match status.as_u16() {
-            200..=299 => match Item::parse(response.body()) {
-                Some(json) => return Ok(json),
-                None => "did not answer with JSON; check api.url".to_owned(),
-            },
+            200..=299 => "did not answer with JSON; check api.url".to_owned(),
             401 | 403 => format!(
                 "answered {status}; api.key is wrong, has expired or lacks a permission. It needs {permission}"
             ),
@@ -107,13 +125,13 @@ impl<'r> Client<'r> {
             }
             _ => format!("answered {status}"),
         };
-        Err(self.reconciler.api_error(problem))
+        self.api.error(problem)
     }
 
     async fn log_in(&mut self) -> Result<Credential> {
-        let reconciler = self.reconciler;
-        let mut credential = auth::credential(reconciler, self.store.clock().now_ms())?;
-        if let Auth::Oauth(path) = &reconciler.api.auth {
+        let api = self.api;
+        let mut credential = auth::credential(api, self.store.clock().now_ms())?;
+        if let Auth::Oauth(path) = &api.access.auth {
             let form = (
                 "application/x-www-form-urlencoded",
                 "grant_type=client_credentials",
@@ -123,7 +141,7 @@ impl<'r> Client<'r> {
                 .json(&response)?
                 .member("access_token")
                 .and_then(|token| Credential::bearer(&token.text()))
-                .ok_or_else(|| reconciler.api_error("returned no access token"))?;
+                .ok_or_else(|| api.error("returned no access token"))?;
         }
         Ok(self.credential.insert(credential).clone())
     }
@@ -135,7 +153,7 @@ impl<'r> Client<'r> {
         body: Option<(&str, &str)>,
         credential: &Credential,
     ) -> Result<Response> {
-        let reconciler = self.reconciler;
+        let api = self.api;
         let request = self.build(body, credential)?;
         let (mut retries, mut pauses) = (0, 0);
         loop {
@@ -147,20 +165,17 @@ impl<'r> Client<'r> {
                         pauses += 1;
                         continue;
                     }
-                    if !response.status().is_server_error() || retries == MAX_RETRIES {
+                    if !response.status().is_server_error() || retries == self.max_retries {
                         return Ok(response);
                     }
                 }
                 Err(FetchError::Connect(_) | FetchError::Exchange(_) | FetchError::Timeout)
-                    if retries < MAX_RETRIES => {}
+                    if retries < self.max_retries => {}
                 Err(FetchError::AddressNotAllowed) => {
-                    return Err(reconciler
-                        .api_error("has a private address; set api.url if that is intended"));
+                    return Err(api.error("has a private address; set api.url if that is intended"));
                 }
                 Err(error) => {
-                    return Err(
-                        reconciler.api_error(format!("could not be called: {}", chain(&error)))
-                    );
+                    return Err(api.error(format!("could not be called: {}", chain(&error))));
                 }
             }
             sleep(BACKOFF.delay(retries)).await;
@@ -174,16 +189,12 @@ impl<'r> Client<'r> {
         credential: &Credential,
     ) -> Result<http::Request<Full<Bytes>>> {
         let mut request = http::Request::builder().header(&credential.name, &credential.value);
-        if let Some(name) = self
-            .reconciler
-            .api
-            .tenant_header
-            .as_ref()
-            .filter(|_| !self.tenant.is_empty())
+        if let Some(name) = self.tenant_header
+            && !self.tenant.is_empty()
         {
             request = request.header(name, &self.tenant);
         }
-        for (name, value) in &self.reconciler.api.headers {
+        for (name, value) in &self.headers {
             request = request.header(name, value);
         }
         if request
@@ -207,39 +218,35 @@ impl<'r> Client<'r> {
         target: &str,
         request: http::Request<Full<Bytes>>,
     ) -> Result<Response, FetchError> {
-        let Reconciler {
+        let ProviderApi {
             http,
             policy,
             base_url,
             ..
-        } = self.reconciler;
+        } = self.api;
         let url = format!("{base_url}{target}");
-        let (parts, body) = timeout(LIMITS.within, http.call(&url, policy, request))
+        let sent_at = SentAt(Instant::now());
+        if let Some(requests) = self.requests {
+            requests.fetch_add(1, Ordering::Relaxed);
+        }
+        let (mut parts, body) = timeout(LIMITS.within, http.call(&url, policy, request))
             .await
             .map_err(|_| FetchError::Timeout)??
             .into_parts();
+        parts.extensions.insert(sent_at);
         Ok(Response::from_parts(parts, body?))
     }
 
-    async fn wait_for_turn(&mut self) -> Result<()> {
-        sleep_until(self.next_request_at).await;
+    async fn wait_for_turn(&self) -> Result<()> {
         loop {
-            let pause = self
-                .store
-                .read(ReadApiPause(self.reconciler.host.clone()))
-                .await?;
+            let pause = self.store.read(ReadApiPause(self.api.host.clone())).await?;
             if pause.is_zero() {
                 break;
             }
-            (self.progress)(Progress::RateLimited(pause));
+            (self.on_pause)(pause);
             sleep(pause).await;
         }
-        self.next_request_at = Instant::now()
-            + self
-                .reconciler
-                .api
-                .interval
-                .map_or(Duration::ZERO, Into::into);
+        sleep_until(self.api.take_turn()).await;
         Ok(())
     }
 
@@ -247,7 +254,7 @@ impl<'r> Client<'r> {
     async fn record_pause(&self, response: &Response, backoff: Duration) -> Result<bool> {
         let asked = requested_pause(
             response.headers(),
-            self.reconciler.api.rate.as_ref(),
+            self.api.access.rate.as_ref(),
             self.store.clock().now_ms(),
         );
         // GitHub also reports a rate limit as 403. If no header says for how long, it wants a minute.
@@ -260,7 +267,8 @@ impl<'r> Client<'r> {
         if let Some(pause) = asked.max(is_limited.then_some(backoff)) {
             self.store
                 .write(PauseApi {
-                    source: self.reconciler.source.id.clone(),
+                    source: self.api.source.clone(),
+                    host: self.api.host.clone(),
                     pause,
                 })
                 .await?;

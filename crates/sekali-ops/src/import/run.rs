@@ -1,0 +1,431 @@
+//! The state of one run, its steps, and where the next run continues if this one does not end.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::engine::Stepper;
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::ReadGrants;
+use sekali_model::facts::EventOrigin;
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use super::by_id::Doubt;
+use super::kinds::{self, IdColumn};
+use super::lists::List;
+use super::payments::Payments;
+use super::plan::Planner;
+use super::store::{ClearMarks, Mark, ProbeTables, ReadUnfinished, SaveProgress, digest};
+use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
+use crate::nodes::RequireNewNodes;
+use crate::provider::client::{Client, OnPause};
+use crate::provider::envelope::Kind;
+use crate::provider::objects::ObjectReader;
+use crate::provider::pages::PageCursor;
+use crate::provider::received::{ReadReceived, Received};
+use crate::provider::state::RunLease;
+use crate::reconcile::tenants;
+
+const DEFAULT_LAG: Duration = Duration::from_secs(5);
+
+/// After this pause a run starts again, since what it has compared is out of date.
+const CONTINUES_WITHIN_MS: i64 = 24 * 3_600_000;
+
+/// The size of a `text` column on MySQL.
+const MAX_CHECKPOINT_BYTES: usize = 65_535;
+
+/// The right to run.
+pub(super) struct Turn {
+    pub(super) lease: RunLease,
+    pub(super) is_scheduled: bool,
+    pub(super) now_ms: i64,
+    /// The stored [`Checkpoint`]: first that of the last run, and in the end the one for the next.
+    pub(super) rest: Option<String>,
+}
+
+/// How far a run has come. The serialized names are stored.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    /// A digest of the options and the steps. Only a run with the same one continues.
+    task: i64,
+    saved_at: i64,
+    step: usize,
+    /// The place within that step, or `None` at its start.
+    pub(super) place: Option<Place>,
+    /// The objects to read again at the end.
+    pub(super) doubts: Vec<Doubt>,
+    pub(super) report: Report,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Place {
+    BeforePage(PageCursor),
+    AfterId(String),
+}
+
+enum Step {
+    List(List),
+    /// Looks for the ids of a column that no list has had.
+    Column(Arc<IdColumn>),
+    Ids(Arc<Kind>, BTreeSet<String>),
+}
+
+pub(super) struct Run<'r> {
+    pub(super) importer: &'r Importer,
+    pub(super) source: &'r Arc<Source>,
+    pub(super) store: &'r Store,
+    pub(super) options: &'r ImportOptions,
+    pub(super) turn: &'r mut Turn,
+    pub(super) progress: OnProgress<'r>,
+    on_pause: OnPause<'r>,
+    requests: &'r AtomicU64,
+    began: Instant,
+    pages: u32,
+    pub(super) stepper: Stepper,
+    pub(super) planner: Arc<Planner>,
+    pub(super) received: Received,
+    pub(super) payments: Payments,
+    /// Asks for single objects. `None` for a file.
+    pub(super) reader: Option<ObjectReader<'r>>,
+    pub(super) tenants: Vec<String>,
+    /// The tables that several kinds of objects write.
+    pub(super) shared_tables: BTreeSet<String>,
+    /// The marks that are not stored yet.
+    pub(super) marks: Vec<Mark>,
+    /// When the last object was put aside.
+    pub(super) doubted_at: Instant,
+    pub(super) is_second_look: bool,
+    pub(super) state: Checkpoint,
+}
+
+pub(super) fn refusal(problem: impl Into<String>) -> Error {
+    Error::Conflict {
+        problem: problem.into(),
+    }
+}
+
+pub(super) async fn run(
+    importer: &Importer,
+    store: &Store,
+    input: Input,
+    options: &ImportOptions,
+    turn: &mut Turn,
+    progress: OnProgress<'_>,
+) -> Result<Report> {
+    let source = &importer.source;
+    narrow::check_columns(source, &options.scope.columns).map_err(refusal)?;
+    store.write(ProbeTables).await?;
+    if options.write {
+        store.read(RequireNewNodes("import --yes")).await?;
+    }
+    let received = store.read(ReadReceived(source.clone())).await?;
+    let planner = Planner {
+        sources: importer.engine.sources.clone(),
+        origin: if matches!(input, Input::File(_)) {
+            EventOrigin::File
+        } else {
+            EventOrigin::Api
+        },
+        api_version: received.api_version.clone(),
+        handler_types: options.handler_types.clone(),
+        undated_at: matches!(&input, Input::File(file) if file.as_of_ms.is_none())
+            .then_some(turn.now_ms * 1_000_000),
+    };
+    let report = Report {
+        source: source.id.to_string(),
+        began_at: turn.now_ms,
+        ..Report::default()
+    };
+    let mut run = Run {
+        importer,
+        source,
+        store,
+        options,
+        turn,
+        progress,
+        on_pause: &|pause| progress(Progress::RateLimited(pause)),
+        requests: &AtomicU64::new(0),
+        began: Instant::now(),
+        pages: 0,
+        stepper: Stepper::new(store, &importer.engine).with_grants(store.write(ReadGrants).await?),
+        planner: Arc::new(planner),
+        received,
+        payments: Payments::new(importer, store).await?,
+        reader: None,
+        tenants: options.scope.tenants.clone(),
+        shared_tables: BTreeSet::new(),
+        marks: Vec::new(),
+        doubted_at: Instant::now(),
+        is_second_look: false,
+        state: Checkpoint {
+            report,
+            ..Checkpoint::default()
+        },
+    };
+    let result = run.read(input).await;
+    // A stored cursor may be the cause of a failure. And a comparison alone is better repeated than continued.
+    if result.is_err() && (run.pages == 0 || !options.write) {
+        run.turn.rest = None;
+    }
+    result?;
+    if !run.state.report.continues {
+        run.start_over().await?;
+    }
+    run.state.report.requests += run.requests.load(Ordering::Relaxed);
+    Ok(run.state.report)
+}
+
+impl Importer {
+    pub(super) fn unfinished_ids(&self) -> Result<ReadUnfinished> {
+        let settings = self.settings.unfinished.as_ref();
+        let query = settings.map(|settings| ReadUnfinished(settings.query.clone()));
+        query.ok_or_else(|| refusal("--unfinished needs import.unfinished.query, which selects the provider's ids of your unfinished rows"))
+    }
+
+    /// Returns how far the provider's answers may be behind.
+    pub(super) fn lag(&self) -> Duration {
+        self.source.objects.lag.map_or(DEFAULT_LAG, Into::into)
+    }
+}
+
+impl<'r> Run<'r> {
+    async fn read(&mut self, input: Input) -> Result<()> {
+        let steps = match input {
+            Input::File(file) => {
+                self.start_over().await?;
+                self.read_file(file).await?;
+                self.require_comparison();
+                return Ok(());
+            }
+            Input::All => self.steps_for_all().await?,
+            Input::Unfinished => self.steps_for_unfinished().await?,
+        };
+        if steps.is_empty() {
+            return Ok(());
+        }
+        self.continue_last_run(&steps).await?;
+        while let Some(step) = steps.get(self.state.step) {
+            if self.is_at_limit() {
+                self.state.report.continues = true;
+                self.state.report.incomplete =
+                    Some("the run has reached its limit; the same command continues it".to_owned());
+                return Ok(());
+            }
+            match step {
+                Step::List(list) => self.read_list(list).await?,
+                Step::Column(column) => self.read_column(column).await?,
+                Step::Ids(kind, ids) => self.read_ids(kind, ids).await?,
+            }
+        }
+        self.look_again().await?;
+        if !matches!(steps[..], [Step::Ids(..)]) {
+            self.require_comparison();
+        }
+        Ok(())
+    }
+
+    /// An empty account is more often the wrong one.
+    fn require_comparison(&mut self) {
+        let report = &mut self.state.report;
+        if report.compared + report.for_handlers == 0 {
+            let why = if report.objects.is_empty() {
+                "no object was read; check the mode and the account of api.key"
+            } else {
+                "no object was compared with a row"
+            };
+            report.incomplete.get_or_insert_with(|| why.to_owned());
+        }
+    }
+
+    async fn steps_for_all(&mut self) -> Result<Vec<Step>> {
+        let kinds = kinds::to_read(self.source, self.options).map_err(refusal)?;
+        // A row does not say whose it is.
+        let columns = if self.tenants.is_empty() {
+            kinds::id_columns(&kinds)
+        } else {
+            Vec::new()
+        };
+        self.connect(&columns).await?;
+        let mut steps = Vec::new();
+        let mut writers = BTreeMap::new();
+        for kind in &kinds {
+            for table in kinds::effects_of(kind).filter_map(|effect| Some(effect.key()?.table())) {
+                if *writers.entry(table).or_insert(&kind.object.name) != &kind.object.name {
+                    self.shared_tables.insert(table.to_owned());
+                }
+            }
+            for tenant in &self.tenants {
+                steps.extend(kind.object.list.iter().map(|call| {
+                    Step::List(List {
+                        kind: kind.clone(),
+                        call: call.clone(),
+                        tenant: tenant.clone(),
+                    })
+                }));
+            }
+        }
+        steps.extend(columns.into_iter().map(Step::Column));
+        Ok(steps)
+    }
+
+    async fn steps_for_unfinished(&mut self) -> Result<Vec<Step>> {
+        let ids = self.store.read(self.importer.unfinished_ids()?).await?;
+        let (Some(settings), false) = (&self.importer.settings.unfinished, ids.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        self.connect(&[]).await?;
+        Ok(vec![Step::Ids(
+            kinds::of_unfinished(self.source, settings).map_err(refusal)?,
+            ids,
+        )])
+    }
+
+    async fn connect(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
+        let reader = self.new_reader().await?;
+        let api = reader.client.api;
+        self.reader = Some(reader);
+        if self.tenants.is_empty() {
+            self.tenants = tenants(api, &self.importer.reconcile.tenants, self.store).await?;
+        } else if !api.has_tenants() {
+            return Err(refusal(
+                "this provider has no header that names a tenant; leave --tenant out",
+            ));
+        }
+        if self.options.trust_key {
+            Ok(())
+        } else {
+            self.check_account(columns).await
+        }
+    }
+
+    pub(super) async fn new_reader(&self) -> Result<ObjectReader<'r>> {
+        let api = self
+            .importer
+            .api
+            .as_ref()
+            .ok_or_else(|| refusal("the source needs api.key"))?;
+        let mut client = Client::new(api, self.store, self.on_pause);
+        client.requests = Some(self.requests);
+        let mut reader =
+            ObjectReader::new(client, self.source, self.store, self.importer.lag()).await?;
+        reader.ask_for_version(self.received.api_version.as_deref());
+        Ok(reader)
+    }
+
+    async fn continue_last_run(&mut self, steps: &[Step]) -> Result<()> {
+        let ImportOptions {
+            scope,
+            write,
+            include_deleted,
+            handler_types,
+            ..
+        } = self.options;
+        let effects = self.source.importing_effects().map(|effect| {
+            (
+                effect.name(),
+                effect.type_patterns(),
+                Vec::from_iter(
+                    effect
+                        .any_row()
+                        .into_iter()
+                        .flat_map(|row| row.value_sources()),
+                ),
+            )
+        });
+        let task = (
+            scope,
+            write,
+            include_deleted,
+            handler_types,
+            &self.tenants,
+            steps.len(),
+            Vec::from_iter(effects),
+        );
+        self.state.task = digest(&format!("{task:?}"));
+        match self
+            .turn
+            .rest
+            .as_deref()
+            .map(serde_json::from_str::<Checkpoint>)
+        {
+            Some(Ok(last))
+                if last.task == self.state.task
+                    && self.turn.now_ms - last.saved_at < CONTINUES_WITHIN_MS =>
+            {
+                self.state = last;
+                self.state.report.was_continued = true;
+                Ok(())
+            }
+            _ => self.start_over().await,
+        }
+    }
+
+    /// Forgets the stored place, and then the marks that belong to it.
+    async fn start_over(&mut self) -> Result<()> {
+        self.marks.clear();
+        self.save(None).await?;
+        while self.store.write(ClearMarks(self.name())).await? {}
+        Ok(())
+    }
+
+    /// Records that some pages are done. Without a place, so is their step.
+    pub(super) async fn advance(&mut self, pages: u32, place: Option<Place>) -> Result<()> {
+        self.pages += pages;
+        self.state.step += usize::from(place.is_none());
+        self.state.place = place;
+        self.state.saved_at = self.store.clock().now_ms();
+        self.state.report.requests += self.requests.swap(0, Ordering::Relaxed);
+        let json = serde_json::to_string(&self.state).ok();
+        self.save(json.filter(|json| json.len() <= MAX_CHECKPOINT_BYTES))
+            .await
+    }
+
+    pub(super) async fn save(&mut self, rest: Option<String>) -> Result<()> {
+        let save = SaveProgress {
+            lease: self.turn.lease.clone(),
+            is_scheduled: self.turn.is_scheduled,
+            run: self.name(),
+            marks: std::mem::take(&mut self.marks),
+            rest: rest.clone(),
+        };
+        self.store.write(save).await?;
+        self.turn.rest = rest;
+        Ok(())
+    }
+
+    /// Returns the name of its marks.
+    pub(super) fn name(&self) -> Arc<str> {
+        let starter = if self.turn.is_scheduled {
+            "scheduled"
+        } else {
+            "manual"
+        };
+        format!("{}/{starter}", self.turn.lease.source).into()
+    }
+
+    pub(super) fn pages_left(&self) -> u32 {
+        self.options
+            .max_pages
+            .unwrap_or(u32::MAX)
+            .saturating_sub(self.pages)
+    }
+
+    pub(super) fn is_at_limit(&self) -> bool {
+        self.pages_left() == 0
+            || (self.pages > 0
+                && self
+                    .options
+                    .max_time
+                    .is_some_and(|limit| self.began.elapsed() >= limit))
+    }
+
+    pub(super) fn found(&mut self, difference: Difference) {
+        self.state.report.count(&difference);
+        (self.progress)(Progress::Found(difference));
+    }
+}

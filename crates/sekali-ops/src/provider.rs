@@ -1,0 +1,300 @@
+//! Calls a provider's API, for `reconcile`, `import`, `fetch` and `endpoint`. Only the configured host ever gets the key.
+//!
+//! `client` sends requests, `pages` reads lists, `objects` reads objects, and `envelope` makes events of them. `state` is what nodes share.
+
+use std::collections::BTreeMap;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use http::Uri;
+use sekali_db::error::{Error, Result};
+use sekali_engine::receive::fetch::{FetchClient, FetchLimits, FetchPolicy};
+use sekali_engine::receive::tls_connector;
+use sekali_engine::sources::source::{ApiSettings, Source, SourceDefinition};
+use sekali_verify::api::{Api, Auth, Call, RateHeaders};
+use sekali_verify::{Settings, Span};
+use tokio::time::Instant;
+
+mod auth;
+pub(crate) mod client;
+pub(crate) mod envelope;
+pub(crate) mod item;
+pub(crate) mod objects;
+pub(crate) mod pages;
+pub(crate) mod received;
+pub(crate) mod state;
+
+const LIMITS: FetchLimits = FetchLimits {
+    within: Duration::from_mins(1),
+    max_body_bytes: 64 << 20,
+    max_in_flight: 16,
+    keep_alive: true,
+};
+
+/// Resolves `env:NAME` or `file:PATH`. It is called again for each run, so that a key file can be replaced.
+pub type ReadSecret = Box<dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync>;
+
+/// What all requests to an API have in common. [`Api`] describes the fields.
+#[derive(Default)]
+pub(crate) struct Access {
+    url: String,
+    link_hosts: Vec<String>,
+    auth: Auth,
+    permission: String,
+    headers: BTreeMap<String, String>,
+    interval: Option<Span>,
+    rate: Option<RateHeaders>,
+    tenant_header: Option<String>,
+}
+
+impl Access {
+    pub(crate) fn of_log(api: &Api) -> Self {
+        let Api {
+            url,
+            link_hosts,
+            auth,
+            permission,
+            headers,
+            interval,
+            rate,
+            tenant_header,
+            ..
+        } = api.clone();
+        Self {
+            url,
+            link_hosts,
+            auth,
+            permission,
+            headers,
+            interval,
+            rate,
+            tenant_header,
+        }
+    }
+}
+
+/// One source's access to its provider's API.
+pub struct ProviderApi {
+    pub(crate) source: Arc<str>,
+    access: Access,
+    /// The values for templates.
+    pub(crate) values: Settings,
+    base_url: String,
+    /// The host of `base_url`, with its port if it has one.
+    pub(crate) host: String,
+    http: FetchClient,
+    policy: FetchPolicy,
+    key_reference: String,
+    read_secret: ReadSecret,
+    next_request_at: Mutex<Instant>,
+}
+
+impl ProviderApi {
+    /// Validates what it takes to read objects and endpoints, without calling the provider.
+    pub fn for_objects(
+        source: &Source,
+        config: &SourceDefinition,
+        read_secret: ReadSecret,
+    ) -> Result<Self> {
+        let own = &source.objects;
+        let log = config.log_api().map(Access::of_log).unwrap_or_default();
+        let access = Access {
+            url: own.url.clone().unwrap_or(log.url),
+            auth: own.auth.clone().unwrap_or(log.auth),
+            permission: if own.permission.is_empty() {
+                "the right to read".to_owned()
+            } else {
+                own.permission.clone()
+            },
+            headers: log.headers.into_iter().chain(own.headers.clone()).collect(),
+            interval: own.interval.or(log.interval),
+            tenant_header: own.tenant_header.clone().or(log.tenant_header),
+            ..log
+        };
+        let api = Self::new(source, config, access, read_secret)?;
+        let calls = own.objects.iter().flat_map(|object| {
+            object
+                .list
+                .iter()
+                .chain(&object.one)
+                .chain(object.inner.values())
+        });
+        require_settings(config, calls.flat_map(templates_of), &api.values)?;
+        Ok(api)
+    }
+
+    pub(crate) fn new<E>(
+        source: &Source,
+        config: &SourceDefinition<E>,
+        access: Access,
+        read_secret: ReadSecret,
+    ) -> Result<Self> {
+        let settings = config.api.as_ref().ok_or_else(|| {
+            config.error(
+                "api.key",
+                format!(
+                    "is needed, as \"env:NAME\" or \"file:PATH\": {}",
+                    access.permission
+                ),
+            )
+        })?;
+        let base_url = settings
+            .url
+            .as_ref()
+            .unwrap_or(&access.url)
+            .trim_end_matches('/')
+            .to_owned();
+        let bad_url = || {
+            config.error(
+                "api.url",
+                "write it like https://api.example.com; the key is only sent over TLS",
+            )
+        };
+        let host = host_of(&base_url)
+            .filter(|_| !base_url.contains(['?', '#']))
+            .ok_or_else(bad_url)?;
+        let mut policy = FetchPolicy::hosts([&*host]).map_err(|_| bad_url())?;
+        if settings.url.is_some() || is_described(settings) {
+            policy = policy.allow_private();
+        }
+        let roots = settings
+            .ca_file
+            .as_ref()
+            .map(|path| {
+                let pem = read_secret(&format!("file:{}", path.display()))?;
+                tls_connector(Some(&pem)).map(|_| pem)
+            })
+            .transpose()
+            .map_err(|problem| config.error("api.ca_file", problem))?;
+        let api = Self {
+            source: source.id.clone(),
+            values: template_values(
+                config,
+                settings,
+                config.settings(source.preset, &*read_secret)?,
+            )?,
+            access,
+            base_url,
+            host,
+            http: FetchClient::new(LIMITS, roots.as_deref())?,
+            policy,
+            key_reference: settings.key.clone(),
+            read_secret,
+            next_request_at: Mutex::new(Instant::now()),
+        };
+        // This only checks the key, so the time does not matter.
+        auth::credential(&api, 0)?;
+        Ok(api)
+    }
+
+    /// Returns whether each tenant has to be asked for separately.
+    pub(crate) fn has_tenants(&self) -> bool {
+        self.access.tenant_header.is_some()
+    }
+
+    /// Reserves the next time at which a request may be sent.
+    fn take_turn(&self) -> Instant {
+        let mut next = self
+            .next_request_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let own = Instant::now().max(*next);
+        *next = own + self.access.interval.map_or(Duration::ZERO, Into::into);
+        own
+    }
+
+    /// Creates an error about the provider. `problem` must not quote a response, which may repeat the key.
+    pub(crate) fn error(&self, problem: impl std::fmt::Display) -> Error {
+        Error::Unreachable {
+            problem: format!("the API at {} {problem}", self.host),
+        }
+    }
+}
+
+/// Returns whether the user has described the API, and so chose its address and its settings.
+fn is_described(settings: &ApiSettings) -> bool {
+    settings.description.is_some() || settings.read.is_some()
+}
+
+/// Returns the host of an HTTPS URL, with its port if it has one.
+fn host_of(url: &str) -> Option<String> {
+    let uri = url
+        .parse::<Uri>()
+        .ok()
+        .filter(|uri| uri.scheme_str() == Some("https"))?;
+    Some(uri.authority()?.as_str().to_ascii_lowercase())
+}
+
+/// Adds `api.settings` to the source's own settings.
+fn template_values<E>(
+    config: &SourceDefinition<E>,
+    settings: &ApiSettings,
+    mut values: Settings,
+) -> Result<Settings> {
+    let known = Vec::from_iter(
+        config
+            .log_api()
+            .into_iter()
+            .flat_map(|api| api.settings.keys()),
+    );
+    for (name, value) in &settings.settings {
+        let error = |problem: &str| config.error(&format!("api.settings.{name}"), problem);
+        if !is_described(settings) && !known.contains(&name) {
+            return Err(error(&format!(
+                "is unknown to the preset; its settings are {known:?}"
+            )));
+        }
+        if value.is_empty() || !value.bytes().all(|byte| byte.is_ascii_graphic()) {
+            return Err(error("must be ASCII without spaces, and not empty"));
+        }
+        values.insert(name, value);
+    }
+    Ok(values)
+}
+
+/// Fails if a template needs a setting that has no value.
+pub(crate) fn require_settings<'t, E>(
+    config: &SourceDefinition<E>,
+    templates: impl Iterator<Item = &'t str>,
+    values: &Settings,
+) -> Result<()> {
+    let Some(name) = first_unset(templates, values) else {
+        return Ok(());
+    };
+    let about = config.log_api().and_then(|api| api.settings.get(name));
+    let problem = format!(
+        "is needed: {}",
+        about.map_or("the description uses it", String::as_str)
+    );
+    Err(config.error(&format!("api.settings.{name}"), problem))
+}
+
+pub(crate) fn first_unset<'t>(
+    templates: impl Iterator<Item = &'t str>,
+    values: &Settings,
+) -> Option<&'t str> {
+    templates
+        .flat_map(Settings::names)
+        .find(|name| !name.starts_with('/') && values.get(name).is_none())
+}
+
+pub(crate) fn templates_of(call: &Call) -> impl Iterator<Item = &str> {
+    fn strings(value: &serde_json::Value) -> Vec<&str> {
+        match value {
+            serde_json::Value::Array(values) => values.iter().flat_map(strings).collect(),
+            serde_json::Value::Object(members) => members.values().flat_map(strings).collect(),
+            other => Vec::from_iter(other.as_str()),
+        }
+    }
+    let body = call
+        .body
+        .iter()
+        .flat_map(|body| body.values())
+        .flat_map(strings);
+    call.query
+        .values()
+        .chain([&call.path])
+        .map(String::as_str)
+        .chain(body)
+}

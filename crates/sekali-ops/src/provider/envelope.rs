@@ -1,0 +1,283 @@
+//! Makes an event of an object: finds the types of its state, and puts it into the provider's envelope. No I/O.
+//!
+//! The object keeps its bytes, so its numbers keep their digits.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use jiff::Timestamp;
+use sekali_db::Store;
+use sekali_engine::admit::identify::{ObjectEvent, Purpose};
+use sekali_engine::sources::effect::ObjectForm;
+use sekali_engine::sources::objects::{Object, State};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::payloads;
+use sekali_model::clock::Clock;
+use sekali_model::event::{Delivery, NewEvent};
+use sekali_model::facts::EventOrigin;
+use sekali_model::order::IMPORT_PREFIX;
+use sekali_verify::{NumberUnit, Pointer, Settings, parse_any};
+use serde_json::Value;
+use serde_json::value::{RawValue, to_raw_value};
+
+use super::item::Item;
+
+/// A kind of object of one source.
+pub(crate) struct Kind {
+    pub(crate) source: Arc<Source>,
+    pub(crate) object: Object,
+    pub(crate) form: Arc<ObjectForm>,
+}
+
+/// An object as it was read.
+#[derive(Clone)]
+pub(crate) struct Read {
+    pub(crate) kind: Arc<Kind>,
+    /// Its id, or its place in a file.
+    pub(crate) id: String,
+    pub(crate) json: Arc<RawValue>,
+    pub(crate) tenant: String,
+    /// When it was in this state, in nanoseconds UTC.
+    pub(crate) at: i64,
+}
+
+impl Kind {
+    pub(crate) fn new(source: &Arc<Source>, object: Object) -> Arc<Self> {
+        let at = object.at();
+        let volatile = object.volatile.iter().map(|field| format!("{at}{field}"));
+        let members = object
+            .envelope
+            .iter()
+            .flat_map(|envelope| envelope.members.keys());
+        let form = ObjectForm {
+            at: at.to_owned(),
+            volatile: volatile
+                .chain(members.map(|name| format!("/{name}")))
+                .collect(),
+            has_type: object.envelope.is_none(),
+        };
+        Arc::new(Self {
+            source: source.clone(),
+            object,
+            form: form.into(),
+        })
+    }
+
+    /// Lists the states that an object is in, latest first.
+    pub(crate) fn states(&self, item: Item<'_>) -> impl DoubleEndedIterator<Item = &State> {
+        let holds = move |state: &&State| {
+            item.has_values(&state.when)
+                && state.total.as_ref().is_none_or(|at| item.amount(at) > 0.0)
+        };
+        self.object.states.iter().filter(holds)
+    }
+
+    /// Lists the types that the provider sends for an object in its state, best first.
+    pub(crate) fn types(&self, item: Item<'_>) -> Vec<String> {
+        if self.is_deleted(item) {
+            return Vec::from_iter(self.object.deleted_type.clone());
+        }
+        let templates = self
+            .states(item)
+            .flat_map(|state| &state.types)
+            .chain(&self.object.types);
+        templates
+            .filter_map(|template| item.expand(template, &Settings::default()))
+            .collect()
+    }
+
+    pub(crate) fn is_deleted(&self, item: Item<'_>) -> bool {
+        let flag = self
+            .source
+            .objects
+            .deleted
+            .as_ref()
+            .and_then(|at| item.at(at));
+        flag.is_some_and(|flag| flag.text() == "true")
+    }
+
+    /// Returns the state that proves an object's payment, if it is paid.
+    pub(crate) fn paid_state(&self, item: Item<'_>) -> Option<&State> {
+        self.states(item).find(|state| !state.paid_at.is_empty())
+    }
+}
+
+impl Read {
+    /// Stands for an object of which only the id is known.
+    pub(crate) fn only_id(kind: &Arc<Kind>, id: &str, tenant: &str) -> Self {
+        let object = &kind.object;
+        let json = serde_json::json!({ object.id_member(): id, "object": object.kind.as_ref().unwrap_or(&object.name) });
+        Self {
+            kind: kind.clone(),
+            id: id.to_owned(),
+            json: to_raw_value(&json).unwrap_or_default().into(),
+            tenant: tenant.to_owned(),
+            at: Clock::System.now_ms() * 1_000_000,
+        }
+    }
+
+    /// Returns an event that names its entity, whatever its state.
+    pub(crate) fn any_event(&self) -> Result<NewEvent, String> {
+        let event_type = self.kind.object.type_patterns().next().unwrap_or_default();
+        self.event(&self.as_import(&event_type), self.at, None)
+    }
+
+    pub(crate) fn item(&self) -> Item<'_> {
+        Item(&self.json)
+    }
+
+    fn time_ms(&self, pointer: &Pointer) -> Option<i64> {
+        let text = self.item().at(pointer)?.text();
+        Some(parse_any(&text, NumberUnit::Auto, self.kind.source.time_offset())? / 1_000_000)
+    }
+
+    /// Returns when the object was created, in milliseconds UTC.
+    pub(crate) fn created_ms(&self) -> Option<i64> {
+        self.time_ms(self.kind.source.objects.created_at.as_ref()?)
+    }
+
+    /// Returns when it was paid, if it is. If it does not say when, that may have been just now.
+    pub(crate) fn paid_ms(&self) -> Option<i64> {
+        let mut pointers = self.kind.paid_state(self.item())?.paid_at.iter();
+        Some(
+            pointers
+                .find_map(|at| self.time_ms(at))
+                .unwrap_or(self.at / 1_000_000),
+        )
+    }
+
+    /// Returns the latest known time at which it was not yet in its present state.
+    pub(crate) fn earliest_ms(&self) -> Option<i64> {
+        self.paid_ms().or_else(|| self.created_ms())
+    }
+
+    /// Describes its event as an imported object.
+    pub(crate) fn as_import(&self, event_type: &str) -> ObjectEvent {
+        ObjectEvent {
+            origin: EventOrigin::Api,
+            purpose: Purpose::Import,
+            event_id: Some(format!("{IMPORT_PREFIX}{:032x}", fastrand::u128(..))),
+            event_type: event_type.to_owned(),
+            tenant: self.tenant.clone(),
+            read_at: self.at,
+            created_at: self.created_ms().map(|at| at * 1_000_000),
+        }
+    }
+
+    /// Returns the event that the provider's webhook for this state is, with the id that it usually has.
+    pub(crate) fn own_event(&self) -> Result<NewEvent, String> {
+        let source = &self.kind.source;
+        let event_type = self
+            .kind
+            .types(self.item())
+            .into_iter()
+            .next()
+            .unwrap_or_default();
+        let own = ObjectEvent {
+            purpose: Purpose::Fact,
+            event_id: None,
+            ..self.as_import(&event_type)
+        };
+        let mut event = self.event(&own, self.at, None)?;
+        if let Some(code) = source
+            .objects
+            .own_events
+            .as_ref()
+            .and_then(|own| own.usual_codes.get(&event_type))
+            && let Some((stem, suffix)) = source.sender.around_code(&event_type, &event.event_id)
+        {
+            event.event_id = format!("{stem}:{code}{suffix}");
+            event.position.event_id.clone_from(&event.event_id);
+        }
+        Ok(event)
+    }
+
+    /// Wraps and identifies it. `shown_at` is the time in its envelope, in nanoseconds UTC.
+    pub(crate) fn event(
+        &self,
+        event: &ObjectEvent,
+        shown_at: i64,
+        api_version: Option<&str>,
+    ) -> Result<NewEvent, String> {
+        let time = Timestamp::from_microsecond(shown_at / 1000).unwrap_or_default();
+        let value = |template: &str| -> Option<Value> {
+            Some(match template {
+                "{event_id}" => event.event_id.clone()?.into(),
+                "{type}" => event.event_type.clone().into(),
+                "{tenant}" if event.tenant.is_empty() => return None,
+                "{tenant}" => event.tenant.clone().into(),
+                "{api_version}" => api_version?.into(),
+                "{time}" => time.to_string().into(),
+                "{time_unix}" => time.as_second().into(),
+                "{time_millis}" => time.as_millisecond().into(),
+                _ => match template
+                    .strip_prefix('{')
+                    .and_then(|rest| rest.strip_suffix('}'))
+                {
+                    Some(pointer) => {
+                        serde_json::from_str(self.item().find(pointer)?.0.get()).ok()?
+                    }
+                    None => template.into(),
+                },
+            })
+        };
+        let mut headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        let mut body = self.json.get().to_owned();
+        if let Some(envelope) = &self.kind.object.envelope {
+            let steps = envelope.at.tokens();
+            for step in steps.iter().rev() {
+                body = format!("{{{}:{body}}}", Value::from(&**step));
+            }
+            for (name, template) in envelope.members.iter().rev() {
+                let Some(value) = value(template) else {
+                    continue;
+                };
+                if let Some(name) = name.strip_prefix("header:") {
+                    headers.extend(
+                        name.parse::<HeaderName>().ok().zip(
+                            value
+                                .as_str()
+                                .and_then(|text| text.parse::<HeaderValue>().ok()),
+                        ),
+                    );
+                } else if !steps.is_empty() || self.item().member(name).is_none() {
+                    body.insert_str(1, &format!("{}:{value},", Value::from(&**name)));
+                }
+            }
+        }
+        event.identify(
+            &self.kind.source,
+            &headers,
+            &body.into(),
+            Clock::System.now_ms(),
+        )
+    }
+}
+
+/// Returns the delivery of an event that arrives now.
+pub(crate) fn delivery(source: &Source, event: NewEvent, store: &Store) -> Delivery {
+    Delivery {
+        source: source.sender.clone(),
+        event,
+        received_at: store.clock().now_ms(),
+        started: Instant::now(),
+        remote_address: None,
+        only_if_known: None,
+    }
+}
+
+/// Returns the deliveries with which events are stored.
+pub(crate) fn to_store(
+    source: &Source,
+    events: impl IntoIterator<Item = NewEvent>,
+    store: &Store,
+) -> Arc<[Delivery]> {
+    let compressed = |mut event| {
+        payloads::compress(&mut event, store.compression());
+        delivery(source, event, store)
+    };
+    events.into_iter().map(compressed).collect()
+}

@@ -1,0 +1,147 @@
+//! Asks the inbox and the user's tables what is known already about a provider's objects.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Transaction, Value};
+use sekali_engine::apply::compare::{Candidate, ComparedRow, compare};
+use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
+use sekali_engine::store::{ReadPast, erased_at, is_stored};
+use sekali_model::event::{ClaimedEvent, Delivery, NewEvent, Sender};
+use sekali_verify::Environment;
+
+use super::item::Item;
+
+/// The newest events of a source, which show its mode and its API version.
+#[derive(Default)]
+pub(crate) struct Received {
+    /// Newest first.
+    pub(crate) events: Vec<ClaimedEvent>,
+    environments: BTreeSet<Environment>,
+    pub(crate) api_version: Option<String>,
+}
+
+impl Received {
+    /// Returns the source's environment, if it has one and that is not `other`.
+    pub(crate) fn environment_unlike(&self, other: Environment) -> Option<Environment> {
+        if self.environments.contains(&other) {
+            None
+        } else {
+            self.environments.first().copied()
+        }
+    }
+}
+
+/// Reads the newest delivered or fetched events, or else the newest imported objects.
+pub(crate) struct ReadReceived(pub(crate) Arc<Source>);
+
+impl Transaction for ReadReceived {
+    type Output = Received;
+    const STEP: &'static str = "read the newest events of a source";
+
+    fn within(&self) -> Duration {
+        Duration::from_mins(1)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Received> {
+        let source = &self.0;
+        let mut seqs = Vec::new();
+        for condition in [
+            "allowed_effects is null and coalesce(origin, 'api') = 'api'",
+            "origin = 'api'",
+        ] {
+            if seqs.is_empty() {
+                let sql = format!(
+                    "select seq from webhook_inbox where source = ? and {condition} order by seq desc limit 20"
+                );
+                seqs = conn
+                    .query_column(&sql, &[Value::Text(&source.id)])
+                    .await
+                    .step(Self::STEP)?;
+            }
+        }
+        let only = source.only_environment();
+        let mut received = Received {
+            environments: only.into_iter().collect(),
+            ..Received::default()
+        };
+        for past in (ReadPast { seqs }).run(conn).await?.0 {
+            match source.environment_of(&past.event) {
+                Some(own) if only.is_some_and(|only| only != own) => continue,
+                _ if source.environment == Some(EnvironmentSetting::Any) => {}
+                own => received.environments.extend(own),
+            }
+            let version = || {
+                Item::parse(past.event.body.as_ref()?)?.at(source.objects.api_version.as_ref()?)
+            };
+            received.api_version = received.api_version.or_else(|| version().map(Item::text));
+            received.events.push(past.event);
+        }
+        Ok(received)
+    }
+}
+
+/// Reads whether the inbox has an event.
+pub(crate) struct IsStored {
+    pub(crate) sender: Arc<Sender>,
+    pub(crate) scope: String,
+    pub(crate) event_type: String,
+    pub(crate) event_id: String,
+}
+
+impl IsStored {
+    pub(crate) fn of(source: &Source, event: &NewEvent) -> Self {
+        Self {
+            sender: source.sender.clone(),
+            scope: event.scope.clone(),
+            event_type: event.event_type.clone(),
+            event_id: event.event_id.clone(),
+        }
+    }
+}
+
+impl Transaction for IsStored {
+    type Output = bool;
+    const STEP: &'static str = "find an event by its id";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        is_stored(
+            conn,
+            &self.sender,
+            &self.scope,
+            &self.event_type,
+            &self.event_id,
+        )
+        .await
+    }
+}
+
+/// Reads when the entity, customer or tenant of each delivery was erased, in milliseconds UTC.
+pub(crate) struct ReadErased(pub(crate) Vec<Delivery>);
+
+impl Transaction for ReadErased {
+    type Output = Vec<Option<i64>>;
+    const STEP: &'static str = "look for erasures";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        erased_at(conn, &self.0).await
+    }
+}
+
+/// Compares events with their rows.
+pub(crate) struct CompareRows(pub(crate) Sources, pub(crate) Vec<Candidate>);
+
+impl Transaction for CompareRows {
+    type Output = Vec<Vec<ComparedRow>>;
+    const STEP: &'static str = "compare objects with their rows";
+
+    fn within(&self) -> Duration {
+        Duration::from_mins(1)
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        compare(conn, &self.0, &self.1).await
+    }
+}

@@ -1,0 +1,79 @@
+//! Stores which events are missing, for the metric and the verdict.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+
+use super::EventKey;
+
+const STEP: &str = "record the state of reconciling";
+
+/// Replaces the missing events of a window, and forgets those that have left the provider's log.
+pub(crate) struct SaveMissing {
+    pub(crate) source: Arc<str>,
+    /// The window, unless the events are only added.
+    pub(crate) replaces: Option<RangeInclusive<i64>>,
+    pub(crate) log_start_ms: i64,
+    /// Without a schedule, the problem of an earlier one is cleared.
+    pub(crate) has_schedule: bool,
+    /// Each event with the time under which it is listed.
+    pub(crate) events: Vec<(EventKey, i64)>,
+}
+
+static MISSING: Insert = Insert::new(
+    "webhook_missing",
+    &[
+        ("source", Kind::Key),
+        ("scope", Kind::Key),
+        ("event_id", Kind::Key),
+        ("listed_at", Kind::Int),
+    ],
+    OnConflict::Ignore,
+);
+
+impl Transaction for SaveMissing {
+    type Output = ();
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
+        const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
+        let source = Value::Text(&self.source);
+        let (since_ms, until_ms) = self
+            .replaces
+            .clone()
+            .map_or((1, 0), RangeInclusive::into_inner);
+        let window = [
+            source,
+            since_ms.into(),
+            until_ms.into(),
+            self.log_start_ms.into(),
+        ];
+        conn.execute(CLEAR, &window).await.step(STEP)?;
+        for events in self.events.chunks(500) {
+            let mut rows = Rows::with_capacity(4, events.len());
+            for (key, at) in events {
+                rows.push([
+                    source,
+                    Value::Text(&key.scope),
+                    Value::Text(&key.event_id),
+                    (*at).into(),
+                ]);
+            }
+            conn.change(BulkWrite::insert(&MISSING, rows))
+                .await
+                .step(STEP)?;
+        }
+        let now = conn.now_ms().await.step(STEP)?;
+        conn.execute(
+            COMPARED,
+            &[now.into(), i64::from(self.has_schedule).into(), source],
+        )
+        .await
+        .step(STEP)
+        .map(drop)
+    }
+}

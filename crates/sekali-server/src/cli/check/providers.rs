@@ -1,0 +1,128 @@
+//! Checks what asks a provider against the database, and estimates its requests. The provider is not called.
+
+use std::time::Duration;
+
+use anyhow::bail;
+use sekali_db::Store;
+use sekali_engine::sources::objects::{Fetch, ObjectApi};
+use sekali_model::handled::HandlerKind;
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_ops::display::format::counted;
+use sekali_ops::findings::Job;
+use sekali_ops::handlers::registrations;
+use sekali_ops::import::ProbeTables;
+use sekali_ops::nodes::RequireNewNodes;
+
+use super::Report;
+use crate::config::{Provider, Schedule};
+
+const MONTH: Duration = Duration::from_hours(30 * 24);
+
+/// A database that still needs migrating cannot answer all of this, so most of its errors are ignored.
+pub(super) async fn check(
+    provider: &Provider<'_>,
+    store: &Store,
+    report: &mut Report,
+) -> anyhow::Result<()> {
+    let Provider {
+        source, settings, ..
+    } = provider;
+    if settings.fetches() {
+        if let Err(error @ sekali_db::error::Error::Conflict { .. }) =
+            store.read(RequireNewNodes("fetch = true")).await
+        {
+            return Err(error.into());
+        }
+        check_handlers(provider, store).await?;
+    }
+    let mut warn =
+        |code, message: &str| report.warn(vec![Warning::new(code, message).of_source(&source.id)]);
+    if settings.import.is_some()
+        && store
+            .write(ProbeTables)
+            .await
+            .is_err_and(|error| error.is_forbidden())
+    {
+        warn(
+            WarningCode::CannotImport,
+            "imports fail, because the role may not use webhook_import_marks and webhook_unhandled; see docs/run/database-roles.md",
+        );
+    }
+    let has_other_effects =
+        source.effects.len() > source.importing_effects().count() || source.forward().is_some();
+    if provider.start().is_none() && has_other_effects {
+        if matches!(source.fetch(), Some(Fetch::Bare(_))) {
+            warn(
+                WarningCode::NoStart,
+                "a notice about a payment from before Sekali would count it again; set reconcile.start to when Sekali took over",
+            );
+        } else if source.objects.own_events.is_some() && settings.import.is_some() {
+            warn(
+                WarningCode::NoStart,
+                "a lost notification runs no ledger and no handler; set reconcile.start to when Sekali took over",
+            );
+        }
+    }
+    for schedule in provider.schedules()? {
+        let (what, requests, every) = match schedule {
+            Schedule::Reconcile(reconciler) => {
+                let every = settings
+                    .reconcile
+                    .as_ref()
+                    .and_then(|reconcile| reconcile.every);
+                (
+                    "reconcile",
+                    reconciler.least_requests(store).await.unwrap_or(1),
+                    every.map_or(MONTH, Into::into),
+                )
+            }
+            Schedule::Import(importer, job, every) => {
+                let what = if job == Job::Unfinished {
+                    "import.unfinished"
+                } else {
+                    "import"
+                };
+                (
+                    what,
+                    importer.estimate_requests(store, job).await?.max(1),
+                    every,
+                )
+            }
+            Schedule::Endpoint(..) => continue,
+        };
+        let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);
+        report.line(&format!(
+            "source {}: with {} for each run, {what} takes {monthly} requests a month",
+            source.id,
+            counted(requests, "request")
+        ));
+    }
+    Ok(())
+}
+
+/// Fails if a listed handler that runs for each event would get fetched objects, and its effect does not allow that.
+async fn check_handlers(provider: &Provider<'_>, store: &Store) -> anyhow::Result<()> {
+    let source = provider.source;
+    let Some(Fetch::Thin(_)) = source.fetch() else {
+        return Ok(());
+    };
+    for (to, handler) in registrations(store, source).await.unwrap_or_default() {
+        let is_withheld = |types: &String| {
+            source.objects.fetches_for(std::slice::from_ref(types))
+                && source
+                    .effects
+                    .iter()
+                    .any(|effect| effect.destination() == Some(&to) && effect.may_match(types))
+                && source.accepting_fetched(types).all(|own| own != to)
+        };
+        if handler.kind != HandlerKind::Latest && handler.types.iter().any(is_withheld) {
+            bail!(
+                "source {}: handler {} of {to} runs for each event, {}",
+                source.id,
+                handler.name,
+                ObjectApi::LEDGER_ADVICE
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,38 @@
+//! Asks providers about their endpoints. Nothing here is an error, since starting a server does not depend on it.
+
+use sekali_db::Store;
+
+use super::{DoctorFinding, passed, warned};
+use crate::config::Provider;
+
+pub(super) async fn findings(provider: &Provider<'_>, store: &Store) -> Vec<DoctorFinding> {
+    ask(provider, store).await.unwrap_or_else(|error| {
+        vec![passed(format!(
+            "note: the endpoint of source {} was not checked at its provider: {error:#}",
+            provider.source.id
+        ))]
+    })
+}
+
+async fn ask(provider: &Provider<'_>, store: &Store) -> anyhow::Result<Vec<DoctorFinding>> {
+    let Some(check) = provider.endpoint_check()? else {
+        return Ok(Vec::new());
+    };
+    let id = &provider.source.id;
+    let found = check.run(store).await?;
+    if let Some(note) = found.note {
+        return Ok(vec![passed(format!("note: {note}"))]);
+    }
+    let mut findings = Vec::from_iter(found.causes.keys().map(|cause| {
+        let (text, remedy) = cause.split_once("; ").unwrap_or((cause, ""));
+        warned(format!("source {id}: {text}"), remedy)
+    }));
+    if findings.is_empty() {
+        findings.push(passed(format!(
+            "source {id}: the provider has its endpoint, enabled and with every type that is used"
+        )));
+    }
+    // A role that may only read still gets its answer.
+    let _ = check.record(store, found).await;
+    Ok(findings)
+}

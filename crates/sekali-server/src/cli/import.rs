@@ -1,0 +1,195 @@
+//! `sekali import`: compares a provider's objects with the user's rows, and writes those that differ.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{anyhow, ensure};
+use clap::Args;
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::Sources;
+use sekali_model::clock::Clock;
+use sekali_model::handled::HandlerKind;
+use sekali_ops::display::format::parse_time;
+use sekali_ops::import::{DifferenceKind, FileInput, ImportOptions, Input, Line};
+use sekali_verify::Span;
+
+use super::samples::input::EventInput;
+use super::{ConfigArgs, DONE, FAILED, audit};
+use crate::config::Config;
+use crate::run;
+
+mod print;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArgs {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Source id
+    source: String,
+    /// Kinds of objects, such as customer; for a file, also an event type [default: import.objects, or all that an effect writes]
+    #[arg(value_name = "OBJECT")]
+    objects: Vec<String>,
+    /// Write the rows that are missing or differ
+    #[arg(long, short)]
+    yes: bool,
+    /// Read the objects from JSON lines, and not from the API; - is standard input
+    #[arg(long, value_name = "PATH", conflicts_with_all = ["unfinished", "trust_key", "max_pages", "max_time"])]
+    file: Option<PathBuf>,
+    /// When the file was exported: a time, or an age such as 2h [default: before every event]
+    #[arg(long, requires = "file", value_name = "TIME", value_parser = parse_time)]
+    as_of: Option<i64>,
+    /// Ask only for the ids that import.unfinished.query selects
+    #[arg(long, conflicts_with = "objects")]
+    unfinished: bool,
+    /// Compare and repair only these, as COLUMN or TABLE.COLUMN; a new row gets all [default: import.columns]
+    #[arg(
+        long,
+        value_name = "NAMES",
+        value_delimiter = ',',
+        conflicts_with = "missing_only"
+    )]
+    columns: Vec<String>,
+    /// Leave the rows that exist alone [default: import.missing_only]
+    #[arg(long)]
+    missing_only: bool,
+    /// Also create rows that Sekali once wrote and your application has deleted
+    #[arg(long)]
+    include_deleted: bool,
+    /// Also give every object to your application's `latest` handlers
+    #[arg(long)]
+    handlers: bool,
+    /// Read only this connected account; "" is the key's own [default: all that are known]
+    #[arg(long, value_name = "ID")]
+    tenant: Vec<String>,
+    /// Go on although the provider knows none of the objects that the source has
+    #[arg(long)]
+    trust_key: bool,
+    /// Stop after this many pages; the same command then continues
+    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    max_pages: Option<u32>,
+    /// Stop after this time, such as 10m; the same command then continues
+    #[arg(long, value_name = "DURATION", value_parser = str::parse::<Span>)]
+    max_time: Option<Span>,
+    /// Show every difference, and not only the first of each kind and table
+    #[arg(long)]
+    all: bool,
+    /// Print JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl ImportArgs {
+    pub(crate) async fn run(self) -> anyhow::Result<u8> {
+        ensure!(
+            self.as_of <= Some(Clock::System.now_ms()),
+            "--as-of must be in the past, or the file would beat events that are still to come"
+        );
+        let config = self.config.load_for_source(Some(&self.source))?;
+        let sources = config.sources()?;
+        let provider = config.provider(&sources, &self.source)?;
+        let handlers = if self.handlers {
+            LatestHandlers::of(&config, &sources, &self.source).await?
+        } else {
+            LatestHandlers::default()
+        };
+        let importer = provider.importer(self.file.is_none(), handlers.destinations)?;
+        let options = ImportOptions {
+            handler_types: handlers.types,
+            ..self.options(importer.options())
+        };
+        let input = match &self.file {
+            Some(path) => Input::File(read_lines(path, self.as_of)?),
+            None if self.unfinished => Input::Unfinished,
+            None => Input::All,
+        };
+        let store = run::open_store(&config).await?;
+        if self.yes {
+            audit::record(&store, "source.import", &self.source).await;
+        }
+        let printer = print::Printer::new(&self);
+        let report = importer
+            .run(&store, input, &options, &|progress| printer.show(progress))
+            .await?;
+        printer.finish(&report)?;
+        let has_failed = report
+            .all_counts()
+            .any(|(_, kind, _)| kind == DifferenceKind::Failed);
+        Ok(if has_failed { FAILED } else { DONE })
+    }
+
+    /// Puts the arguments in the place of the source's settings.
+    fn options(&self, settings: ImportOptions) -> ImportOptions {
+        let mut scope = settings.scope;
+        if !self.objects.is_empty() || self.file.is_some() {
+            scope.objects.clone_from(&self.objects);
+        }
+        if !self.columns.is_empty() || self.missing_only {
+            scope.columns.clone_from(&self.columns);
+            scope.missing_only = self.missing_only;
+        }
+        scope.tenants.clone_from(&self.tenant);
+        ImportOptions {
+            scope,
+            write: self.yes,
+            include_deleted: self.include_deleted,
+            trust_key: self.trust_key,
+            max_pages: self.max_pages,
+            max_time: self.max_time.map(Into::into),
+            ..settings
+        }
+    }
+}
+
+/// The applications of a source, and the types of their `latest` handlers.
+#[derive(Default)]
+struct LatestHandlers {
+    destinations: Vec<Destination>,
+    types: Vec<String>,
+}
+
+impl LatestHandlers {
+    /// Asks each application, and fails if one would not take imported objects.
+    async fn of(config: &Config, sources: &Sources, source: &str) -> anyhow::Result<Self> {
+        let mut found = Self::default();
+        for application in config.applications() {
+            if application.id.forward_of.is_none()
+                && application.sources.iter().any(|own| own == source)
+            {
+                let client = config.app_client(application, sources)?;
+                let handlers = client.probe_import().await.map_err(|problem| {
+                    anyhow!("{} does not take imported objects, so nothing was imported; it must run, with a library newer than 0.1.2: {problem}", client.application.id)
+                })?;
+                let latest = handlers.into_iter().filter(|handler| {
+                    handler.kind == HandlerKind::Latest && handler.source == source
+                });
+                found.types.extend(latest.flat_map(|handler| handler.types));
+                found.destinations.extend(client.destination);
+            }
+        }
+        ensure!(
+            !found.types.is_empty(),
+            "no application has a `latest` handler for source {source}; leave --handlers out"
+        );
+        Ok(found)
+    }
+}
+
+/// Reads on a thread of its own, since a pipe may block.
+fn read_lines(path: &Path, as_of_ms: Option<i64>) -> anyhow::Result<FileInput> {
+    const LINES_AHEAD: usize = 64;
+    let mut input = EventInput::open(path)?.by_lines();
+    let (sender, lines) = tokio::sync::mpsc::channel(LINES_AHEAD);
+    std::thread::spawn(move || {
+        while let Some(json) = input.next(Ok).transpose() {
+            let line = json
+                .map(|json| Line {
+                    place: input.place(),
+                    json,
+                })
+                .map_err(|error| format!("{error:#}"));
+            if sender.blocking_send(line).is_err() {
+                break;
+            }
+        }
+    });
+    Ok(FileInput { lines, as_of_ms })
+}
