@@ -82,6 +82,18 @@ fn lists_in_documents(store: &TestStore) -> String {
 }
 
 fn research_sync(store: &TestStore, server: &Server) {
+    let file = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../../examples/research-sync/documents.jsonl"
+    );
+    let import = || {
+        server
+            .start
+            .succeeds(&["import", "research", "--file", file, "--yes"])
+    };
+    import();
+    assert_eq!(store.query("select count(*) from research_documents"), "5");
+    assert!(import().contains("no differences"));
     let send = format!(
         "send --secret env:RESEARCH_WEBHOOK_SECRET events.jsonl --shuffle 1 --duplicates 1 --concurrency 8 --url {}",
         server.url("/hooks/research")

@@ -17,6 +17,7 @@ use sekali_testkit::{free_port, python};
 use tempfile::TempDir;
 
 use crate::docs::{manual, read, section};
+use crate::import;
 use crate::reconcile::{READ_KEY, SECRET, STRIPE, StandIn};
 use crate::setups::assert_no_mistake;
 use crate::support::{CA, Group, PATIENCE, ROOT, Start, installed};
@@ -334,6 +335,27 @@ fn finding_webhooks_that_never_came() {
     page.env.push(("STRIPE_API_KEY", READ_KEY.into()));
     page.env.push(("STRIPE_WEBHOOK_SECRET", SECRET.into()));
     page.play(text);
+}
+
+#[test]
+fn importing_an_account() {
+    const TABLE: &str = "[source.api]\n";
+    let text = manual("use/import");
+    assert!(text.contains(TABLE), "the page would call the real Stripe");
+    let stripe = import::Stripe::with_customers(3);
+    let server = Postgres::start(&[]);
+    let mut page = Page::new(APPLICATION, free_port());
+    page.places.push((
+        TABLE,
+        format!("{TABLE}url = '{}'\nca_file = 'ca.pem'\n", stripe.url()),
+    ));
+    page.write("ca.pem", CA);
+    page.env.extend([
+        ("DATABASE_URL", server.database()),
+        ("STRIPE_API_KEY", import::KEY.into()),
+        ("STRIPE_WEBHOOK_SECRET", import::SECRET.into()),
+    ]);
+    page.play(&text);
 }
 
 #[test]

@@ -1,0 +1,129 @@
+//! Objects from JSON lines.
+
+use serde_json::json;
+
+use super::{CUSTOMERS, SCHEMA, SUBSCRIPTIONS, Shop, fail, prepare, run};
+use crate::support::{Start, TestStore, assert_has};
+
+/// Prepares a source without a key, which writes the object at a pointer.
+fn source(store: &TestStore, keys: &str, when: &str, at: &str) -> Start {
+    let config = format!(
+        "edition = 2\n[[source]]\nid = 'shop'\n{keys}\n[[source.effect]]\nkind = 'upsert'\nwhen = [{when}]\ntable = 'customers'\n\
+         key.id = '{at}/id'\ncolumns.name = '{at}/name'\n"
+    );
+    let start = prepare(store, &config, SCHEMA);
+    run(&start, "migrate");
+    start
+}
+
+const OWN: &str = "unsigned = true\nmap = { event_id = '/id', event_type = '/type', entity_id = '/data/id', occurred_at = '/at' }";
+
+#[test]
+fn the_envelope_follows_from_the_source() {
+    for (keys, when, at) in [
+        (OWN, "'contact.*'", "/data"),
+        (OWN, "", "/data"),
+        (
+            "preset = 'shopify'\nsecrets = ['env:SECRET']",
+            "'orders/create', 'orders/updated'",
+            "",
+        ),
+        (
+            "preset = 'github'\nsecrets = ['env:SECRET']",
+            "'repository'",
+            "/repository",
+        ),
+        (
+            "preset = 'paddle'\nsecrets = ['env:SECRET']",
+            "'customer.created'",
+            "/data",
+        ),
+    ] {
+        let store = TestStore::sqlite();
+        let start = source(&store, keys, when, at).file(
+            "all.txt",
+            "\u{feff}{\"id\": 9007199254740993, \"name\": \"Ä\"}\r\n\r\n",
+        );
+        assert_has(
+            &run(&start, "import shop --file all.txt --yes"),
+            "1 written",
+        );
+        assert_eq!(
+            store.query("select id, name from customers"),
+            "9007199254740993|Ä"
+        );
+        assert_has(
+            &run(&start, "import shop --file all.txt --yes"),
+            "no differences",
+        );
+        assert_eq!(store.query("select origin from webhook_inbox"), "file");
+    }
+}
+
+#[test]
+fn only_the_user_may_choose_a_type_that_claims_a_state() {
+    let store = TestStore::sqlite();
+    let start = source(&store, OWN, "'payment.succeeded'", "/data")
+        .file("all.jsonl", r#"{"id": 1, "name": "A"}"#);
+    assert_has(
+        &fail(&start, "import shop --file all.jsonl"),
+        "the effects take payment.succeeded",
+    );
+    assert_has(
+        &run(&start, "import shop payment.succeeded --file all.jsonl"),
+        "1 difference",
+    );
+    let start = start.file(
+        "all.jsonl",
+        r#"{"type": "payment.failed", "data": {"id": 1, "name": "A"}}"#,
+    );
+    assert_has(
+        &run(&start, "import shop --file all.jsonl --yes"),
+        "no effect writes a row for payment.failed",
+    );
+    assert_eq!(store.query("select count(*) from customers"), "0");
+}
+
+#[test]
+fn bad_lines_are_named_and_the_others_imported() {
+    let store = TestStore::sqlite();
+    let lines = "{\"id\": 1, \"name\": \"A\"\n[1]\n{\"name\": \"C\"}\n{\"id\": 4}\n{\"id\": 5, \"name\": \"E\"}";
+    let start = source(&store, OWN, "", "/data").file("all.jsonl", lines);
+    let printed = fail(&start, "import shop --file all.jsonl --yes");
+    for part in [
+        "all.jsonl:1: failed; it is not JSON",
+        "all.jsonl:2: failed",
+        "all.jsonl:3: failed; it has no id",
+        "4: failed",
+        "1 written, 4 left",
+    ] {
+        assert_has(&printed, part);
+    }
+    assert_has(
+        &fail(&start, "import shop --file none.jsonl"),
+        "could not read none.jsonl",
+    );
+    assert_has(&fail(&start, "import shop"), "import them with --file");
+}
+
+#[test]
+fn a_file_is_older_than_every_event_unless_it_is_dated() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(&store, 2, &[CUSTOMERS, SUBSCRIPTIONS]);
+    let lines = ["cus_1", "cus_2", "sub_2"].map(|id| shop.stripe.account().object(id).to_string());
+    std::fs::write(shop.server.folder().join("all.jsonl"), lines.join("\n")).unwrap();
+    let names = || store.query("select name from customers order by id");
+    shop.announce("customer.updated", "cus_1", json!({ "name": "Before" }));
+    shop.import(
+        "--file all.jsonl --yes",
+        &["cus_1: newer event", "2 written, 1 left"],
+    );
+    shop.announce("customer.updated", "cus_2", json!({ "name": "After" }));
+    assert_eq!(names(), "Before\nAfter");
+    shop.import("--file all.jsonl --yes --as-of 1s", &["2 written, 0 left"]);
+    assert_eq!(names(), "Name 1\nName 2");
+    assert_has(
+        &shop.refusal("--file all.jsonl --as-of 2200-01-01T00:00:00Z"),
+        "must be in the past",
+    );
+}

@@ -1,0 +1,92 @@
+//! An import must not hide a payment that was never handled.
+
+use serde_json::{Value, json};
+
+use super::{INVOICES, LEDGER, Shop};
+use crate::support::{TestStore, assert_has, now, on_each_store};
+
+const START: &str = "reconcile.start = '2024-01-01T00:00:00Z'\n";
+const ONLY_PAID: &str = "when = ['invoice.paid']\n";
+
+on_each_store! {
+    it_is_a_problem_until_its_event_comes_or_it_is_dismissed;
+}
+
+pub(super) fn paid(age: i64) -> Value {
+    json!({ "status": "paid", "status_transitions": { "paid_at": now() - age } })
+}
+
+fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
+    let shop = Shop::start(
+        store,
+        3,
+        &[
+            START,
+            "reconcile.fill = false\n",
+            INVOICES,
+            LEDGER,
+            ONLY_PAID,
+        ],
+    );
+    let [late, _lost] =
+        ["in_1", "in_3"].map(|id| shop.stripe.change("invoice.paid", id, &paid(60), 60));
+    shop.import(
+        "--yes",
+        &["invoice in_1: paid at the provider, never handled; no invoice.paid has reported it"],
+    );
+    assert_eq!(store.query("select id from invoices"), "in_2");
+    assert_has(&shop.status(), "2 objects paid at the provider");
+    shop.deliver(&late);
+    assert_has(&shop.status(), "1 object paid at the provider");
+
+    shop.run("sources dismiss shop payment_unhandled");
+    shop.import("--yes", &["0 left"]);
+    assert!(!shop.status().contains("payment_unhandled"));
+    assert_eq!(
+        [
+            shop.count("invoices where status = 'paid'"),
+            shop.count("ledger")
+        ],
+        [3, 1]
+    );
+}
+
+#[test]
+fn the_log_is_asked_for_it_even_if_its_row_is_right() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
+    shop.announce("invoice.updated", "in_1", json!({}));
+    shop.import("", &["never handled"]);
+    assert_eq!(shop.count("ledger"), 0);
+    assert_has(
+        &shop.run("import shop --yes"),
+        "1 event filled in from the provider's log",
+    );
+    store.wait_applied();
+    assert_eq!(shop.count("ledger"), 1);
+    shop.assert_nothing_to_write();
+
+    shop.edit_config(
+        "[store]",
+        "[retention]\nkeys = '30d'\npayloads = '30d'\n[store]",
+    );
+    store.run("update webhook_inbox set received_at = received_at - 40 * 86400000, processed_at = processed_at - 40 * 86400000");
+    shop.run("prune");
+    assert_eq!(shop.count("webhook_unhandled"), 0);
+}
+
+#[test]
+fn an_event_from_before_the_payment_does_not_report_it() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(
+        &store,
+        1,
+        &[INVOICES, LEDGER, "when = ['invoice.updated']\n"],
+    );
+    shop.announce("invoice.updated", "in_1", json!({}));
+    let event = shop.stripe.change("invoice.updated", "in_1", &paid(-1), 0);
+    shop.import("", &["never handled"]);
+    shop.deliver(&event);
+    shop.assert_nothing_to_write();
+}
