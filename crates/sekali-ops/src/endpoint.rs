@@ -257,22 +257,25 @@ impl EndpointCheck {
         });
         let subscribed = Vec::from_iter(names.map(Item::text).chain(always_sent.iter().cloned()));
         let subscribed = self.source.mapping.rules.with_actions(&subscribed);
-        let has = |pattern: &str| {
-            subscribed.iter().any(|own| {
-                patterns_overlap(own.strip_prefix(&self.type_prefix).unwrap_or(own), pattern)
-                    || own == pattern
-            })
-        };
         let is_implied = |pattern: &str| {
             pattern
                 .strip_suffix(".*")
                 .is_some_and(|name| named.contains(name))
         };
-        let lacking = named
+        named
             .iter()
-            .filter(|pattern| !has(pattern) && !is_implied(pattern));
-        lacking
-            .map(|pattern| format!("{}{pattern}", self.type_prefix))
+            .filter(|pattern| !is_implied(pattern))
+            .map(|pattern| self.at_provider(pattern))
+            .filter(|pattern| !subscribed.iter().any(|own| patterns_overlap(own, pattern)))
             .collect()
+    }
+
+    /// Returns the provider's name for a type. One that begins with a version, such as `v2.core.account.updated`, has no other.
+    fn at_provider(&self, pattern: &str) -> String {
+        if matches!(pattern.as_bytes(), [b'v', b'0'..=b'9', b'.', ..]) {
+            pattern.to_owned()
+        } else {
+            format!("{}{pattern}", self.type_prefix)
+        }
     }
 }

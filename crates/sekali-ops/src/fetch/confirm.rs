@@ -5,7 +5,7 @@ use sekali_engine::admit::identify::announced_event;
 use sekali_engine::apply::fetcher::Fetched;
 use sekali_engine::sources::objects::Confirmation;
 use sekali_model::error::chain;
-use sekali_model::event::{ClaimedEvent, NewEvent};
+use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::Settings;
 use serde_json::Value;
@@ -63,9 +63,19 @@ impl Fetching<'_> {
                 "the API has another {field}, so it may be forged"
             )));
         }
+        // An unusable event would take the id of the genuine one, and one with a later time would win over the states that follow it.
+        let is_usable = claimed.initial_state == InitialState::Due;
+        let time = claimed
+            .position
+            .occurred_at
+            .cmp(&current.position.occurred_at);
         if self.is_same_event(&claimed, &current) {
             // Anyone may have changed an unsigned field.
-            let event = if self.agrees(both) { claimed } else { current };
+            let event = if is_usable && time.is_eq() && self.agrees(both) {
+                claimed
+            } else {
+                current
+            };
             return Ok(gave(&self.admit(vec![event]).await?));
         }
         if !has_passed(rules, both) {
@@ -73,6 +83,9 @@ impl Fetching<'_> {
                 "the API has the state {}, which does not confirm it; it may be forged",
                 current.event_type
             )));
+        }
+        if !is_usable || time.is_gt() {
+            return Ok(Fetched::Refused("it is unusable, or its time is later than that of the API's newer state, so it may be forged".to_owned()));
         }
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let mut events = vec![claimed];

@@ -175,7 +175,7 @@ impl Health {
                 "source {id} fetches for thin events, and got {}, which ran nothing",
                 counted(count, "full event")
             );
-            let detail = "thin and full events are twins with different ids; send only thin ones to this source, then run `sekali events dismiss`";
+            let detail = "thin and full events are twins with different ids; send only thin ones to this source, then run `sekali events dismiss ID --because twin` for each";
             self.problems.push(
                 HealthProblem::new(ProblemKind::FetchFailed, id, *count, *at, text)
                     .with_detail(detail),
@@ -187,7 +187,7 @@ impl Health {
                 counted(count, "recent notice")
             );
             let detail = format!(
-                "anyone may send an id, but api.key may also be of another mode or account; after correcting it, run `sekali events replay --source {} --type notice --force`",
+                "anyone may send an id, but api.key may also be of another mode or account; after correcting it, run `sekali events replay --source {} --type notice --force --because key`",
                 shell_word(id)
             );
             if *count < MIN_UNKNOWN || recent.contains_key("fetched") {

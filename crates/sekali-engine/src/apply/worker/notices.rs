@@ -4,13 +4,14 @@
 //! slow provider holds up only its own source.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use sekali_db::error::{Error, Result};
+use sekali_db::{Conn, Transaction};
 use sekali_model::error::{Failure, chain};
-use sekali_model::event::ClaimedEvent;
+use sekali_model::event::{ClaimedEvent, Sender};
 use sekali_model::reason::{Detail, Reason, Status};
 
 use super::Worker;
@@ -21,7 +22,7 @@ use crate::apply::fetcher::Fetched;
 use crate::sources::objects::Fetch;
 use crate::sources::source::Notice;
 use crate::store::readmit::as_delivery;
-use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX};
+use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX, is_stored};
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;
@@ -109,20 +110,27 @@ impl Worker {
             return fetcher.fetch(&self.claims.store, group).await;
         }
         let mut outcomes = Vec::new();
-        for (notice, _) in group {
-            outcomes.push(self.pass_on(notice).await?);
+        for (notice, announced) in group {
+            outcomes.push(self.pass_on(notice, announced).await?);
         }
         Ok(outcomes)
     }
 
     /// Settles a notice whose source no longer fetches. A whole event then runs as it would if it arrived now.
-    async fn pass_on(&self, notice: &ClaimedEvent) -> Result<Fetched> {
+    async fn pass_on(&self, notice: &ClaimedEvent, announced: &Notice) -> Result<Fetched> {
         let Some(source) = self.sources.get(&notice.source) else {
             return Ok(Fetched::Refused(
                 Reason::SourceRetired.sentence().to_owned(),
             ));
         };
-        if source.fetch().is_some() {
+        let is_fetched = IsFetched {
+            sender: source.sender.clone(),
+            scope: notice.scope.clone(),
+            notice: announced.clone(),
+        };
+        if self.claims.store.read(is_fetched).await? {
+            return Ok(Fetched::Done("its event is stored already".to_owned()));
+        } else if source.fetch().is_some() {
             return Err(Error::config("fetch", "this process cannot fetch"));
         } else if !matches!(source.objects.fetch, Some(Fetch::Confirm(_))) {
             return Ok(Fetched::Refused(
@@ -198,5 +206,28 @@ impl Worker {
             }
         };
         self.leave(notice, leases, &message, next).await;
+    }
+}
+
+/// Reads whether the inbox has the event that a notice announces.
+struct IsFetched {
+    sender: Arc<Sender>,
+    scope: String,
+    notice: Notice,
+}
+
+impl Transaction for IsFetched {
+    type Output = bool;
+    const STEP: &'static str = "find the event of a notice";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        is_stored(
+            conn,
+            &self.sender,
+            &self.scope,
+            &self.notice.event_type,
+            &self.notice.event_id,
+        )
+        .await
     }
 }
