@@ -59,6 +59,9 @@ pub(crate) use worker::watchdog::Watchdog;
 /// How many claims of a source may wait for its provider. They occupy no worker, so nothing else would limit them.
 const FETCHING_CLAIMS: u32 = 3;
 
+/// How many notices a claim may always take. They have no effects whose cost would let it grow, and only those of one claim share a read.
+const FETCHING_CLAIM_LEN: usize = 64;
+
 /// Returns a queue for each source, including retired ones.
 pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
     let queue = |id: Arc<str>, work: Work, forward_cost: Duration| SourceQueue {
@@ -71,11 +74,12 @@ pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<Source
     // Until a forward has been measured, assume that it takes its whole timeout.
     let configured = sources.iter().map(|source| {
         let timeout = source.forward.as_ref().map(|forward| forward.timeout);
-        let mut work = source.work;
+        let mut queue = queue(source.id.clone(), source.work, timeout.unwrap_or_default());
         if source.fetch().is_some() {
-            work.concurrency.get_or_insert(FETCHING_CLAIMS);
+            queue.concurrency.get_or_insert(FETCHING_CLAIMS);
+            queue.least = FETCHING_CLAIM_LEN;
         }
-        queue(source.id.clone(), work, timeout.unwrap_or_default())
+        queue
     });
     let retired = retired
         .iter()

@@ -86,8 +86,8 @@ pub(crate) enum Dismissal {
     ShiftedUpTo(i64),
     /// Events of this type get this detail code, because they do not match their effects.
     Mismatch { event_type: String, detail: String },
-    /// Asking its provider finds this, at most so often.
-    Found { cause: String, count: u64 },
+    /// Asking its provider has found this so often, at this time.
+    Found { cause: String, count: u64, at: i64 },
     /// Its events do nothing, for this cause.
     #[serde(untagged)]
     Idle(IdleCause),

@@ -232,7 +232,7 @@ impl Fetching<'_> {
                 {
                     has_changes = true
                 }
-                RowState::Equal | RowState::Kept | RowState::Unlisted => {}
+                RowState::Equal | RowState::Unrecorded | RowState::Kept | RowState::Unlisted => {}
                 _ => _ = narrowing.skipped_tables.insert(row.table.clone()),
             }
         }

@@ -68,6 +68,8 @@ pub struct Findings {
     pub at: i64,
     /// Each thing that is wrong, with how often.
     pub causes: BTreeMap<String, u64>,
+    /// Since when every run has found each cause, in milliseconds UTC.
+    pub since: BTreeMap<String, i64>,
     /// Why it failed or is incomplete.
     pub failure: Option<String>,
     /// What may need a look.
@@ -106,8 +108,16 @@ impl Transaction for SaveFindings {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
         const SAVE: &str = "update webhook_reconciliations set findings = ? where source = ?";
         let at = conn.now_ms().await.step(Self::STEP)?;
+        let last = ReadFindings(self.0.clone()).run(conn).await?;
+        let since = self
+            .1
+            .causes
+            .keys()
+            .map(|cause| (cause.clone(), last.since.get(cause).copied().unwrap_or(at)))
+            .collect();
         let json = serde_json::json!(Findings {
             at,
+            since,
             ..self.1.clone()
         })
         .to_string();

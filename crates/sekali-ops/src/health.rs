@@ -252,8 +252,10 @@ impl Health {
                     && !self.has(ProblemKind::EventFailing, &problem.subject)
             }
             ProblemKind::EventDeadLetter => !self.problems.iter().any(|other| {
-                other.kind == ProblemKind::SignatureContradicted
-                    && other.subject == problem.subject
+                matches!(
+                    other.kind,
+                    ProblemKind::SignatureContradicted | ProblemKind::FetchFailed
+                ) && other.subject == problem.subject
                     && other.count == problem.count
             }),
             _ => true,

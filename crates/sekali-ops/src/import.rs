@@ -5,7 +5,7 @@
 //! 1. `plan` makes events of each object, as its webhooks would have been.
 //! 2. `payments` holds back what was paid without an event.
 //! 3. The engine compares the rows of those events with the tables.
-//! 4. `claims` and `narrow` decide which differences count, and what the event must leave alone.
+//! 4. `narrow` decides which differences count, and what the event must leave alone. If others write the row too, it asks `claims` and `writers`.
 //! 5. An event that changes something is stored and applied like any other.
 //!
 //! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
@@ -35,9 +35,11 @@ mod lists;
 mod narrow;
 mod payments;
 mod plan;
+mod postponed;
 mod report;
 mod run;
 mod store;
+mod writers;
 
 pub use file::{FileInput, Line};
 pub use report::{Count, Difference, DifferenceKind, Progress, Report};
@@ -129,7 +131,7 @@ impl Importer {
         let Self {
             source, settings, ..
         } = &importer;
-        narrow::check_columns(source, &settings.columns)
+        narrow::check_columns(source.importing_effects(), &settings.columns)
             .map_err(|problem| config.error("import.columns", problem))?;
         if settings.every.is_some() {
             kinds::to_read(source, &importer.options())

@@ -5,7 +5,6 @@ alter table webhook_reconciliations add column findings longtext;
 create table if not exists webhook_import_marks (
     run      varbinary(255) not null,
     subject  bigint not null,
-    -- For a row, the place of that object in the run.
     object   bigint not null,
     effect   bigint not null,
     merit    bigint not null,
@@ -18,7 +17,6 @@ create table if not exists webhook_unhandled (
     entity_type  varbinary(255) not null,
     entity_id    varbinary(255) not null,
     after_seq    bigint not null,
-    -- JSON: the types of such events.
     awaited      text   not null,
     found_at     bigint not null,
     dismissed    bigint not null default 0,

@@ -4,7 +4,6 @@ alter table webhook_reconciliations add column if not exists findings text;
 create table if not exists webhook_import_marks (
     run      text collate "C" not null,
     subject  bigint not null,
-    -- For a row, the place of that object in the run.
     object   bigint not null,
     effect   bigint not null,
     merit    bigint not null,
@@ -17,7 +16,6 @@ create table if not exists webhook_unhandled (
     entity_type  text collate "C" not null,
     entity_id    text collate "C" not null,
     after_seq    bigint not null,
-    -- JSON: the types of such events.
     awaited      text   not null,
     found_at     bigint not null,
     dismissed    bigint not null default 0,

@@ -6,11 +6,11 @@ create table webhook_import_marks (
     run      text   not null,
     -- An object's id, or a row of the user's that shows the object.
     subject  bigint not null,
-    -- For a row, the place of that object in the run.
+    -- The place of that object in the run.
     object   bigint not null,
-    -- The index of the effect that writes the row, or -1 for an id.
+    -- The index of the effect that writes the row, -1 for a listed id, and less for one that is read again.
     effect   bigint not null,
-    -- How good the object's state is, if that effect has `states`.
+    -- How good and how recent the object's state is.
     merit    bigint not null,
     primary key (run, subject, object, effect)
 ) without rowid;

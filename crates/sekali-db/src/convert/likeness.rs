@@ -50,7 +50,9 @@ fn is_same(column: &ColumnType, declared: &str, written: &str, stored: &str) -> 
         ColumnType::Text { .. } if written.starts_with(['{', '[']) => is_same_document(both),
         // `char` drops trailing spaces.
         ColumnType::Text { max_chars } => {
-            max_chars.is_some() && written.trim_end_matches(' ') == stored
+            max_chars.is_some()
+                && !declared.contains("var")
+                && written.trim_end_matches(' ') == stored
         }
         ColumnType::Json => is_same_document(both),
         ColumnType::Integer(_) | ColumnType::Flag(_) => is_same_number(both, 0.0),

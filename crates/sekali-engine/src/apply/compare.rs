@@ -18,7 +18,7 @@ mod forecast;
 mod row;
 mod values;
 
-pub use row::{ColumnDifference, ComparedRow, Rival, RowState};
+pub use row::{ColumnDifference, ComparedRow, RowState};
 
 /// An event that is not stored, with the plans of its effects.
 pub struct Candidate {
@@ -72,6 +72,9 @@ pub async fn compare(
         .await
         .step("compare objects with their rows")?;
     slots.sort_by_key(|slot| slot.event);
+    slots
+        .iter_mut()
+        .for_each(|slot| slot.name_list(&planned[slot.event]));
     forecast::judge(conn, sources, &planned, &mut slots).await?;
     let mut rows = vec![Vec::new(); candidates.len()];
     for slot in slots {

@@ -161,6 +161,8 @@ pub struct State {
     pub types: Vec<String>,
     /// Set if it proves a payment. The first of these fields that has a value says when.
     pub paid_at: Vec<Pointer>,
+    /// Set if it is over once it has happened, as a cancellation is. The first of these fields that has a value says when.
+    pub since: Vec<Pointer>,
     /// A template for the id of the event that a bare notice gives for it.
     pub fact: Option<String>,
 }

@@ -514,6 +514,14 @@ impl Source {
             .filter(|effect| effect.takes_imports(self.mapping.id_places()))
     }
 
+    /// Lists the others.
+    #[doc(hidden)]
+    pub fn left_out_effects(&self) -> impl Iterator<Item = &Effect> + Clone {
+        self.effects
+            .iter()
+            .filter(|effect| !effect.takes_imports(self.mapping.id_places()))
+    }
+
     /// Returns whether deliveries are signed.
     pub fn is_signed(&self) -> bool {
         self.active_verifier().is_some()

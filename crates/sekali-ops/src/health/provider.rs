@@ -48,9 +48,9 @@ impl Health {
         }
         for job in &source.jobs {
             let mut found = store.read(ReadFindings(job.key(id))).await?;
-            found
-                .causes
-                .retain(|cause, count| !is_accepted(&dismissed, cause, *count));
+            found.causes.retain(|cause, count| {
+                !is_accepted(&dismissed, cause, *count, found.since.get(cause))
+            });
             self.notes.extend(found.note.take());
             if *job == Job::Endpoint {
                 let advice = Vec::from_iter(found.causes.keys().cloned()).join(". Also, ");
@@ -90,7 +90,7 @@ impl Health {
             id,
             rows,
             text,
-            &format!("`{command}` shows them, and with --yes it writes them"),
+            &format!("`{command}` shows them, and says which of them --yes writes"),
         );
         Ok(())
     }
@@ -113,7 +113,11 @@ impl Health {
             let dismissals = found
                 .causes
                 .into_iter()
-                .map(|(cause, count)| Dismissal::Found { cause, count });
+                .map(|(cause, count)| Dismissal::Found {
+                    cause,
+                    count,
+                    at: found.at,
+                });
             self.dismissals
                 .insert((problem.kind(), id.to_owned()), dismissals.collect());
         }
@@ -203,10 +207,10 @@ impl Health {
     }
 }
 
-/// A dismissed cause returns when more rows have it.
-fn is_accepted(dismissed: &Dismissed, own: &str, found: u64) -> bool {
+/// A dismissed cause returns when more rows have it, or when it was gone in between.
+fn is_accepted(dismissed: &Dismissed, own: &str, found: u64, since: Option<&i64>) -> bool {
     dismissed.iter().any(
-        |one| matches!(one, Dismissal::Found { cause, count } if cause == own && found <= *count),
+        |one| matches!(one, Dismissal::Found { cause, count, at } if cause == own && since <= Some(at) && found <= *count),
     )
 }
 

@@ -3,14 +3,17 @@
 use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::{Error, Result};
+use sekali_engine::apply::compare::{ComparedRow, RowState};
 use sekali_model::event::NewEvent;
+use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
 
-use super::claims::{Claims, subject_of};
+use super::by_id::LISTED_WITHIN_MS;
+use super::claims::{Claims, subjects_of};
 use super::kinds;
 use super::narrow::{Narrowed, Narrower};
-use super::plan::{Planned, left_out};
-use super::run::Run;
+use super::plan::Planned;
+use super::run::{Round, Run};
 use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
 use super::{Difference, DifferenceKind, Progress};
 use crate::provider::envelope::{Read, delivery, to_store};
@@ -25,46 +28,73 @@ const MAX_BYTES: usize = 2 << 20;
 type Unprocessed = (Status, Option<String>);
 
 impl Run<'_> {
-    /// Counts and compares objects that the run has not had yet.
-    pub(super) async fn take(&mut self, mut reads: Vec<Read>) -> Result<()> {
-        while !reads.is_empty() {
-            let mut bytes = 0;
-            let fitting = reads.iter().take(MAX_OBJECTS).take_while(|read| {
-                bytes += read.json.get().len();
-                bytes <= MAX_BYTES
-            });
-            let batch = Vec::from_iter(reads.drain(..fitting.count().max(1)));
+    /// Counts and compares the objects of a page.
+    pub(super) async fn take(&mut self, reads: Vec<Read>) -> Result<()> {
+        let mut numbered = Vec::new();
+        if self.state.round == Round::First {
             let counts = &mut self.state.report.objects;
-            let before: u64 = counts.values().sum();
-            let after = before + batch.len() as u64;
-            for read in &batch {
+            // Lists start with the newest object, and a file ends with it.
+            let direction = if self.reader.is_some() { 1 } else { -1 };
+            for (read, place) in reads.into_iter().zip(counts.values().sum::<u64>() as i64..) {
                 *counts.entry(read.kind.object.name.clone()).or_default() += 1;
+                numbered.push((read, place * direction));
             }
-            self.compare(batch, before as i64).await?;
-            (self.progress)(Progress::Compared(after, self.state.report.written()));
+        } else {
+            numbered = self.only_postponed(reads).await?;
+        }
+        self.compare(numbered).await
+    }
+
+    /// Compares objects, each with its ordinal. A batch has one kind, since the next may need its rows.
+    pub(super) async fn compare(&mut self, mut reads: Vec<(Read, i64)>) -> Result<()> {
+        while let Some((first, _)) = reads.first() {
+            let mut bytes = 0;
+            let fitting = reads.iter().take(MAX_OBJECTS).take_while(|(read, _)| {
+                bytes += read.json.get().len();
+                bytes <= MAX_BYTES && read.kind.object.name == first.kind.object.name
+            });
+            let batch = reads.drain(..fitting.count().max(1)).collect();
+            let objects = self.plan(batch).await?;
+            let mut objects = self.take_own_events(objects).await?;
+            self.hold_unhandled(&mut objects).await?;
+            while objects.iter().any(|object| !object.passes.is_empty()) {
+                self.run_next_passes(&mut objects).await?;
+            }
+            objects.retain_mut(|object| self.report_on(object));
+            self.hand_to_handlers(objects).await?;
+            let report = &self.state.report;
+            (self.progress)(Progress::Compared(
+                report.objects.values().sum(),
+                report.written(),
+            ));
         }
         Ok(())
     }
 
-    /// `first` is the place of the first object in the run.
-    pub(super) async fn compare(&mut self, reads: Vec<Read>, first: i64) -> Result<()> {
-        let objects = self.plan(reads, first).await?;
-        let mut objects = self.take_own_events(objects).await?;
-        self.hold_unhandled(&mut objects).await?;
-        while objects.iter().any(|object| !object.passes.is_empty()) {
-            self.run_next_passes(&mut objects).await?;
+    /// Reports what was found about an object, and returns whether that is final.
+    fn report_on(&mut self, object: &mut Planned) -> bool {
+        if object.is_put_aside {
+            object.found.retain(|difference| difference.written);
+        } else {
+            object
+                .skipped
+                .iter()
+                .for_each(|(place, why)| self.state.report.skip(place, why));
         }
-        self.hand_to_handlers(objects).await
+        object
+            .found
+            .drain(..)
+            .for_each(|difference| self.found(difference));
+        !object.is_put_aside
     }
 
     /// Makes the events of objects, and leaves out those that are unusable or erased.
-    async fn plan(&mut self, reads: Vec<Read>, first: i64) -> Result<Vec<Planned>> {
+    async fn plan(&mut self, reads: Vec<(Read, i64)>) -> Result<Vec<Planned>> {
         let planner = self.planner.clone();
         let plan_all = move || {
             Vec::from_iter(
                 reads
                     .into_iter()
-                    .zip(first..)
                     .map(|(read, ordinal)| (planner.plan(&read, ordinal), read)),
             )
         };
@@ -74,6 +104,13 @@ impl Run<'_> {
             .map_err(|_| Error::Closed)?
         {
             match planned {
+                Ok(Some(object)) if self.needs_tenant && object.event.scope.is_empty() => {
+                    self.found(
+                        Difference::of(DifferenceKind::Failed, &read).because(
+                            "the source has several tenants; name this one's with --tenant",
+                        ),
+                    );
+                }
                 Ok(Some(object)) => objects.push(object),
                 Ok(None) => self.state.report.skip(
                     &read.kind.object.name,
@@ -100,16 +137,8 @@ impl Run<'_> {
                 report.skip(name, "it or its customer was erased");
                 return false;
             }
-            let effects = object
-                .types
-                .iter()
-                .flat_map(|own| left_out(self.source, own))
-                .filter(|effect| object.for_handlers.is_none() || !effect.is_for_app());
-            report
-                .left_out
-                .extend(effects.map(|effect| effect.name().to_owned()));
             match (object.passes.is_empty(), &object.for_handlers) {
-                _ if self.is_second_look => {}
+                _ if self.state.round != Round::First => {}
                 (false, _) => report.compared += 1,
                 (true, None) => report.skip(
                     name,
@@ -137,12 +166,12 @@ impl Run<'_> {
             .store
             .read(CompareRows(self.planner.sources.clone(), candidates))
             .await?;
-        let shared = BTreeSet::from_iter(
-            rows.iter()
-                .flatten()
-                .filter(|row| !row.is_own)
-                .map(subject_of),
-        );
+        let is_file = self.reader.is_none();
+        let shared = rows
+            .iter()
+            .flatten()
+            .filter(|row| !row.is_own || is_file || self.writers.shares_table(row.effect));
+        let shared = BTreeSet::from_iter(shared.flat_map(subjects_of));
         let mut claims = Claims::default();
         if !shared.is_empty() {
             claims = Claims::new(
@@ -157,36 +186,29 @@ impl Run<'_> {
         let mut writes = Vec::new();
         let mut deleted_customers = HashMap::new();
         for ((object, pass), rows) in passes.into_iter().zip(rows) {
-            let mut narrower = Narrower {
-                source: self.source,
-                options: self.options,
-                shared_tables: &self.shared_tables,
-                claims: &mut claims,
-                report: &mut self.state.report,
-            };
-            let mut narrowed = narrower.narrow(object, &pass, rows);
-            let needs_row = |one: &Difference| one.kind == DifferenceKind::NeedsRow;
-            if narrowed.others.iter().any(needs_row)
+            let has_deleted_customer = rows.iter().any(|row| self.lacks_for_good(row, object))
                 && self
                     .has_deleted_customer(object, &mut deleted_customers)
-                    .await?
-            {
-                self.state.report.skip(
-                    &object.read.kind.object.name,
-                    "its customer is deleted at the provider, and has no row",
-                );
-                narrowed.others.retain(|one| !needs_row(one));
-            }
-            if self.is_doubtful(object, &narrowed) && self.doubt(object) {
-                object.stop();
+                    .await?;
+            let narrower = Narrower {
+                source: self.source,
+                options: self.options,
+                writers: &self.writers,
+                is_file,
+                has_deleted_customer,
+                claims: &mut claims,
+                report: &mut self.state.report,
+                object,
+                pass: &pass,
+            };
+            let mut narrowed = narrower.narrow(rows);
+            object.is_put_aside = object.is_put_aside || self.put_aside(object, &narrowed);
+            if object.is_put_aside {
                 continue;
             } else if narrowed.is_blocked {
                 object.stop();
             }
-            narrowed
-                .others
-                .into_iter()
-                .for_each(|difference| self.found(difference));
+            object.found.append(&mut narrowed.others);
             if self.options.write && !narrowed.changes.is_empty() {
                 events.push(NewEvent {
                     context: narrowed.narrowing.to_context(),
@@ -194,10 +216,7 @@ impl Run<'_> {
                 });
                 writes.push((object, narrowed.changes));
             } else {
-                narrowed
-                    .changes
-                    .into_iter()
-                    .for_each(|difference| self.found(difference));
+                object.add(narrowed.changes);
             }
         }
         self.marks.extend(claims.new);
@@ -207,21 +226,51 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Returns whether a webhook of just now may explain a difference.
-    fn is_doubtful(&self, object: &Planned, narrowed: &Narrowed) -> bool {
-        let only_alerts = self.turn.is_scheduled && !self.options.write;
+    /// Postpones an object or gives it a second look, and returns whether it did.
+    fn put_aside(&mut self, object: &Planned, narrowed: &Narrowed) -> bool {
+        let may_get_row =
+            narrowed.lacks_parent || (narrowed.lacks_row && !self.state.postponed.is_empty());
+        if self.state.round == Round::First && (narrowed.is_contested || may_get_row) {
+            self.postpone(object);
+            return true;
+        }
         narrowed
             .changes
             .iter()
             .chain(&narrowed.others)
-            .any(|difference| match difference.kind {
-                DifferenceKind::Newer => true,
-                // Its parent may be younger than the list of parents.
-                DifferenceKind::NeedsRow => {
-                    object.read.created_ms() >= Some(self.state.report.began_at / 1000 * 1000)
-                }
-                kind => only_alerts && kind.is_writable(),
-            })
+            .any(|difference| self.is_doubtful(object, difference))
+            && self.doubt(object)
+    }
+
+    /// Returns whether a webhook of just now may explain a difference.
+    fn is_doubtful(&self, object: &Planned, difference: &Difference) -> bool {
+        let is_young =
+            || object.read.created_ms() >= Some(self.state.report.began_at - LISTED_WITHIN_MS);
+        let gets_webhooks = self
+            .received
+            .events
+            .iter()
+            .any(|event| event.allowed_effects == AllowedEffects::All);
+        let would_alert = self.turn.is_scheduled && !self.options.write && gets_webhooks;
+        match difference.kind {
+            DifferenceKind::Newer => true,
+            DifferenceKind::NeedsRow => is_young(),
+            DifferenceKind::Missing => would_alert && is_young(),
+            kind => would_alert && kind.is_writable(),
+        }
+    }
+
+    /// Returns whether a row needs another one that no object of this run is going to create.
+    fn lacks_for_good(&self, row: &ComparedRow, object: &Planned) -> bool {
+        let table = match &row.state {
+            RowState::Orphan(table) => table,
+            RowState::NotCreated => &row.table,
+            _ => return false,
+        };
+        let may_come = self.state.round == Round::First && !self.state.postponed.is_empty();
+        !may_come
+            && (self.options.write
+                || !(self.state.report.lacks_rows_of(table) || object.has_created(table)))
     }
 
     /// Stripe still lists the subscriptions and invoices of a deleted customer.
@@ -238,12 +287,12 @@ impl Run<'_> {
             return Ok(false);
         };
         if *id == object.read.id {
-            return Ok(kind.is_deleted(object.read.item()));
+            return Ok(object.read.is_deleted());
         } else if !known.contains_key(id) {
             let answer = self.ask(&kind, id, &object.read.tenant).await?;
             known.insert(
                 id.clone(),
-                matches!(answer, Answer::Found(reads) if kind.is_deleted(reads[0].item())),
+                matches!(answer, Answer::Found(reads) if reads[0].is_deleted()),
             );
         }
         Ok(known[id])
@@ -284,38 +333,36 @@ impl Run<'_> {
     fn settle(
         &mut self,
         object: &mut Planned,
-        mut changes: Vec<Difference>,
+        changes: Vec<Difference>,
         unprocessed: Option<Unprocessed>,
     ) {
+        let changes = changes.into_iter();
         let Some((status, error)) = unprocessed else {
-            // A row counts once, even if it takes two passes.
-            changes.retain(|change| !object.created_tables.contains(change.place()));
-            for change in changes {
-                if change.kind == DifferenceKind::Missing {
-                    object.created_tables.extend(change.table.clone());
-                }
-                self.found(Difference {
-                    written: true,
-                    ..change
-                });
-            }
-            return;
+            return object.add(
+                changes
+                    .map(|change| Difference {
+                        written: true,
+                        ..change
+                    })
+                    .collect(),
+            );
         };
         object.stop();
-        if status == Status::DeadLetter || !self.doubt(object) {
-            let kind = if status == Status::IgnoredOutOfOrder {
-                DifferenceKind::Newer
-            } else {
-                DifferenceKind::Failed
-            };
-            let problem = error.unwrap_or_else(|| status.sentence().to_owned());
-            changes.into_iter().for_each(|change| {
-                self.found(Difference {
+        object.is_put_aside = status != Status::DeadLetter && self.doubt(object);
+        let kind = if status == Status::IgnoredOutOfOrder {
+            DifferenceKind::Newer
+        } else {
+            DifferenceKind::Failed
+        };
+        let problem = error.unwrap_or_else(|| status.sentence().to_owned());
+        object.add(
+            changes
+                .map(|change| Difference {
                     kind,
                     ..change.because(&problem)
                 })
-            });
-        }
+                .collect(),
+        );
     }
 
     async fn hand_to_handlers(&mut self, objects: Vec<Planned>) -> Result<()> {

@@ -1,6 +1,6 @@
 //! Asks for single objects: those of rows that no list has had, those of unfinished rows, and those that need a second look.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::kinds::{self, IdColumn};
 use super::plan::Planned;
-use super::run::{Place, Run, refusal};
+use super::run::{Place, Round, Run, refusal};
 use super::store::{FindEntity, Mark, ReadIds, ReadMarks};
 use super::{Difference, DifferenceKind, Progress};
 use crate::findings::unhandled::ReadSent;
@@ -32,7 +32,7 @@ const MAX_UNKNOWN: u64 = 100;
 const MAX_DOUBTS: usize = 200;
 
 /// An object that was created this long before a run must be in its list.
-const LISTED_WITHIN_MS: i64 = 60_000;
+pub(super) const LISTED_WITHIN_MS: i64 = 60_000;
 
 /// An object whose difference may be due to a webhook that has just come, or is on its way.
 #[derive(Serialize, Deserialize)]
@@ -78,26 +78,7 @@ impl Run<'_> {
             })
             .await?;
         let next = ids.get(limit - 1).cloned();
-        let marks_of = |id: &str| {
-            Vec::from_iter(
-                column
-                    .kinds
-                    .iter()
-                    .map(|kind| Mark::listed(&kind.object.name, id)),
-            )
-        };
-        let subjects = ids
-            .iter()
-            .flat_map(|id| marks_of(id))
-            .map(|mark| mark.subject)
-            .collect();
-        let listed: HashSet<Mark> = self
-            .store
-            .read(ReadMarks(self.name(), subjects))
-            .await?
-            .into_iter()
-            .collect();
-        ids.retain(|id| !id.is_empty() && !marks_of(id).iter().any(|mark| listed.contains(mark)));
+        self.keep_open(&column.kinds, &mut ids).await?;
         let mut reads = Vec::new();
         for id in &ids {
             reads.extend(
@@ -110,7 +91,7 @@ impl Run<'_> {
             let is_old = read
                 .created_ms()
                 .is_none_or(|at| at < self.state.report.began_at - LISTED_WITHIN_MS);
-            if object.has_whole_list() && is_old && !read.kind.is_deleted(read.item()) {
+            if object.has_whole_list() && is_old && !read.is_deleted() {
                 let why = format!(
                     "the provider's list of {} objects lacks some that exist, so it may have ended early",
                     object.name
@@ -124,6 +105,35 @@ impl Run<'_> {
             .await
     }
 
+    /// Keeps the ids that this round has to ask for: first those that it has not had, and then those that it has postponed.
+    async fn keep_open(&self, kinds: &[Arc<Kind>], ids: &mut Vec<String>) -> Result<()> {
+        let subjects_of = |id: &str| {
+            Vec::from_iter(
+                kinds
+                    .iter()
+                    .map(|kind| Mark::listed(&kind.object.name, id).subject),
+            )
+        };
+        let marks = self
+            .store
+            .read(ReadMarks(
+                self.name(),
+                ids.iter().flat_map(|id| subjects_of(id)).collect(),
+            ))
+            .await?;
+        let marks = BTreeSet::from_iter(marks.iter().map(|mark| (mark.subject, mark.effect)));
+        let has = |id: &str, code| {
+            subjects_of(id)
+                .into_iter()
+                .any(|subject| marks.contains(&(subject, code)))
+        };
+        ids.retain(|id| match self.state.round {
+            Round::First => !id.is_empty() && !has(id, Mark::LISTED),
+            _ => has(id, self.postponed_code()),
+        });
+        Ok(())
+    }
+
     /// Asks for the next page of some ids.
     pub(super) async fn read_ids(
         &mut self,
@@ -131,22 +141,21 @@ impl Run<'_> {
         ids: &BTreeSet<String>,
     ) -> Result<()> {
         let last = self.last_id();
-        let page = Vec::from_iter(
+        let mut page = Vec::from_iter(
             ids.iter()
                 .filter(|id| Some(*id) > last.as_ref())
-                .take(ASKED_AT_ONCE),
+                .take(ASKED_AT_ONCE)
+                .cloned(),
         );
+        let next = page.get(ASKED_AT_ONCE - 1).cloned();
+        self.keep_open(std::slice::from_ref(kind), &mut page)
+            .await?;
         let mut reads = Vec::new();
         for id in &page {
             reads.extend(self.read_row(std::slice::from_ref(kind), id, None).await?);
         }
         self.take(reads).await?;
-        self.advance(
-            1,
-            page.get(ASKED_AT_ONCE - 1)
-                .map(|id| Place::AfterId((*id).clone())),
-        )
-        .await
+        self.advance(1, next.map(Place::AfterId)).await
     }
 
     /// Asks for the object of a row, which is of one of these kinds. Reports the row if there is none.
@@ -170,6 +179,10 @@ impl Run<'_> {
         for kind in kinds {
             let tenant = self.tenant_of(kind, id).await?;
             if self.is_gone(&Read::only_id(kind, id, &tenant)).await? {
+                self.state.report.skip(
+                    unknown.place(),
+                    "its object was deleted or erased, and your effects keep the row",
+                );
                 return Ok(Vec::new());
             } else if kind.object.has_whole_list() && table.is_some() && so_far >= MAX_UNKNOWN {
                 continue;
@@ -251,7 +264,7 @@ impl Run<'_> {
         let Read {
             kind, id, tenant, ..
         } = &object.read;
-        if self.is_second_look
+        if self.state.round == Round::SecondLook
             || self.reader.is_none()
             || kind.object.one.is_none()
             || self.state.doubts.len() >= MAX_DOUBTS
@@ -273,7 +286,7 @@ impl Run<'_> {
     pub(super) async fn look_again(&mut self) -> Result<()> {
         /// A `Date` header has whole seconds.
         const ROUNDING: Duration = Duration::from_millis(1200);
-        self.is_second_look = true;
+        self.state.round = Round::SecondLook;
         self.ask_log_for_payments().await;
         let doubts = std::mem::take(&mut self.state.doubts);
         if !doubts.is_empty() {
@@ -297,7 +310,8 @@ impl Run<'_> {
                                 .is_ok_and(|event| event.entity_id == entity_id)
                         });
                     }
-                    self.compare(reads, ordinal).await?;
+                    self.compare(reads.into_iter().map(|read| (read, ordinal)).collect())
+                        .await?;
                 }
                 Answer::Unknown if self.is_gone(&Read::only_id(&kind, &id, &tenant)).await? => {}
                 Answer::Unknown => {

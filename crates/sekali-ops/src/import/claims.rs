@@ -1,7 +1,8 @@
-//! Decides which object a row shows, if several name it. Otherwise each run would find the other one's values.
+//! Decides which object a row shows, if several name it. Their webhooks would have decided that by their times, which objects lack.
 //!
-//! Say a customer's two subscriptions both update `users.plan`. Lists start with the newest, which claims the columns of its effect.
-//! The older one leaves them alone. With `states`, the better state wins instead.
+//! So each object claims the columns of its effect with the time of its state. Say two subscriptions and an invoice update `users.plan`.
+//! The invoice was paid in March, and one subscription ended in April. The other is active, which holds now, so it wins.
+//! With `states`, the better state wins first. `postponed` holds such rows back until all objects have made their claims.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -9,6 +10,7 @@ use std::collections::HashMap;
 use sekali_engine::apply::compare::ComparedRow;
 
 use super::store::{Mark, digest};
+use crate::provider::envelope::StateTime;
 
 /// The claims on the rows of one batch.
 #[derive(Default)]
@@ -18,12 +20,16 @@ pub(super) struct Claims {
     pub(super) new: Vec<Mark>,
 }
 
-/// Returns what the claims on a row are stored under.
-pub(super) fn subject_of(row: &ComparedRow) -> i64 {
-    digest(&format!(
-        "{} {} {:?}",
-        row.id.shape.table, row.id.shape.columns, row.id.values
-    ))
+/// Lists what the claims on a row are stored under.
+pub(super) fn subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64> {
+    row.names.iter().map(|name| digest(name))
+}
+
+/// Packs what orders claims into one number: the merit of a state, whether it holds now, and its time.
+pub(super) fn merit_of(row: &ComparedRow, time: StateTime) -> i64 {
+    const TIME_BITS: u32 = 44;
+    ((row.merit * 2 + i64::from(time.holds_now)) << TIME_BITS)
+        + time.since_ms.clamp(0, (1 << TIME_BITS) - 1)
 }
 
 impl Claims {
@@ -35,23 +41,29 @@ impl Claims {
         claims
     }
 
-    /// Claims a row for an object, and returns the effects with which better objects have claimed it.
-    pub(super) fn claim(&mut self, row: &ComparedRow, ordinal: i64) -> Vec<usize> {
-        let own = Mark {
-            subject: subject_of(row),
-            object: ordinal,
-            effect: row.effect as i64,
-            merit: if row.is_own { i64::MAX } else { row.merit },
-        };
+    /// Claims a row for an object, and returns the effects with which better objects have claimed it. Among equals, the lower ordinal wins.
+    pub(super) fn claim(&mut self, row: &ComparedRow, ordinal: i64, merit: i64) -> Vec<usize> {
         let rank = |mark: &Mark| (mark.merit, Reverse(mark.object));
-        let known = self.by_row.entry(own.subject).or_default();
-        let better = known
-            .iter()
-            .filter(|other| !row.is_own && other.object != ordinal && rank(other) > rank(&own));
-        let effects = Vec::from_iter(better.filter_map(|other| usize::try_from(other.effect).ok()));
-        if !effects.contains(&row.effect) {
-            known.push(own);
-            self.new.push(own);
+        let mut effects = Vec::new();
+        for subject in subjects_of(row) {
+            let own = Mark {
+                subject,
+                object: ordinal,
+                effect: row.effect as i64,
+                merit,
+            };
+            let known = self.by_row.entry(subject).or_default();
+            let better = known
+                .iter()
+                .filter(|other| other.object != ordinal && rank(other) > rank(&own));
+            effects.extend(better.filter_map(|other| usize::try_from(other.effect).ok()));
+            if known
+                .iter()
+                .all(|other| other.effect != own.effect || rank(other) < rank(&own))
+            {
+                known.push(own);
+                self.new.push(own);
+            }
         }
         effects
     }

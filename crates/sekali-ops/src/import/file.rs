@@ -16,10 +16,12 @@ use serde_json::value::RawValue;
 use tokio::sync::mpsc::Receiver;
 
 use super::kinds;
-use super::run::{Run, refusal};
+use super::run::{Round, Run, refusal};
+use super::writers::Writers;
 use super::{Difference, DifferenceKind};
 use crate::provider::envelope::{Kind, Read};
 use crate::provider::item::Item;
+use crate::reconcile::store::ListTenants;
 
 /// How many lines are compared together.
 const PAGE_LEN: usize = 500;
@@ -72,7 +74,17 @@ impl Run<'_> {
         let at = file
             .as_of_ms
             .map_or(self.turn.now_ms, |at| at.saturating_mul(1_000_000));
-        let tenant = self.tenants.first().cloned().unwrap_or_default();
+        // An object without its tenant would be another entity, which neither events nor erasures know.
+        if self.tenants.is_empty() {
+            self.tenants = self.store.read(ListTenants(self.source.id.clone())).await?;
+        }
+        let tenant = if let [only] = &self.tenants[..] {
+            only.clone()
+        } else {
+            String::new()
+        };
+        self.needs_tenant = self.tenants.len() > 1 && !self.tenants.contains(&tenant);
+        let mut seen = Vec::new();
         let mut page: Vec<Read> = Vec::new();
         while let Some(line) = file.lines.recv().await {
             let Line { place, json } = line.map_err(refusal)?;
@@ -100,12 +112,11 @@ impl Run<'_> {
                     continue;
                 }
             };
-            // An object of the next kind may need the rows of this one.
-            if page.len() == PAGE_LEN
-                || page
-                    .last()
-                    .is_some_and(|last| !Arc::ptr_eq(&last.kind, &kind))
-            {
+            if !seen.iter().any(|other| Arc::ptr_eq(other, &kind)) {
+                seen.push(kind.clone());
+                self.writers = Writers::new(self.source, &seen);
+            }
+            if page.len() == PAGE_LEN {
                 self.take(std::mem::take(&mut page)).await?;
                 self.save(None).await?;
             }
@@ -120,7 +131,10 @@ impl Run<'_> {
                 at,
             });
         }
-        self.take(page).await
+        self.take(page).await?;
+        self.state.round = Round::Postponed;
+        let postponed = std::mem::take(&mut self.postponed_lines);
+        self.compare(postponed).await
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use sekali_db::error::Result;
+use sekali_db::error::{Error, Result};
 use sekali_verify::api::Call;
 use tokio::sync::mpsc::{Sender, channel};
 
@@ -40,14 +40,26 @@ impl Run<'_> {
             list.request_pages(self.new_reader().await?, start, self.pages_left(), sender);
         let compare = async move {
             let mut pages = Vec::new();
-            while !self.is_at_limit() && receiver.recv_many(&mut pages, PAGES_AHEAD).await > 0 {
+            let step = self.state.step;
+            while self.state.step == step
+                && !self.is_at_limit()
+                && receiver.recv_many(&mut pages, PAGES_AHEAD).await > 0
+            {
                 self.take_pages(list, std::mem::take(&mut pages)).await?;
             }
             Ok(())
         };
         // The pages from before a failed request still count.
         let (requested, ()) = tokio::try_join!(async { Ok(request.await) }, compare)?;
-        requested
+        requested.map_err(|error| match error {
+            Error::Unreachable { problem } => Error::Unreachable {
+                problem: format!(
+                    "could not list the {} objects at {}: {problem}",
+                    list.kind.object.name, list.call.path
+                ),
+            },
+            other => other,
+        })
     }
 
     async fn take_pages(&mut self, list: &List, pages: Vec<ListedPage>) -> Result<()> {

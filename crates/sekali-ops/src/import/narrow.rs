@@ -1,22 +1,28 @@
 //! Decides which differences of an event's rows count, and what that event must leave alone. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::apply::compare::{ComparedRow, RowState};
+use sekali_engine::apply::compare::{ColumnDifference, ComparedRow, RowState};
 use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
 use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
 
-use super::claims::Claims;
+use super::claims::{Claims, merit_of};
 use super::plan::{Pass, Planned};
+use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
+use crate::provider::envelope::StateTime;
 
-const SHOWS_ANOTHER: &str = "several objects name the row, and it shows another one";
+const BY_RIVAL: &str = "an event of another object wrote it, which may be the later one";
 
 /// Fails if a name is that of no column which an import writes.
-pub(super) fn check_columns(source: &Source, names: &[String]) -> Result<(), String> {
-    let rows = source.importing_effects().filter_map(Effect::any_row);
+pub(super) fn check_columns<'e>(
+    effects: impl Iterator<Item = &'e Effect>,
+    names: &[String],
+) -> Result<(), String> {
+    let rows = effects.filter_map(Effect::any_row);
     let all = BTreeSet::from_iter(rows.flat_map(|row| {
         row.ordered_columns()
             .map(|column| (row.key.table(), column))
@@ -32,8 +38,7 @@ pub(super) fn check_columns(source: &Source, names: &[String]) -> Result<(), Str
             .map(|(table, column)| format!("{table}.{column}")),
     );
     Err(format!(
-        "no effect of source {} updates a column {name}; they update {}",
-        source.id,
+        "no effect for these objects updates a column {name}; they update {}",
         all.join(", ")
     ))
 }
@@ -52,6 +57,12 @@ pub(super) struct Narrowed {
     pub(super) others: Vec<Difference>,
     /// Whether nothing of its object may be written, since the object's other rows may need the one that cannot be.
     pub(super) is_blocked: bool,
+    /// Whether an object that is read later may claim a row that differs.
+    pub(super) is_contested: bool,
+    /// Whether an update finds no row.
+    pub(super) lacks_row: bool,
+    /// Whether a lookup or a foreign key finds none.
+    pub(super) lacks_parent: bool,
     pub(super) narrowing: Narrowing,
 }
 
@@ -60,29 +71,67 @@ pub(super) struct Narrowed {
 struct TableUse {
     changes: Vec<Difference>,
     kept: BTreeSet<String>,
+    /// The kept columns that even a new row does not get.
+    unset: BTreeSet<String>,
     /// Whether a kept column differs.
     keeps_difference: bool,
     /// Whether a row must not be written at all.
     is_held: bool,
 }
 
-/// Narrows the events of one batch.
+impl TableUse {
+    /// Removes and returns a row's differences in the kept columns.
+    fn drop_kept(&mut self, row: &mut ComparedRow) -> Vec<ColumnDifference> {
+        let dropped = Vec::from_iter(
+            row.differences
+                .extract_if(.., |one| self.kept.contains(&one.column)),
+        );
+        self.keeps_difference |= !dropped.is_empty();
+        if !dropped.is_empty() && row.differences.is_empty() {
+            row.state = RowState::Equal;
+        }
+        dropped
+    }
+}
+
+impl Narrowed {
+    fn add(&mut self, name: String, table: TableUse) {
+        // A new row needs all of its columns.
+        let creates = table
+            .changes
+            .iter()
+            .any(|change| change.kind == DifferenceKind::Missing);
+        if table.changes.is_empty() || table.is_held || (creates && table.keeps_difference) {
+            let why = "the object's rows in this table are written together, and another must stay as it is";
+            self.others
+                .extend(table.changes.into_iter().map(|change| change.because(why)));
+            self.narrowing.skipped_tables.insert(name);
+        } else {
+            let kept = if creates { table.unset } else { table.kept };
+            self.narrowing
+                .kept_columns
+                .extend(kept.into_iter().map(|column| (name.clone(), column)));
+            self.changes.extend(table.changes);
+        }
+    }
+}
+
+/// Narrows one event.
 pub(super) struct Narrower<'n> {
     pub(super) source: &'n Source,
     pub(super) options: &'n ImportOptions,
-    /// The tables that several kinds of objects write.
-    pub(super) shared_tables: &'n BTreeSet<String>,
+    pub(super) writers: &'n Writers,
+    /// A file may have one object several times.
+    pub(super) is_file: bool,
+    pub(super) has_deleted_customer: bool,
     pub(super) claims: &'n mut Claims,
     pub(super) report: &'n mut Report,
+    pub(super) object: &'n mut Planned,
+    pub(super) pass: &'n Pass,
 }
 
-impl Narrower<'_> {
-    pub(super) fn narrow(
-        &mut self,
-        object: &Planned,
-        pass: &Pass,
-        mut rows: Vec<ComparedRow>,
-    ) -> Narrowed {
+impl<'n> Narrower<'n> {
+    pub(super) fn narrow(mut self, mut rows: Vec<ComparedRow>) -> Narrowed {
         let mut narrowed = Narrowed::default();
         let mut tables = BTreeMap::<String, TableUse>::new();
         for row in &mut rows {
@@ -90,12 +139,19 @@ impl Narrower<'_> {
                 continue;
             };
             let table = tables.entry(row.table.clone()).or_default();
-            self.assume_options(row, effect);
-            if !self.counts(object, pass, row, effect, table) {
+            self.assume(row, effect, table);
+            if !self.counts(row, effect, table) {
                 table.is_held = true;
                 continue;
             }
-            match self.difference(object, pass, row) {
+            // Only its own object can create a row that has its id.
+            narrowed.is_contested |= self.is_shared(row)
+                && row.state != RowState::Equal
+                && (row.exists || (!row.is_own && effect.change() == RowChange::Upsert));
+            narrowed.lacks_row |= !row.exists && effect.change() == RowChange::Update;
+            narrowed.lacks_parent |= matches!(row.state, RowState::Orphan(_));
+            narrowed.others.extend(self.undecided(row, effect, table));
+            match self.difference(row, effect) {
                 Some(difference) if difference.kind.is_writable() => table.changes.push(difference),
                 Some(difference) => {
                     let is_absent = matches!(
@@ -113,179 +169,246 @@ impl Narrower<'_> {
                 None => {}
             }
         }
-        narrowed.narrowing.skipped_tables.clone_from(&pass.skipped);
-        narrowed.narrowing.keep_incidental(&rows);
-        for (name, table) in tables {
-            // A new row needs all of its columns.
-            let creates = table
-                .changes
-                .iter()
-                .any(|change| change.kind == DifferenceKind::Missing);
-            if narrowed.is_blocked {
-                continue;
-            } else if table.changes.is_empty()
-                || table.is_held
-                || (creates && table.keeps_difference)
+        if self.has_deleted_customer {
+            narrowed.lacks_parent = false;
+            for one in narrowed
+                .others
+                .extract_if(.., |one| one.kind == DifferenceKind::NeedsRow)
             {
-                let why =
-                    "a list is written as a whole, and another of its rows must stay as it is";
-                narrowed
-                    .others
-                    .extend(table.changes.into_iter().map(|change| change.because(why)));
-                narrowed.narrowing.skipped_tables.insert(name);
-                continue;
+                self.object.skipped.insert((
+                    one.object,
+                    "its customer is deleted at the provider, and has no row",
+                ));
             }
-            if !creates {
-                narrowed
-                    .narrowing
-                    .kept_columns
-                    .extend(table.kept.into_iter().map(|column| (name.clone(), column)));
-            }
-            narrowed.changes.extend(table.changes);
+        }
+        if !narrowed.is_blocked {
+            narrowed
+                .narrowing
+                .skipped_tables
+                .clone_from(&self.pass.skipped);
+            narrowed.narrowing.keep_incidental(&rows);
+            tables
+                .into_iter()
+                .for_each(|(name, table)| narrowed.add(name, table));
         }
         narrowed
     }
 
-    /// Corrects a row's state for `--include-deleted`, and for the rows that a run without `--yes` would have created by now.
-    fn assume_options(&self, row: &mut ComparedRow, effect: &RowEffect) {
+    fn is_shared(&self, row: &ComparedRow) -> bool {
+        !row.is_own || self.is_file || self.writers.shares_table(row.effect)
+    }
+
+    /// Corrects a row's state for `--include-deleted`, for a deleted customer, and for what a run without `--yes` would have created by now.
+    fn assume(&self, row: &mut ComparedRow, effect: &RowEffect, table: &mut TableUse) {
         let would_exist = |table: &str| {
             !self.options.write
-                && self.report.all_counts().any(|(place, kind, _)| {
-                    kind == DifferenceKind::Missing && is_same_table(place, table)
-                })
+                && (self.report.lacks_rows_of(table) || self.object.has_created(table))
+        };
+        let with_parent = if row.exists {
+            RowState::Differs
+        } else {
+            RowState::Missing
         };
         row.state = match &row.state {
             RowState::Removed if self.options.include_deleted => RowState::Missing,
-            RowState::Orphan(table) if would_exist(table) && !row.differences.is_empty() => {
-                RowState::Differs
+            RowState::Orphan(_)
+                if self.has_deleted_customer
+                    && (row.exists || row.dangling.iter().all(|(_, is_nullable)| *is_nullable)) =>
+            {
+                table
+                    .unset
+                    .extend(row.dangling.iter().map(|(column, _)| column.clone()));
+                table.kept.extend(table.unset.clone());
+                with_parent
             }
             RowState::Orphan(table)
-                if would_exist(table) && effect.change() == RowChange::Upsert =>
+                if would_exist(table) && (row.exists || effect.change() == RowChange::Upsert) =>
             {
-                RowState::Missing
+                with_parent
             }
             RowState::NotCreated if would_exist(&row.table) => RowState::Equal,
             _ => return,
         };
     }
 
-    /// Drops the differences of the columns that the event must keep. Returns false if it must leave the whole row alone.
-    fn counts(
-        &mut self,
-        object: &Planned,
-        pass: &Pass,
-        row: &mut ComparedRow,
-        effect: &RowEffect,
-        table: &mut TableUse,
-    ) -> bool {
-        let scope = &self.options.scope;
-        // An object does not say when it last changed. So it beats the event of another one only if it was created later.
-        let yields = row.rival.is_some_and(|rival| {
-            let is_payment = object.read.kind.object.paid_types().next().is_some();
-            (rival.is_same_kind || is_payment)
-                && object.read.created_ms() <= Some(rival.at / 1_000_000)
-        });
-        let may_be_shared = !row.is_own || self.shared_tables.contains(&row.table);
-        let claimers = if may_be_shared && !yields {
-            self.claims.claim(row, object.ordinal)
+    /// Claims a row, and returns the effects of the objects that it has to give way to.
+    fn claim(&mut self, row: &ComparedRow) -> Vec<&'n Arc<RowEffect>> {
+        if !self.is_shared(row) {
+            return Vec::new();
+        }
+        // Such a row has only one object, which a file may repeat.
+        let merit = if row.is_own && row.merit == 0 && !self.writers.shares_table(row.effect) {
+            self.pass.event.position.version.unwrap_or(0)
         } else {
-            Vec::new()
+            merit_of(row, self.pass.time)
         };
-        let claimers = Vec::from_iter(
-            claimers
-                .into_iter()
-                .filter_map(|index| self.source.effects.get(index)?.any_row()),
+        let better = self
+            .claims
+            .claim(row, self.object.ordinal, merit)
+            .into_iter()
+            .filter_map(|index| self.source.effects.get(index)?.any_row());
+        // `states` must hear of every attempt, and then chooses one itself.
+        let follows_states = row.has_attempts || (row.merit > 0 && !row.exists);
+        better
+            .filter(|other| !(follows_states && other.states.is_some()))
+            .collect()
+    }
+
+    /// Drops the differences of the columns that the event must keep. Returns false if it must leave the whole row alone.
+    fn counts(&mut self, row: &mut ComparedRow, effect: &RowEffect, table: &mut TableUse) -> bool {
+        let scope = &self.options.scope;
+        let claimers = self.claim(row);
+        let better = Vec::from_iter(
+            self.pass
+                .better
+                .iter()
+                .filter(|other| has_same_key(other, effect)),
         );
-        let is_claimed = |column: &str| {
-            claimers.iter().any(|other| {
-                other.change() == RowChange::Delete
-                    || other.ordered_columns().any(|own| own == column)
+        let gives = |others: &[&Arc<RowEffect>], column: &str| {
+            others.iter().any(|other| {
+                other.change() == RowChange::Delete || value_of(other, column).is_some()
             })
         };
-        let changes_presence = matches!(
-            row.state,
-            RowState::Missing | RowState::Removed | RowState::Surplus
-        );
-        let shows_another = yields || (changes_presence && !claimers.is_empty());
-        if shows_another || row.differences.iter().any(|one| is_claimed(&one.column)) {
-            self.report.skip(&row.table, SHOWS_ANOTHER);
+        let shows_another = match row.state {
+            // An update needs the row, and follows.
+            RowState::Missing | RowState::Removed => claimers
+                .iter()
+                .any(|other| other.change() != RowChange::Update),
+            RowState::Surplus | RowState::Unlisted => !claimers.is_empty(),
+            _ => false,
+        };
+        if shows_another
+            || row
+                .differences
+                .iter()
+                .any(|one| gives(&claimers, &one.column))
+        {
+            self.object.skipped.insert((
+                row.table.clone(),
+                "several objects name the row, and it shows another one",
+            ));
         }
-        let only_creates = pass.only_creates.contains(&row.table);
-        let is_new = object.created_tables.contains(&row.table);
         let is_unwanted = match row.state {
-            RowState::Surplus | RowState::Unlisted => {
-                only_creates || scope.missing_only || !scope.columns.is_empty()
+            RowState::Surplus | RowState::Unlisted | RowState::Unrecorded => {
+                !better.is_empty() || scope.missing_only || !scope.columns.is_empty()
             }
-            RowState::NotCreated => only_creates,
+            RowState::NotCreated => !better.is_empty(),
             _ => false,
         };
         if shows_another || is_unwanted {
             return false;
         }
+        let is_new = self.object.has_created(&row.table);
         for (column, value) in effect
             .names()
             .zip(effect.columns())
             .skip(effect.key.columns.len())
         {
-            let is_chosen = is_new
-                || (!scope.missing_only
-                    && (scope.columns.is_empty()
-                        || scope
-                            .columns
-                            .iter()
-                            .any(|name| is_name_of(name, &row.table, column))));
-            let is_of_past = only_creates || (pass.is_fallback && value.is_constant());
-            if !is_chosen || is_of_past || is_claimed(column) {
+            let is_named = scope.columns.is_empty()
+                || scope
+                    .columns
+                    .iter()
+                    .any(|name| is_name_of(name, &row.table, column));
+            let is_chosen = is_new || (is_named && !scope.missing_only);
+            let is_of_past = self.pass.is_fallback && value.is_constant() && row.is_own && !is_new;
+            if !is_chosen || gives(&better, column) || gives(&claimers, column) {
                 table.kept.insert(column.to_owned());
-            } else if row
-                .incidental
-                .iter()
-                .chain(&row.unchecked)
-                .any(|own| own == column)
+            } else if is_of_past
+                || row
+                    .incidental
+                    .iter()
+                    .chain(&row.unchecked)
+                    .any(|own| own == column)
             {
+                table.kept.extend(is_of_past.then(|| column.to_owned()));
                 self.report
                     .not_compared
                     .insert(format!("{}.{column}", row.table));
             }
         }
-        let before = row.differences.len();
-        row.differences
-            .retain(|one| !table.kept.contains(&one.column));
-        table.keeps_difference |= row.differences.len() < before;
-        if before > 0 && row.differences.is_empty() {
-            row.state = RowState::Equal;
-        }
+        table.drop_kept(row);
         true
     }
 
-    fn difference(
-        &mut self,
-        object: &Planned,
-        pass: &Pass,
-        row: &ComparedRow,
+    /// Takes those differences out of a row that may be right, since something may have happened after the object got its state.
+    fn undecided(
+        &self,
+        row: &mut ComparedRow,
+        effect: &RowEffect,
+        table: &mut TableUse,
     ) -> Option<Difference> {
-        let of = |kind| Difference::of_row(kind, &object.read, row);
-        let has_constants = || {
-            self.source.effects[row.effect]
-                .any_row()
-                .is_some_and(|effect| effect.columns().any(ValueDefinition::is_constant))
-        };
+        let StateTime {
+            since_ms,
+            holds_now,
+        } = self.pass.time;
+        let has_rival = !row.has_attempts && row.rival > Some(since_ms * 1_000_000);
+        let is_own_and_current = row.is_own && holds_now;
+        let undecided = Difference::of_row(DifferenceKind::Undecided, &self.object.read, row);
+        if matches!(row.state, RowState::Missing | RowState::Surplus)
+            && has_rival
+            && !is_own_and_current
+        {
+            table.is_held = true;
+            row.state = RowState::Equal;
+            return Some(undecided.because(BY_RIVAL));
+        } else if row.state != RowState::Differs || self.object.has_created(&row.table) {
+            return None;
+        }
+        let mut problem = None;
+        for one in &row.differences {
+            let is_certain = is_own_and_current
+                && (self.object.read.is_deleted()
+                    || value_of(effect, &one.column).is_some_and(|value| !value.is_constant()));
+            // `states` orders what other row effects write, whenever they did.
+            let may_be_later = |other: &&Effect| {
+                other.acts_on_change()
+                    || !(is_certain || (row.merit > 0 && other.states().is_some()))
+            };
+            problem = match self
+                .writers
+                .unseen(self.source, effect, &one.column)
+                .find(may_be_later)
+            {
+                Some(other) => Some(format!(
+                    "{} writes it too, and this import does not run that",
+                    other.name()
+                )),
+                None if has_rival && !is_certain => Some(BY_RIVAL.to_owned()),
+                None => continue,
+            };
+            table.kept.insert(one.column.clone());
+        }
+        Some(Difference {
+            problem: Some(problem?),
+            columns: table.drop_kept(row),
+            ..undecided
+        })
+    }
+
+    fn difference(&mut self, row: &ComparedRow, effect: &RowEffect) -> Option<Difference> {
+        let of = |kind| Difference::of_row(kind, &self.object.read, row);
         Some(match &row.state {
             RowState::Equal => return None,
             RowState::Kept => {
-                self.report.skip(
-                    &row.table,
+                self.object.skipped.insert((
+                    row.table.clone(),
                     "states keeps another payment attempt, or the application's value",
-                );
+                ));
                 return None;
             }
-            RowState::Missing => match pass.overwritten.get(&row.table) {
-                Some(name) if has_constants() => of(DifferenceKind::NeedsRow).because(format!(
-                    "its present state is written by {name}, which an import leaves out"
-                )),
+            RowState::Missing => match self.pass.overwritten.get(&row.table) {
+                Some(name) if effect.columns().any(ValueDefinition::is_constant) => {
+                    of(DifferenceKind::NeedsRow).because(format!(
+                        "its present state is written by {name}, which an import leaves out"
+                    ))
+                }
                 _ => of(DifferenceKind::Missing),
             },
             RowState::Differs => of(DifferenceKind::Differs),
+            RowState::Unrecorded => Difference {
+                columns: Vec::new(),
+                ..of(DifferenceKind::AttemptMissing)
+            },
             RowState::Surplus => of(DifferenceKind::Surplus),
             RowState::Unlisted => of(DifferenceKind::NotAtProvider)
                 .because("the object's list lacks a row that the table has"),
@@ -299,4 +422,19 @@ impl Narrower<'_> {
             RowState::Unfit(problem) => of(DifferenceKind::Failed).because(problem),
         })
     }
+}
+
+/// Returns whether two effects write one row for an object. Only a literal in their keys tells two rows apart.
+fn has_same_key(one: &RowEffect, other: &RowEffect) -> bool {
+    let literals = |effect: &RowEffect| {
+        Vec::from_iter(
+            effect
+                .key
+                .columns
+                .iter()
+                .filter(|(_, value)| value.is_constant())
+                .map(|(_, value)| value.from.to_string()),
+        )
+    };
+    one.key.shape.table == other.key.shape.table && literals(one) == literals(other)
 }

@@ -133,7 +133,7 @@ impl Run<'_> {
                     });
                 }
             } else if !(self.turn.is_scheduled && self.doubt(&object)) {
-                self.found(missing);
+                object.found.push(missing);
                 object.is_own_event = true;
                 others.push(object);
             }

@@ -1,21 +1,23 @@
 //! Makes the events that write an object's rows. No I/O, but filters may run.
 //!
 //! One event is usually enough: that of the best type which an effect takes. Say `subscription.deleted` updates a status, and
-//! `subscription.created` upserts the row. A cancelled subscription then needs two passes: one that only creates, and the update.
+//! `subscription.created` upserts the row. A cancelled subscription then needs two passes: the upsert for all other columns, and the update.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 use sekali_db::is_same_table;
 use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::compare::Candidate;
-use sekali_engine::sources::effect::{Effect, Narrowing};
+use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::event::NewEvent;
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
 
-use crate::provider::envelope::Read;
+use super::{Difference, DifferenceKind};
+use crate::provider::envelope::{Kind, Read, StateTime};
 
 /// What is the same for all objects of a run.
 pub(super) struct Planner {
@@ -41,11 +43,28 @@ pub(super) struct Planned {
     pub(super) for_handlers: Option<NewEvent>,
     /// Whether a run that writes would admit it as the provider's own event.
     pub(super) is_own_event: bool,
-    /// The tables in which its earlier passes have created a row.
-    pub(super) created_tables: BTreeSet<String>,
+    /// What its passes have found.
+    pub(super) found: Vec<Difference>,
+    /// What they have skipped, each as a table and a reason.
+    pub(super) skipped: BTreeSet<(String, &'static str)>,
+    /// Whether it is read again later. Its remaining passes then only claim their rows.
+    pub(super) is_put_aside: bool,
 }
 
 impl Planned {
+    /// Returns whether an earlier pass has created its row in a table, or would have.
+    pub(super) fn has_created(&self, table: &str) -> bool {
+        self.found
+            .iter()
+            .any(|one| one.kind == DifferenceKind::Missing && one.place() == table)
+    }
+
+    /// Adds the differences of a pass. A new row counts once, even if it takes two passes.
+    pub(super) fn add(&mut self, mut differences: Vec<Difference>) {
+        differences.retain(|one| !(one.kind.is_writable() && self.has_created(one.place())));
+        self.found.extend(differences);
+    }
+
     /// Drops the events that have not run.
     pub(super) fn stop(&mut self) {
         self.passes.clear();
@@ -58,8 +77,9 @@ pub(super) struct Pass {
     pub(super) event: NewEvent,
     /// The tables that are left to a better type.
     pub(super) skipped: BTreeSet<String>,
-    /// The tables in which it only creates rows, since a better type updates them.
-    pub(super) only_creates: BTreeSet<String>,
+    /// The effects of better types. It leaves their columns alone, unless it creates the row.
+    pub(super) better: Vec<Arc<RowEffect>>,
+    pub(super) time: StateTime,
     /// Whether its type may be one of the object's past, such as `created`. Its literals then say nothing about now.
     pub(super) is_fallback: bool,
     /// The tables that a better type writes with an effect which an import leaves out, each with that effect's name.
@@ -71,11 +91,16 @@ pub(super) fn left_out<'s>(
     source: &'s Source,
     event_type: &'s str,
 ) -> impl Iterator<Item = &'s Effect> {
-    source.effects_for(event_type).filter(|effect| {
-        source
-            .importing_effects()
-            .all(|own| !std::ptr::eq(own, *effect))
-    })
+    source
+        .left_out_effects()
+        .filter(|effect| effect.matches(event_type))
+}
+
+fn tables_of<'e>(effects: impl IntoIterator<Item = &'e Effect>) -> BTreeSet<String> {
+    effects
+        .into_iter()
+        .filter_map(|effect| Some(effect.key()?.table().to_owned()))
+        .collect()
 }
 
 fn skipping(tables: BTreeSet<String>) -> Option<String> {
@@ -110,16 +135,10 @@ impl Planner {
             .find(has_handler)
             .map(|own| self.event(read, own, 0))
             .transpose()?
-            .map(|event| {
-                let tables = source
-                    .effects
-                    .iter()
-                    .filter_map(|effect| Some(effect.key()?.table().to_owned()));
-                NewEvent {
-                    allowed_effects: AllowedEffects::RowsAndLatest,
-                    context: skipping(tables.collect()),
-                    ..event
-                }
+            .map(|event| NewEvent {
+                allowed_effects: AllowedEffects::RowsAndLatest,
+                context: skipping(tables_of(&source.effects)),
+                ..event
             });
         Ok(Some(Planned {
             read: read.clone(),
@@ -129,79 +148,91 @@ impl Planner {
             passes,
             for_handlers,
             is_own_event: false,
-            created_tables: BTreeSet::new(),
+            found: Vec::new(),
+            skipped: BTreeSet::new(),
+            is_put_aside: false,
         }))
     }
 
     fn passes(&self, read: &Read, types: &[String]) -> Result<VecDeque<(Pass, Candidate)>, String> {
-        let source = &read.kind.source;
+        let Kind {
+            source,
+            object,
+            form,
+        } = &*read.kind;
         let mut passes = VecDeque::new();
-        let mut upserted = BTreeSet::new();
-        let mut updated = BTreeSet::new();
+        let mut taken: Vec<Arc<RowEffect>> = Vec::new();
         for (index, event_type) in types.iter().enumerate() {
             let better = &types[..index];
-            let is_new = |effect: &Effect| {
-                effect.matches(event_type)
-                    && better.iter().all(|own| !effect.matches(own))
+            // A key that the object does not give would add a row in each run.
+            let is_new = |effect: &&Effect| {
+                better.iter().all(|own| !effect.matches(own))
                     && effect
                         .key()
-                        .is_some_and(|key| !upserted.contains(key.table()))
+                        .is_some_and(|key| key.columns.iter().all(|(_, value)| !form.varies(value)))
             };
-            if !source.importing_effects().any(is_new) {
+            let (new, others): (Vec<_>, Vec<_>) = source
+                .importing_effects()
+                .filter(|effect| effect.matches(event_type))
+                .partition(is_new);
+            if new.is_empty() {
                 continue;
             }
+            let skipped = &tables_of(others) - &tables_of(new.iter().copied());
+            // What can create a row runs first, the least type before the best. The updates follow.
+            let creates = new
+                .iter()
+                .filter_map(|effect| effect.row())
+                .any(|row| row.change() == RowChange::Upsert);
+            let before = if creates {
+                types.len() + index + 1
+            } else {
+                types.len() - index
+            };
             let event = NewEvent {
-                context: skipping(upserted.clone()),
-                ..self.event(read, event_type, passes.len() as i64 + 1)?
+                context: skipping(skipped.clone()),
+                ..self.event(read, event_type, before as i64)?
             };
             let now_ms = self.undated_at.unwrap_or(read.at) / 1_000_000;
-            let candidate = Candidate::plan(
-                &self.sources,
-                &source.id,
-                &event,
-                read.kind.form.clone(),
-                now_ms,
-            )?;
+            let candidate =
+                Candidate::plan(&self.sources, &source.id, &event, form.clone(), now_ms)?;
             let rows = Vec::from_iter(
                 candidate
                     .effects()
-                    .filter_map(|index| source.effects[index].any_row()),
+                    .filter_map(|index| source.effects[index].any_row().cloned()),
             );
-            let mut pass = Pass {
-                event,
-                skipped: upserted.clone(),
-                only_creates: updated.clone(),
-                is_fallback: index > 0 && read.kind.object.types.contains(event_type),
-                overwritten: BTreeMap::new(),
-            };
-            for row in &rows {
-                let table = row.key.table();
+            let overwriter = |row: &Arc<RowEffect>| {
                 let mut others = better
                     .iter()
                     .flat_map(|own| left_out(source, own))
                     .filter(|effect| !effect.matches(event_type));
-                let writer = others
-                    .find(|effect| effect.written_tables().any(|own| is_same_table(own, table)));
-                pass.overwritten
-                    .extend(writer.map(|effect| (table.to_owned(), effect.name().to_owned())));
-                let covered = if row.change() == RowChange::Update {
-                    &mut updated
-                } else {
-                    &mut upserted
-                };
-                covered.insert(table.to_owned());
-            }
+                let writer = others.find(|effect| {
+                    effect
+                        .written_tables()
+                        .any(|own| is_same_table(own, row.key.table()))
+                })?;
+                Some((row.key.table().to_owned(), writer.name().to_owned()))
+            };
+            let pass = Pass {
+                event,
+                skipped,
+                better: taken.clone(),
+                time: read.state_time(event_type),
+                is_fallback: index > 0 && object.types.contains(event_type),
+                overwritten: rows.iter().filter_map(overwriter).collect(),
+            };
             if !rows.is_empty() {
-                passes.push_front((pass, candidate));
+                passes.insert(if creates { 0 } else { passes.len() }, (pass, candidate));
             }
-            if rows.iter().any(|row| row.change() == RowChange::Delete) {
+            taken.extend(rows);
+            if taken.iter().any(|row| row.change() == RowChange::Delete) {
                 break;
             }
         }
         Ok(passes)
     }
 
-    /// `before` counts the object's events that run after this one.
+    /// The event is dated `before` nanoseconds earlier than the read, which orders the object's events.
     fn event(&self, read: &Read, event_type: &str, before: i64) -> Result<NewEvent, String> {
         let own = ObjectEvent {
             origin: self.origin,

@@ -36,6 +36,8 @@ pub enum DifferenceKind {
     Differs,
     /// The object says that the row is deleted.
     Surplus,
+    /// The row shows another payment attempt, and `states` has not heard of this one's state.
+    AttemptMissing,
     /// The object is an event of the provider that never came.
     EventMissing,
     /// The object is paid, and no event has said so.
@@ -48,6 +50,8 @@ pub enum DifferenceKind {
     NeedsRow,
     /// The row shows a payment, and its object does not.
     PaidOnlyHere,
+    /// Something else writes the column too, and the objects do not say which came last.
+    Undecided,
     /// A newer event has written other values.
     Newer,
     /// The object cannot be read or written.
@@ -73,6 +77,8 @@ impl fmt::Display for DifferenceKind {
             Self::NotAtProvider => "not at the provider",
             Self::NeedsRow => "needs a row",
             Self::PaidOnlyHere => "paid only here",
+            Self::AttemptMissing => "attempt missing",
+            Self::Undecided => "undecided",
             Self::Newer => "newer event",
             Self::Failed => "failed",
         })
@@ -164,7 +170,7 @@ pub struct Report {
     pub counts: BTreeMap<String, BTreeMap<DifferenceKind, Count>>,
     /// What was skipped and why, with how often.
     pub skipped: BTreeMap<String, u64>,
-    /// The effects that match an object, and that an import never runs.
+    /// The effects that an import never runs.
     pub left_out: BTreeSet<String>,
     /// The columns that were not compared for some row, as `table.column`.
     pub not_compared: BTreeSet<String>,
@@ -200,6 +206,13 @@ impl Report {
     /// Returns how many of them were written.
     pub fn written(&self) -> u64 {
         self.all_counts().map(|(.., count)| count.written).sum()
+    }
+
+    /// Returns whether rows were found missing in a table.
+    pub(super) fn lacks_rows_of(&self, table: &str) -> bool {
+        self.all_counts().any(|(place, kind, _)| {
+            kind == DifferenceKind::Missing && sekali_db::is_same_table(place, table)
+        })
     }
 
     pub(super) fn count(&mut self, difference: &Difference) {

@@ -20,10 +20,11 @@ use super::lists::List;
 use super::payments::Payments;
 use super::plan::Planner;
 use super::store::{ClearMarks, Mark, ProbeTables, ReadUnfinished, SaveProgress, digest};
+use super::writers::Writers;
 use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
 use crate::nodes::RequireNewNodes;
 use crate::provider::client::{Client, OnPause};
-use crate::provider::envelope::Kind;
+use crate::provider::envelope::{Kind, Read};
 use crate::provider::objects::ObjectReader;
 use crate::provider::pages::PageCursor;
 use crate::provider::received::{ReadReceived, Received};
@@ -53,9 +54,12 @@ pub(super) struct Checkpoint {
     /// A digest of the options and the steps. Only a run with the same one continues.
     task: i64,
     saved_at: i64,
-    step: usize,
+    pub(super) round: Round,
+    pub(super) step: usize,
     /// The place within that step, or `None` at its start.
     pub(super) place: Option<Place>,
+    /// How many objects each step has still postponed.
+    pub(super) postponed: BTreeMap<usize, usize>,
     /// The objects to read again at the end.
     pub(super) doubts: Vec<Doubt>,
     pub(super) report: Report,
@@ -66,6 +70,17 @@ pub(super) struct Checkpoint {
 pub(super) enum Place {
     BeforePage(PageCursor),
     AfterId(String),
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Round {
+    #[default]
+    First,
+    /// Repeats the steps that have postponed objects.
+    Postponed,
+    /// Asks again for the objects that a recent webhook may explain.
+    SecondLook,
 }
 
 enum Step {
@@ -93,13 +108,16 @@ pub(super) struct Run<'r> {
     /// Asks for single objects. `None` for a file.
     pub(super) reader: Option<ObjectReader<'r>>,
     pub(super) tenants: Vec<String>,
-    /// The tables that several kinds of objects write.
-    pub(super) shared_tables: BTreeSet<String>,
+    /// Whether an object must name its tenant, since the run cannot know it.
+    pub(super) needs_tenant: bool,
+    pub(super) writers: Writers,
+    /// The postponed objects of a file, each with its ordinal.
+    pub(super) postponed_lines: Vec<(Read, i64)>,
     /// The marks that are not stored yet.
     pub(super) marks: Vec<Mark>,
     /// When the last object was put aside.
     pub(super) doubted_at: Instant,
-    pub(super) is_second_look: bool,
+
     pub(super) state: Checkpoint,
 }
 
@@ -118,7 +136,7 @@ pub(super) async fn run(
     progress: OnProgress<'_>,
 ) -> Result<Report> {
     let source = &importer.source;
-    narrow::check_columns(source, &options.scope.columns).map_err(refusal)?;
+    narrow::check_columns(source.importing_effects(), &options.scope.columns).map_err(refusal)?;
     store.write(ProbeTables).await?;
     if options.write {
         store.read(RequireNewNodes("import --yes")).await?;
@@ -136,9 +154,13 @@ pub(super) async fn run(
         undated_at: matches!(&input, Input::File(file) if file.as_of_ms.is_none())
             .then_some(turn.now_ms * 1_000_000),
     };
+    let left_out = source
+        .left_out_effects()
+        .filter(|effect| options.handler_types.is_empty() || !effect.is_for_app());
     let report = Report {
         source: source.id.to_string(),
         began_at: turn.now_ms,
+        left_out: left_out.map(|effect| effect.name().to_owned()).collect(),
         ..Report::default()
     };
     let mut run = Run {
@@ -158,10 +180,12 @@ pub(super) async fn run(
         payments: Payments::new(importer, store).await?,
         reader: None,
         tenants: options.scope.tenants.clone(),
-        shared_tables: BTreeSet::new(),
+        needs_tenant: false,
+        writers: Writers::default(),
+        postponed_lines: Vec::new(),
         marks: Vec::new(),
         doubted_at: Instant::now(),
-        is_second_look: false,
+
         state: Checkpoint {
             report,
             ..Checkpoint::default()
@@ -209,7 +233,7 @@ impl<'r> Run<'r> {
             return Ok(());
         }
         self.continue_last_run(&steps).await?;
-        while let Some(step) = steps.get(self.state.step) {
+        while let Some(step) = self.next_step(&steps) {
             if self.is_at_limit() {
                 self.state.report.continues = true;
                 self.state.report.incomplete =
@@ -222,11 +246,28 @@ impl<'r> Run<'r> {
                 Step::Ids(kind, ids) => self.read_ids(kind, ids).await?,
             }
         }
+        if self.state.postponed.values().any(|left| *left > 0) {
+            self.state.report.incomplete.get_or_insert_with(|| {
+                "some objects were gone when they were read again; repeat the run".to_owned()
+            });
+        }
         self.look_again().await?;
         if !matches!(steps[..], [Step::Ids(..)]) {
             self.require_comparison();
         }
         Ok(())
+    }
+
+    fn next_step<'s>(&mut self, steps: &'s [Step]) -> Option<&'s Step> {
+        let state = &mut self.state;
+        if state.round == Round::First && state.step == steps.len() {
+            state.round = Round::Postponed;
+            state.step = 0;
+        }
+        if state.round == Round::Postponed {
+            state.step = *state.postponed.range(state.step..).next()?.0;
+        }
+        steps.get(state.step)
     }
 
     /// An empty account is more often the wrong one.
@@ -244,6 +285,18 @@ impl<'r> Run<'r> {
 
     async fn steps_for_all(&mut self) -> Result<Vec<Step>> {
         let kinds = kinds::to_read(self.source, self.options).map_err(refusal)?;
+        narrow::check_columns(
+            kinds.iter().flat_map(|kind| kinds::effects_of(kind)),
+            &self.options.scope.columns,
+        )
+        .or_else(|problem| {
+            // The settings also name the columns of other objects.
+            if self.options.scope.columns == self.importer.settings.columns {
+                Ok(())
+            } else {
+                Err(refusal(problem))
+            }
+        })?;
         // A row does not say whose it is.
         let columns = if self.tenants.is_empty() {
             kinds::id_columns(&kinds)
@@ -252,13 +305,8 @@ impl<'r> Run<'r> {
         };
         self.connect(&columns).await?;
         let mut steps = Vec::new();
-        let mut writers = BTreeMap::new();
+        self.writers = Writers::new(self.source, &kinds);
         for kind in &kinds {
-            for table in kinds::effects_of(kind).filter_map(|effect| Some(effect.key()?.table())) {
-                if *writers.entry(table).or_insert(&kind.object.name) != &kind.object.name {
-                    self.shared_tables.insert(table.to_owned());
-                }
-            }
             for tenant in &self.tenants {
                 steps.extend(kind.object.list.iter().map(|call| {
                     Step::List(List {
@@ -279,10 +327,9 @@ impl<'r> Run<'r> {
             return Ok(Vec::new());
         };
         self.connect(&[]).await?;
-        Ok(vec![Step::Ids(
-            kinds::of_unfinished(self.source, settings).map_err(refusal)?,
-            ids,
-        )])
+        let kind = kinds::of_unfinished(self.source, settings).map_err(refusal)?;
+        self.writers = Writers::new(self.source, std::slice::from_ref(&kind));
+        Ok(vec![Step::Ids(kind, ids)])
     }
 
     async fn connect(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
@@ -291,6 +338,12 @@ impl<'r> Run<'r> {
         self.reader = Some(reader);
         if self.tenants.is_empty() {
             self.tenants = tenants(api, &self.importer.reconcile.tenants, self.store).await?;
+            if !self.tenants.contains(&String::new()) {
+                self.state.report.skip(
+                    "the accounts",
+                    "the key's own has sent no event; --tenant \"\" reads it",
+                );
+            }
         } else if !api.has_tenants() {
             return Err(refusal(
                 "this provider has no header that names a tenant; leave --tenant out",
@@ -374,7 +427,10 @@ impl<'r> Run<'r> {
     }
 
     /// Records that some pages are done. Without a place, so is their step.
-    pub(super) async fn advance(&mut self, pages: u32, place: Option<Place>) -> Result<()> {
+    pub(super) async fn advance(&mut self, pages: u32, mut place: Option<Place>) -> Result<()> {
+        if self.state.postponed.get(&self.state.step) == Some(&0) {
+            place = None;
+        }
         self.pages += pages;
         self.state.step += usize::from(place.is_none());
         self.state.place = place;

@@ -28,7 +28,7 @@ pub(super) fn digest(text: &str) -> i64 {
     )
 }
 
-/// A row of `webhook_import_marks`: a listed id, or a claim on a row.
+/// A row of `webhook_import_marks`: a listed id, a postponed object, or a claim on a row.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Mark {
     pub(super) subject: i64,
@@ -38,11 +38,14 @@ pub(super) struct Mark {
 }
 
 impl Mark {
+    /// What a listed id has in place of an effect.
+    pub(super) const LISTED: i64 = -1;
+
     pub(super) fn listed(kind: &str, id: &str) -> Self {
         Self {
             subject: digest(&format!("{kind} {id}")),
             object: 0,
-            effect: -1,
+            effect: Self::LISTED,
             merit: 0,
         }
     }

@@ -43,6 +43,15 @@ pub(crate) struct Read {
     pub(crate) at: i64,
 }
 
+/// When an object got the state that one of its types reports.
+#[derive(Clone, Copy)]
+pub(crate) struct StateTime {
+    /// The earliest time at which that can have been, in milliseconds UTC.
+    pub(crate) since_ms: i64,
+    /// Whether it lasts, as a customer's address or an active subscription does. A payment or a cancellation happens once.
+    pub(crate) holds_now: bool,
+}
+
 impl Kind {
     pub(crate) fn new(source: &Arc<Source>, object: Object) -> Arc<Self> {
         let at = object.at();
@@ -50,13 +59,20 @@ impl Kind {
         let members = object
             .envelope
             .iter()
-            .flat_map(|envelope| envelope.members.keys());
+            .flat_map(|envelope| &envelope.members)
+            .filter(|(_, template)| *template != "{tenant}" && !template.starts_with("{/"));
         let form = ObjectForm {
             at: at.to_owned(),
             volatile: volatile
-                .chain(members.map(|name| format!("/{name}")))
+                .chain(members.map(|(name, _)| format!("/{name}")))
                 .collect(),
             has_type: object.envelope.is_none(),
+            members: object
+                .envelope
+                .iter()
+                .flat_map(|envelope| envelope.members.keys())
+                .map(|name| format!("/{name}"))
+                .collect(),
         };
         Arc::new(Self {
             source: source.clone(),
@@ -128,6 +144,10 @@ impl Read {
         Item(&self.json)
     }
 
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.kind.is_deleted(self.item())
+    }
+
     fn time_ms(&self, pointer: &Pointer) -> Option<i64> {
         let text = self.item().at(pointer)?.text();
         Some(parse_any(&text, NumberUnit::Auto, self.kind.source.time_offset())? / 1_000_000)
@@ -151,6 +171,36 @@ impl Read {
     /// Returns the latest known time at which it was not yet in its present state.
     pub(crate) fn earliest_ms(&self) -> Option<i64> {
         self.paid_ms().or_else(|| self.created_ms())
+    }
+
+    pub(crate) fn state_time(&self, event_type: &str) -> StateTime {
+        let created = self.created_ms().unwrap_or(0);
+        if event_type.ends_with("created") {
+            return StateTime {
+                since_ms: created,
+                holds_now: false,
+            };
+        }
+        let states = Vec::from_iter(self.kind.states(self.item()));
+        let own = states
+            .iter()
+            .position(|state| state.types.iter().any(|own| own == event_type))
+            .unwrap_or(0);
+        // A state without a time, such as a refund, comes just after the one before it.
+        let since = states[own..].iter().zip(0..).find_map(|(state, later)| {
+            Some(
+                state
+                    .since
+                    .iter()
+                    .chain(&state.paid_at)
+                    .find_map(|at| self.time_ms(at))?
+                    + later,
+            )
+        });
+        StateTime {
+            since_ms: since.unwrap_or(created),
+            holds_now: since.is_none() && self.kind.object.paid_types().next().is_none(),
+        }
     }
 
     /// Describes its event as an imported object.

@@ -156,7 +156,7 @@ impl LatestHandlers {
             {
                 let client = config.app_client(application, sources)?;
                 let handlers = client.probe_import().await.map_err(|problem| {
-                    anyhow!("{} does not take imported objects, so nothing was imported; it must run, with a library newer than 0.1.2: {problem}", client.application.id)
+                    anyhow!("{}: {problem}; nothing was imported, since the application must be running, with a library newer than 0.1.2", client.application.id)
                 })?;
                 let latest = handlers.into_iter().filter(|handler| {
                     handler.kind == HandlerKind::Latest && handler.source == source

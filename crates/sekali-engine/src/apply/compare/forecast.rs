@@ -3,10 +3,10 @@
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction as _};
 use sekali_order::{
-    self as order, Decision, IfAbsent, Occasion, Options, SharedRow, Value, Verdict, Write,
+    self as order, Action, Decision, IfAbsent, Occasion, Options, SharedRow, Value, Verdict, Write,
 };
 
-use super::row::{Rival, RowState, Slot, rank_of};
+use super::row::{RowState, Slot, rank_of};
 use crate::apply::load::{Loader, Owners, Planned};
 use crate::sources::source::Sources;
 use crate::store::{ReadAppliedEffects, find_event_seq};
@@ -43,12 +43,15 @@ pub(super) async fn judge(
                     .is_some_and(|state| state.position.is_none());
             let needs_origins = match slot.row.state {
                 RowState::Missing => !is_new,
-                RowState::Differs | RowState::Surplus => !slot.row.is_own,
+                RowState::Differs | RowState::Surplus | RowState::Kept => {
+                    !slot.row.is_own || snapshot.entries.row(&slot.row.id).is_some()
+                }
                 _ => false,
             };
             if needs_origins {
                 let known = loader.peek(conn, &slot.row.id).await?;
                 slot.row.rival = slot.rival(planned, &known);
+                slot.compare_attempt(planned, &known);
                 if slot.row.state == RowState::Missing
                     && was_written(conn, sources, slot, &known).await?
                 {
@@ -87,6 +90,22 @@ async fn decide<'e, 's: 'e>(
 }
 
 impl Slot<'_> {
+    /// A payment attempt that the row does not show may be the one that it has to show next.
+    fn compare_attempt(&mut self, planned: &Planned<'_>, known: &SharedRow) {
+        if let Action::Row(plan) = &planned.event.plans[self.plan].action
+            && let Some(((_, own), shown)) = plan.states.as_ref().zip(known.reports.shown())
+        {
+            self.row.has_attempts = true;
+            let is_recorded = known
+                .reports
+                .of(&own.attempt)
+                .any(|report| report.state == own.state);
+            if self.row.state == RowState::Kept && shown.attempt != own.attempt && !is_recorded {
+                self.row.state = RowState::Unrecorded;
+            }
+        }
+    }
+
     /// Keeps only the differences that the decision would remove, or says why it would remove none.
     fn follow(&mut self, decision: &Decision<'_>) {
         let mut writes = decision
@@ -118,6 +137,11 @@ impl Slot<'_> {
         match (&row.state, write) {
             // Sekali has deleted what it needs.
             (RowState::Orphan(_) | RowState::NotCreated, None) => row.state = RowState::Equal,
+            (RowState::Orphan(_), Some(_))
+                if row.exists && row.differences.iter().all(|one| !is_written(&one.column)) =>
+            {
+                row.state = RowState::Equal
+            }
             (RowState::NotCreated, Some(write))
                 if write.if_absent == Some(IfAbsent::SkipDeleted) =>
             {
@@ -138,13 +162,13 @@ impl Slot<'_> {
         }
     }
 
-    /// Returns the newest event of another entity that gave the row what differs, unless this event has a better state.
-    fn rival(&self, planned: &Planned<'_>, known: &SharedRow) -> Option<Rival> {
+    /// Returns the time of the sent event of another entity that gave the row what differs, unless this event has a better state.
+    fn rival(&self, planned: &Planned<'_>, known: &SharedRow) -> Option<i64> {
         let shown = known
             .reports
             .shown()
             .and_then(|report| report.state.as_ref());
-        if self.row.is_own || shown.is_some_and(|(_, merit)| rank_of(*merit) < self.row.merit) {
+        if shown.is_some_and(|(_, merit)| rank_of(*merit) < self.row.merit) {
             return None;
         }
         let of_columns = self
@@ -156,12 +180,8 @@ impl Slot<'_> {
             RowState::Differs => of_columns.max_by_key(|origin| origin.time)?,
             _ => known.origins.presence.as_ref()?,
         };
-        let own = &planned.event.entity;
-        (newest.entity != *own).then(|| Rival {
-            at: newest.time,
-            is_same_kind: newest.entity.source == own.source
-                && newest.entity.entity_type == own.entity_type,
-        })
+        (newest.entity != planned.event.entity && !newest.position.is_import())
+            .then_some(newest.time)
     }
 }
 

@@ -30,8 +30,18 @@ pub struct ComparedRow {
     pub incidental: Vec<String>,
     /// The columns for which the object has no field, or whose types cannot be compared.
     pub unchecked: Vec<String>,
-    /// The event of another entity that the row shows instead.
-    pub rival: Option<Rival>,
+    /// The incidental columns that are null, so that a repair may fill them.
+    pub empty: Vec<String>,
+    /// A text for each key by which effects find it. Those of a list's row name the list.
+    pub names: Vec<String>,
+    /// Whether the table has it.
+    pub exists: bool,
+    /// The columns that refer to an absent row, each with whether it may be null.
+    pub dangling: Vec<(String, bool)>,
+    /// Whether `states` has recorded attempts for it, and so chooses among them.
+    pub has_attempts: bool,
+    /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds UTC.
+    pub rival: Option<i64>,
 }
 
 /// How a row compares with an event.
@@ -51,6 +61,8 @@ pub enum RowState {
     Newer,
     /// It differs, but `states` has it show another payment attempt, or keeps the application's value.
     Kept,
+    /// It shows another payment attempt, and `states` has not recorded the event's state.
+    Unrecorded,
     /// It shows a payment, the event does not, and `states` protects it.
     PaidElsewhere,
     /// Sekali has written it, and something else has deleted it.
@@ -72,15 +84,6 @@ pub struct ColumnDifference {
     pub stored: Option<String>,
     /// What the event has.
     pub provider: Option<String>,
-}
-
-/// An event of another entity that has written a row.
-#[derive(Clone, Copy, Debug)]
-pub struct Rival {
-    /// When it happened, in nanoseconds UTC.
-    pub at: i64,
-    /// Whether its entity is of the same source and type.
-    pub is_same_kind: bool,
 }
 
 /// A row while it is compared.
@@ -109,6 +112,11 @@ impl ComparedRow {
             differences: Vec::new(),
             incidental: Vec::new(),
             unchecked: Vec::new(),
+            empty: Vec::new(),
+            names: Vec::new(),
+            exists: false,
+            dangling: Vec::new(),
+            has_attempts: false,
             rival: None,
         }
     }
@@ -119,10 +127,14 @@ impl Narrowing {
     pub fn keep_incidental(&mut self, rows: &[ComparedRow]) {
         let created = rows.iter().filter(|row| row.state == RowState::Missing);
         let created = BTreeSet::from_iter(created.map(|row| &row.table));
+        let is_new = |table: &&&String| rows.iter().all(|row| row.table != ***table || !row.exists);
+        self.new_tables
+            .extend(created.iter().filter(is_new).map(|table| (*table).clone()));
         for row in rows.iter().filter(|row| !created.contains(&row.table)) {
             self.kept_columns.extend(
                 row.incidental
                     .iter()
+                    .filter(|column| !row.empty.contains(column))
                     .map(|column| (row.table.clone(), column.clone())),
             );
         }
@@ -191,6 +203,21 @@ pub(super) fn slots<'e>(event: usize, planned: &Planned<'e>, form: &ObjectForm) 
 }
 
 impl Slot<'_> {
+    /// Gives a row of a list that list's name and owner.
+    pub(super) fn name_list(&mut self, planned: &Planned<'_>) {
+        if let Some(list) = planned
+            .prepared
+            .plan(self.plan)
+            .and_then(|plan| plan.list())
+        {
+            let parent = Vec::from_iter(list.parent.iter().filter_map(Cell::to_text));
+            self.row.is_own = parent
+                .iter()
+                .any(|value| **value == *planned.event.entity.entity_id);
+            self.row.names = vec![format!("{} {parent:?}", self.row.id.shape.table)];
+        }
+    }
+
     fn leave_out_incidental(&mut self, form: &ObjectForm) {
         let effect = self.effect;
         let ordered = effect.given(None);

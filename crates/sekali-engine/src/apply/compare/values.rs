@@ -112,11 +112,21 @@ async fn read_rows(
     let effect = group[0].effect;
     let columns = effect.write.columns();
     let key = columns.keys.iter().cloned().zip(effect.value_sources());
-    let finder = ChildFinder::new(
-        columns.table.clone(),
-        key.collect(),
-        columns.names().cloned().collect(),
+    let on_table = source
+        .importing_effects()
+        .filter_map(|other| other.row())
+        .filter(|other| other.key.shape.table == effect.key.shape.table);
+    let all_keys =
+        BTreeSet::from_iter(on_table.map(|other| BTreeSet::from_iter(&other.write.columns().keys)));
+    let other_keys = BTreeSet::from_iter(
+        all_keys
+            .iter()
+            .flatten()
+            .copied()
+            .filter(|name| columns.names().all(|own| own != *name)),
     );
+    let names = Vec::from_iter(columns.names().chain(other_keys).cloned());
+    let finder = ChildFinder::new(columns.table.clone(), key.collect(), names.clone());
     let keys: HashSet<&[Cell]> = group.iter().map(|slot| effect.key(&slot.cells)).collect();
     let keys = Vec::from_iter(keys);
     let found = finder.find(conn, &keys, source.time_offset(), None).await?;
@@ -125,6 +135,9 @@ async fn read_rows(
         .map(|(index, cells)| (keys[index].to_vec(), cells))
         .collect();
     for slot in group {
+        let found = stored.get(effect.key(&slot.cells));
+        slot.row.exists = found.is_some();
+        slot.name_row(&all_keys, &names, found.map_or(&[], Vec::as_slice));
         let private = &events[slot.event].prepared.event.private;
         let converted = match &slot.row.state {
             RowState::Unfit(problem) => Err(problem.clone()),
@@ -134,11 +147,7 @@ async fn read_rows(
                     .await?
             }
         };
-        slot.row.state = match (
-            converted,
-            stored.get(effect.key(&slot.cells)),
-            effect.change(),
-        ) {
+        slot.row.state = match (converted, found, effect.change()) {
             (Err(problem), ..) => RowState::Unfit(private.left_out_of(&problem)),
             (_, None, RowChange::Upsert) => RowState::Missing,
             (_, None, RowChange::Update) if effect.no_row == NoRow::Wait => RowState::NotCreated,
@@ -151,10 +160,42 @@ async fn read_rows(
 }
 
 impl Slot<'_> {
+    /// Names the row by each of its table's keys that the row or the event has values for. `stored` has the values of `columns`.
+    fn name_row(
+        &mut self,
+        keys: &BTreeSet<BTreeSet<&String>>,
+        columns: &[String],
+        stored: &[Cell],
+    ) {
+        let id = &self.row.id;
+        self.row.names.push(format!(
+            "{} {} {:?}",
+            id.shape.table, id.shape.columns, id.values
+        ));
+        if keys.len() == 1 {
+            return;
+        }
+        let value = |name: &&String| {
+            let index = columns.iter().position(|own| own == *name)?;
+            [stored, &self.cells]
+                .into_iter()
+                .find_map(|cells| cells.get(index)?.to_text())
+        };
+        for key in keys {
+            let values: Option<Vec<_>> = key.iter().map(value).collect();
+            self.row
+                .names
+                .extend(values.map(|values| format!("{} {key:?} {values:?}", id.shape.table)));
+        }
+    }
+
     fn compare(&mut self, source: &Source, row: &ConvertedRow<'_>, stored: &[Cell]) -> RowState {
         let columns = self.effect.write.columns();
         for (index, name) in columns.names().enumerate().skip(columns.keys.len()) {
             let stored = stored[index].to_text();
+            if stored.is_none() && self.row.incidental.contains(name) {
+                self.row.empty.push(name.clone());
+            }
             let likeness = match &self.cells[index] {
                 _ if columns.insert_only.contains(name) => Likeness::Same,
                 // Its lookup has found nothing.
@@ -203,11 +244,29 @@ impl Slot<'_> {
 async fn find_parents(
     conn: &mut Conn<'_>,
     source: &Source,
-    group: &[Slot<'_>],
+    group: &mut [Slot<'_>],
     absent: &mut [Vec<String>],
 ) -> Result<(), DbError> {
     let effect = group[0].effect;
     let table = effect.write.described_table(conn).await?;
+    let dangling = |name: &str| {
+        (
+            name.to_owned(),
+            table
+                .columns
+                .iter()
+                .any(|column| column.name == name && column.is_nullable),
+        )
+    };
+    for slot in &mut *group {
+        let unresolved = effect
+            .names()
+            .zip(&slot.cells)
+            .filter(|(_, cell)| **cell == Cell::Default);
+        slot.row
+            .dangling
+            .extend(unresolved.map(|(name, _)| dangling(name)));
+    }
     for foreign in &table.foreign_keys {
         let mut needed = Vec::new();
         for (index, slot) in group.iter().enumerate() {
@@ -238,6 +297,10 @@ async fn find_parents(
             .unwrap_or_default();
         for ((index, _), _) in needed.iter().zip(found).filter(|(_, row)| row.is_none()) {
             absent[*index].push(foreign.parent.clone());
+            group[*index]
+                .row
+                .dangling
+                .extend(foreign.columns.iter().map(|(own, _)| dangling(own)));
         }
     }
     Ok(())
@@ -288,7 +351,10 @@ async fn left_rows<'e>(
         if let Some(id) = child.id
             && events[event].event.plans[plan].rows().all(|own| *own != id)
         {
-            let row = ComparedRow::new(effect, form.upsert.key.table(), id, RowState::Unlisted);
+            let row = ComparedRow {
+                exists: true,
+                ..ComparedRow::new(effect, form.upsert.key.table(), id, RowState::Unlisted)
+            };
             left.push(Slot {
                 event,
                 plan,

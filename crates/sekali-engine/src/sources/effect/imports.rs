@@ -18,6 +18,8 @@ pub struct Narrowing {
     pub skipped_tables: BTreeSet<String>,
     /// The columns that keep their values, each after its table.
     pub kept_columns: BTreeSet<(String, String)>,
+    /// The tables in which it only creates rows. A missing field has nothing to clear there.
+    pub new_tables: BTreeSet<String>,
 }
 
 impl Narrowing {
@@ -59,6 +61,8 @@ pub struct ObjectForm {
     pub at: String,
     /// The pointers of the fields that differ anyway.
     pub volatile: Vec<String>,
+    /// The pointers of the envelope's other members. Those that are not volatile follow from the object, as its tenant does.
+    pub members: Vec<String>,
     /// Whether the event's type is a field of the object.
     pub has_type: bool,
 }
@@ -66,17 +70,32 @@ pub struct ObjectForm {
 impl ObjectForm {
     /// Returns whether a value would be the same in a webhook about the same state.
     pub fn determines(&self, value: &ValueDefinition) -> bool {
-        value.from.0.first().is_some_and(|path| match path {
-            ValuePath::Field(FieldRef::Event(EventField::Type)) => self.has_type,
-            ValuePath::Field(FieldRef::Event(field)) => !is_of_one_event(*field),
-            ValuePath::Field(FieldRef::Place(_)) => {
-                path.places().iter().all(|place| self.has_place(place))
-            }
-            ValuePath::Item(_) | ValuePath::ItemIndex => true,
-            ValuePath::RandomUuid | ValuePath::TimeUuid => false,
-            ValuePath::Jq(filter) => {
-                filter.reads_item() || self.at.split('/').all(|step| filter.text().contains(step))
-            }
+        !self.varies(value)
+            && value.from.0.first().is_some_and(|path| match path {
+                ValuePath::Field(FieldRef::Event(EventField::Type)) => self.has_type,
+                ValuePath::Field(FieldRef::Event(field)) => !is_of_one_event(*field),
+                ValuePath::Field(FieldRef::Place(_)) => {
+                    path.places().iter().all(|place| self.has_place(place))
+                }
+                ValuePath::Item(_) | ValuePath::ItemIndex => true,
+                ValuePath::RandomUuid | ValuePath::TimeUuid => false,
+                ValuePath::Jq(filter) => {
+                    filter.reads_item()
+                        || self.at.split('/').all(|step| filter.text().contains(step))
+                }
+            })
+    }
+
+    /// Returns whether a value may be another in each read.
+    pub fn varies(&self, value: &ValueDefinition) -> bool {
+        value.from.0.iter().any(|path| match path {
+            ValuePath::Field(FieldRef::Event(field)) => is_of_one_event(*field),
+            ValuePath::Jq(filter) => self
+                .volatile
+                .iter()
+                .filter_map(|field| field.strip_prefix('/'))
+                .any(|name| name != "type" && reads_member(filter.text(), name)),
+            _ => self.volatile.contains(&path.to_string()),
         })
     }
 
@@ -85,7 +104,7 @@ impl ObjectForm {
             return matches!(place, ValueSource::Literal(_));
         };
         let path = path.to_string();
-        is_within(&path, &self.at)
+        (is_within(&path, &self.at) || self.members.contains(&path))
             && !self
                 .volatile
                 .iter()
@@ -101,6 +120,14 @@ impl ValueDefinition {
             Some(ValueSource::Literal(_))
         )
     }
+}
+
+/// Returns whether a filter reads a member of the whole body. After a pipe, a path may start anywhere.
+fn reads_member(filter: &str, name: &str) -> bool {
+    let start = filter.split('|').next().unwrap_or_default();
+    let mut paths =
+        start.split(|letter: char| !letter.is_alphanumeric() && !"._]?".contains(letter));
+    paths.any(|path| path.strip_prefix('.') == Some(name))
 }
 
 fn is_within(inner: &str, outer: &str) -> bool {
@@ -132,7 +159,22 @@ impl Effect {
             .into_iter()
             .chain(parent)
             .flat_map(|key| key.values());
-        self.is_ordered_row() && !values.any(|value| value.paths().any(names_event))
+        // An object does not say what has changed.
+        let asks_for_change = self
+            .condition()
+            .is_some_and(|text| text.contains("previous_attributes"));
+        self.is_ordered_row()
+            && !asks_for_change
+            && !values.any(|value| value.paths().any(names_event))
+    }
+
+    /// Returns whether it acts only if it changes a row itself. After an import has made that change, it would do nothing.
+    #[doc(hidden)]
+    pub fn acts_on_change(&self) -> bool {
+        self.transition().is_some()
+            || self
+                .statements()
+                .is_some_and(|statements| statements.all().len() > 1)
     }
 
     /// Finds the column that gets an object's id, which is at `path`. The search also has the literals of the key, which are returned.

@@ -234,6 +234,7 @@ impl RowEffect {
     pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         let is_import = reader.event.position.is_import();
         let narrowing = Narrowing::of(reader.event);
+        let is_new = narrowing.new_tables.contains(self.write.table());
         let mut cells = read_all(self.columns.iter().enumerate().map(
             |(index, (name, column))| {
                 let is_imported = is_import && index >= self.write.key_len();
@@ -241,7 +242,7 @@ impl RowEffect {
                     return Ok(Cell::Keep);
                 }
                 // An imported object may have another API version, so a field that it lacks clears nothing.
-                let keeps = is_imported || column.missing == Some(Missing::Keep);
+                let keeps = (is_imported && !is_new) || column.missing == Some(Missing::Keep);
                 let cell = reader.column(name, &column.value, keeps)?;
                 Ok(match (cell, &column.if_null) {
                     (Cell::Null, Some(text)) => Cell::Text(text.clone()),

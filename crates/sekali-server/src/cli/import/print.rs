@@ -182,7 +182,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             &report.left_out,
         ),
         (
-            "not compared, since the object does not give the value",
+            "not compared, for lack of a comparable value",
             &report.not_compared,
         ),
     ] {
@@ -222,10 +222,10 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
         let state = if args.yes {
             "queued for"
         } else {
-            "would with --yes go to"
+            "would go to"
         };
         notes.push(format!(
-            "{} {state} the latest handlers; what those write is not compared",
+            "{} {state} the latest handlers; the server delivers them, and `sekali events list --result waiting,failed` shows what is stuck",
             counted(report.for_handlers, "object")
         ));
     }
@@ -235,6 +235,12 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
 fn advice(kind: DifferenceKind, args: &ImportArgs) -> Option<&'static str> {
     Some(match kind {
         DifferenceKind::Missing | DifferenceKind::Differs | DifferenceKind::Surplus => return None,
+        DifferenceKind::AttemptMissing => {
+            "the row shows another attempt to pay; once this one is written, states takes it into account"
+        }
+        DifferenceKind::Undecided => {
+            "objects do not say which came last, so the value stays; `sekali reconcile` finds a lost event, and --columns leaves the column out"
+        }
         DifferenceKind::EventMissing => {
             "once it is written, the server runs all of its effects, as for the webhook"
         }

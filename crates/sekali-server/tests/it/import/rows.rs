@@ -211,10 +211,7 @@ fn the_version_of_the_webhooks_is_asked_for_and_a_missing_field_clears_nothing()
         .unwrap()
         .remove("email");
     shop.change("cus_1", "name", "New");
-    shop.import(
-        "--yes",
-        &["does not give the value: customers.email", "1 written"],
-    );
+    shop.import("--yes", &["comparable value: customers.email", "1 written"]);
     assert_eq!(
         store.query("select email, name from customers"),
         "1@example.com|New"

@@ -25,6 +25,10 @@ fn a_schedule_reports_names_and_counts_and_writes_nothing() {
     assert!(!shop.status().contains("example.com"));
     shop.run("sources dismiss shop rows_differ");
     assert!(!shop.status().contains("rows_differ"));
+    shop.import("--yes", &["1 written"]);
+    shop.change("cus_1", "email", "again@example.com");
+    shows("customers.email: differs (1)");
+    shop.run("sources dismiss shop rows_differ");
     shop.change("cus_2", "email", "other@example.com");
     shows("customers.email: differs (2)");
 
