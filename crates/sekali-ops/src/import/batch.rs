@@ -9,11 +9,13 @@ use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;
 
 use super::by_id::LISTED_WITHIN_MS;
+use super::checkpoint::Round;
 use super::claims::{Claims, subjects_of};
 use super::kinds;
-use super::narrow::{Narrowed, Narrower};
+use super::narrow::Narrower;
+use super::narrowed::Narrowed;
 use super::plan::Planned;
-use super::run::{Round, Run};
+use super::run::Run;
 use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
 use super::{Difference, DifferenceKind, Progress};
 use crate::provider::envelope::{Read, delivery, to_store};

@@ -10,9 +10,10 @@ use sekali_model::event::EntityKey;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep_until};
 
+use super::checkpoint::{Place, Round};
 use super::kinds::{self, IdColumn};
 use super::plan::Planned;
-use super::run::{Place, Round, Run, refusal};
+use super::run::{Run, refusal};
 use super::store::{FindEntity, Mark, ReadIds, ReadMarks};
 use super::{Difference, DifferenceKind, Progress};
 use crate::findings::unhandled::ReadSent;
@@ -284,8 +285,8 @@ impl Run<'_> {
 
     /// Reads the objects that were put aside, once a read counts as newer than the events of that time.
     pub(super) async fn look_again(&mut self) -> Result<()> {
-        /// A `Date` header has whole seconds.
-        const ROUNDING: Duration = Duration::from_millis(1200);
+        /// A read may be dated two seconds early, since a `Date` header has whole ones.
+        const ROUNDING: Duration = Duration::from_millis(2100);
         self.state.round = Round::SecondLook;
         self.ask_log_for_payments().await;
         let doubts = std::mem::take(&mut self.state.doubts);

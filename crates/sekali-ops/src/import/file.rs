@@ -15,8 +15,9 @@ use sekali_verify::ValueSource;
 use serde_json::value::RawValue;
 use tokio::sync::mpsc::Receiver;
 
+use super::checkpoint::Round;
 use super::kinds;
-use super::run::{Round, Run, refusal};
+use super::run::{Run, refusal};
 use super::writers::Writers;
 use super::{Difference, DifferenceKind};
 use crate::provider::envelope::{Kind, Read};
@@ -116,13 +117,14 @@ impl Run<'_> {
                 seen.push(kind.clone());
                 self.writers = Writers::new(self.source, &seen);
             }
-            if page.len() == PAGE_LEN {
-                self.take(std::mem::take(&mut page)).await?;
-                self.save(None).await?;
-            }
             let id = Item(&json)
                 .find(&format!("/{}", kind.object.id_member()))
                 .map_or(place, Item::text);
+            // A second line of one object must see the row of the first.
+            if page.len() == PAGE_LEN || page.iter().any(|read| read.id == id) {
+                self.take(std::mem::take(&mut page)).await?;
+                self.save(None).await?;
+            }
             page.push(Read {
                 kind,
                 id,

@@ -30,6 +30,19 @@ pub(super) fn effects_of(kind: &Kind) -> impl Iterator<Item = &Effect> {
     })
 }
 
+/// Lists the row effects whose types no state of a described object has, such as that of a resumed subscription.
+pub(super) fn effects_without_object(source: &Source) -> impl Iterator<Item = &Effect> {
+    let objects = &source.objects.objects;
+    let types = || {
+        objects
+            .iter()
+            .flat_map(|object| object.type_patterns().chain(object.deleted_type.clone()))
+    };
+    source
+        .importing_effects()
+        .filter(move |effect| !objects.is_empty() && !types().any(|own| effect.may_match(&own)))
+}
+
 pub(super) fn all(source: &Arc<Source>) -> impl Iterator<Item = Arc<Kind>> {
     source
         .objects

@@ -6,7 +6,8 @@ use sekali_db::error::{Error, Result};
 use sekali_verify::api::Call;
 use tokio::sync::mpsc::{Sender, channel};
 
-use super::run::{Place, Run};
+use super::checkpoint::Place;
+use super::run::Run;
 use super::store::Mark;
 use crate::provider::envelope::{Kind, Read};
 use crate::provider::item::Item;

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::apply::compare::{ColumnDifference, ComparedRow, RowState};
-use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
+use sekali_engine::apply::compare::{ComparedRow, RowState};
+use sekali_engine::sources::effect::{Effect, RowEffect};
 use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
 
 use super::claims::{Claims, merit_of};
+use super::narrowed::{Narrowed, TableUse};
 use super::plan::{Pass, Planned};
 use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
@@ -48,74 +49,6 @@ fn is_name_of(name: &str, table: &str, column: &str) -> bool {
     is_same_table(own_table, table) && own_column.eq_ignore_ascii_case(column)
 }
 
-/// What to do with one event.
-#[derive(Default)]
-pub(super) struct Narrowed {
-    /// What it would write.
-    pub(super) changes: Vec<Difference>,
-    /// What it cannot write.
-    pub(super) others: Vec<Difference>,
-    /// Whether nothing of its object may be written, since the object's other rows may need the one that cannot be.
-    pub(super) is_blocked: bool,
-    /// Whether an object that is read later may claim a row that differs.
-    pub(super) is_contested: bool,
-    /// Whether an update finds no row.
-    pub(super) lacks_row: bool,
-    /// Whether a lookup or a foreign key finds none.
-    pub(super) lacks_parent: bool,
-    pub(super) narrowing: Narrowing,
-}
-
-/// What an event does to one table. An event is narrowed by table, so the rows of a list are treated alike.
-#[derive(Default)]
-struct TableUse {
-    changes: Vec<Difference>,
-    kept: BTreeSet<String>,
-    /// The kept columns that even a new row does not get.
-    unset: BTreeSet<String>,
-    /// Whether a kept column differs.
-    keeps_difference: bool,
-    /// Whether a row must not be written at all.
-    is_held: bool,
-}
-
-impl TableUse {
-    /// Removes and returns a row's differences in the kept columns.
-    fn drop_kept(&mut self, row: &mut ComparedRow) -> Vec<ColumnDifference> {
-        let dropped = Vec::from_iter(
-            row.differences
-                .extract_if(.., |one| self.kept.contains(&one.column)),
-        );
-        self.keeps_difference |= !dropped.is_empty();
-        if !dropped.is_empty() && row.differences.is_empty() {
-            row.state = RowState::Equal;
-        }
-        dropped
-    }
-}
-
-impl Narrowed {
-    fn add(&mut self, name: String, table: TableUse) {
-        // A new row needs all of its columns.
-        let creates = table
-            .changes
-            .iter()
-            .any(|change| change.kind == DifferenceKind::Missing);
-        if table.changes.is_empty() || table.is_held || (creates && table.keeps_difference) {
-            let why = "the object's rows in this table are written together, and another must stay as it is";
-            self.others
-                .extend(table.changes.into_iter().map(|change| change.because(why)));
-            self.narrowing.skipped_tables.insert(name);
-        } else {
-            let kept = if creates { table.unset } else { table.kept };
-            self.narrowing
-                .kept_columns
-                .extend(kept.into_iter().map(|column| (name.clone(), column)));
-            self.changes.extend(table.changes);
-        }
-    }
-}
-
 /// Narrows one event.
 pub(super) struct Narrower<'n> {
     pub(super) source: &'n Source,
@@ -151,7 +84,8 @@ impl<'n> Narrower<'n> {
             narrowed.lacks_row |= !row.exists && effect.change() == RowChange::Update;
             narrowed.lacks_parent |= matches!(row.state, RowState::Orphan(_));
             narrowed.others.extend(self.undecided(row, effect, table));
-            match self.difference(row, effect) {
+            table.needs_all_columns |= row.needs_all_columns();
+            match self.difference(row) {
                 Some(difference) if difference.kind.is_writable() => table.changes.push(difference),
                 Some(difference) => {
                     let is_absent = matches!(
@@ -192,6 +126,12 @@ impl<'n> Narrower<'n> {
                 .for_each(|(name, table)| narrowed.add(name, table));
         }
         narrowed
+    }
+
+    fn time(&self, row: &ComparedRow) -> StateTime {
+        self.object
+            .read
+            .state_time(&self.pass.event.event_type, row.is_own)
     }
 
     fn is_shared(&self, row: &ComparedRow) -> bool {
@@ -240,7 +180,7 @@ impl<'n> Narrower<'n> {
         let merit = if row.is_own && row.merit == 0 && !self.writers.shares_table(row.effect) {
             self.pass.event.position.version.unwrap_or(0)
         } else {
-            merit_of(row, self.pass.time)
+            merit_of(row, self.time(row))
         };
         let better = self
             .claims
@@ -337,10 +277,13 @@ impl<'n> Narrower<'n> {
         effect: &RowEffect,
         table: &mut TableUse,
     ) -> Option<Difference> {
+        if row.state == RowState::Equal {
+            return None;
+        }
         let StateTime {
             since_ms,
             holds_now,
-        } = self.pass.time;
+        } = self.time(row);
         let has_rival = !row.has_attempts && row.rival > Some(since_ms * 1_000_000);
         let is_own_and_current = row.is_own && holds_now;
         let undecided = Difference::of_row(DifferenceKind::Undecided, &self.object.read, row);
@@ -385,7 +328,7 @@ impl<'n> Narrower<'n> {
         })
     }
 
-    fn difference(&mut self, row: &ComparedRow, effect: &RowEffect) -> Option<Difference> {
+    fn difference(&mut self, row: &ComparedRow) -> Option<Difference> {
         let of = |kind| Difference::of_row(kind, &self.object.read, row);
         Some(match &row.state {
             RowState::Equal => return None,
@@ -397,11 +340,9 @@ impl<'n> Narrower<'n> {
                 return None;
             }
             RowState::Missing => match self.pass.overwritten.get(&row.table) {
-                Some(name) if effect.columns().any(ValueDefinition::is_constant) => {
-                    of(DifferenceKind::NeedsRow).because(format!(
-                        "its present state is written by {name}, which an import leaves out"
-                    ))
-                }
+                Some(name) => of(DifferenceKind::NeedsRow).because(format!(
+                    "its present state is written by {name}, which an import leaves out"
+                )),
                 _ => of(DifferenceKind::Missing),
             },
             RowState::Differs => of(DifferenceKind::Differs),

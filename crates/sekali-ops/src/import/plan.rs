@@ -6,18 +6,18 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use sekali_db::is_same_table;
 use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::compare::Candidate;
-use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect};
+use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::event::NewEvent;
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::pattern::matches_pattern;
 use sekali_order::RowChange;
 
+use super::writers::value_of;
 use super::{Difference, DifferenceKind};
-use crate::provider::envelope::{Kind, Read, StateTime};
+use crate::provider::envelope::{Kind, Read};
 
 /// What is the same for all objects of a run.
 pub(super) struct Planner {
@@ -79,10 +79,10 @@ pub(super) struct Pass {
     pub(super) skipped: BTreeSet<String>,
     /// The effects of better types. It leaves their columns alone, unless it creates the row.
     pub(super) better: Vec<Arc<RowEffect>>,
-    pub(super) time: StateTime,
+
     /// Whether its type may be one of the object's past, such as `created`. Its literals then say nothing about now.
     pub(super) is_fallback: bool,
-    /// The tables that a better type writes with an effect which an import leaves out, each with that effect's name.
+    /// The tables in which a left-out effect of a better type would delete its row or replace a literal, each with that effect's name.
     pub(super) overwritten: BTreeMap<String, String>,
 }
 
@@ -206,10 +206,16 @@ impl Planner {
                     .iter()
                     .flat_map(|own| left_out(source, own))
                     .filter(|effect| !effect.matches(event_type));
+                let literals = || {
+                    row.ordered_columns().filter(|name| {
+                        value_of(row, name).is_some_and(ValueDefinition::is_constant)
+                    })
+                };
                 let writer = others.find(|effect| {
-                    effect
-                        .written_tables()
-                        .any(|own| is_same_table(own, row.key.table()))
+                    literals()
+                        .map(Some)
+                        .chain([None])
+                        .any(|column| effect.may_write(row.key.table(), column))
                 })?;
                 Some((row.key.table().to_owned(), writer.name().to_owned()))
             };
@@ -217,7 +223,7 @@ impl Planner {
                 event,
                 skipped,
                 better: taken.clone(),
-                time: read.state_time(event_type),
+
                 is_fallback: index > 0 && object.types.contains(event_type),
                 overwritten: rows.iter().filter_map(overwriter).collect(),
             };

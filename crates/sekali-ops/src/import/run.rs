@@ -1,6 +1,6 @@
-//! The state of one run, its steps, and where the next run continues if this one does not end.
+//! The state of one run, and its steps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -11,33 +11,26 @@ use sekali_engine::engine::Stepper;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::ReadGrants;
 use sekali_model::facts::EventOrigin;
-use serde::{Deserialize, Serialize};
+
 use tokio::time::Instant;
 
-use super::by_id::Doubt;
+use super::checkpoint::{Checkpoint, Round};
 use super::kinds::{self, IdColumn};
 use super::lists::List;
 use super::payments::Payments;
 use super::plan::Planner;
-use super::store::{ClearMarks, Mark, ProbeTables, ReadUnfinished, SaveProgress, digest};
+use super::store::{Mark, ProbeTables, ReadUnfinished};
 use super::writers::Writers;
 use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
 use crate::nodes::RequireNewNodes;
 use crate::provider::client::{Client, OnPause};
 use crate::provider::envelope::{Kind, Read};
 use crate::provider::objects::ObjectReader;
-use crate::provider::pages::PageCursor;
 use crate::provider::received::{ReadReceived, Received};
 use crate::provider::state::RunLease;
 use crate::reconcile::tenants;
 
 const DEFAULT_LAG: Duration = Duration::from_secs(5);
-
-/// After this pause a run starts again, since what it has compared is out of date.
-const CONTINUES_WITHIN_MS: i64 = 24 * 3_600_000;
-
-/// The size of a `text` column on MySQL.
-const MAX_CHECKPOINT_BYTES: usize = 65_535;
 
 /// The right to run.
 pub(super) struct Turn {
@@ -46,41 +39,6 @@ pub(super) struct Turn {
     pub(super) now_ms: i64,
     /// The stored [`Checkpoint`]: first that of the last run, and in the end the one for the next.
     pub(super) rest: Option<String>,
-}
-
-/// How far a run has come. The serialized names are stored.
-#[derive(Default, Serialize, Deserialize)]
-pub(super) struct Checkpoint {
-    /// A digest of the options and the steps. Only a run with the same one continues.
-    task: i64,
-    saved_at: i64,
-    pub(super) round: Round,
-    pub(super) step: usize,
-    /// The place within that step, or `None` at its start.
-    pub(super) place: Option<Place>,
-    /// How many objects each step has still postponed.
-    pub(super) postponed: BTreeMap<usize, usize>,
-    /// The objects to read again at the end.
-    pub(super) doubts: Vec<Doubt>,
-    pub(super) report: Report,
-}
-
-#[derive(Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Place {
-    BeforePage(PageCursor),
-    AfterId(String),
-}
-
-#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Round {
-    #[default]
-    First,
-    /// Repeats the steps that have postponed objects.
-    Postponed,
-    /// Asks again for the objects that a recent webhook may explain.
-    SecondLook,
 }
 
 enum Step {
@@ -98,9 +56,9 @@ pub(super) struct Run<'r> {
     pub(super) turn: &'r mut Turn,
     pub(super) progress: OnProgress<'r>,
     on_pause: OnPause<'r>,
-    requests: &'r AtomicU64,
+    pub(super) requests: &'r AtomicU64,
     began: Instant,
-    pages: u32,
+    pub(super) pages: u32,
     pub(super) stepper: Stepper,
     pub(super) planner: Arc<Planner>,
     pub(super) received: Received,
@@ -156,6 +114,7 @@ pub(super) async fn run(
     };
     let left_out = source
         .left_out_effects()
+        .chain(kinds::effects_without_object(source))
         .filter(|effect| options.handler_types.is_empty() || !effect.is_for_app());
     let report = Report {
         source: source.id.to_string(),
@@ -186,10 +145,7 @@ pub(super) async fn run(
         marks: Vec::new(),
         doubted_at: Instant::now(),
 
-        state: Checkpoint {
-            report,
-            ..Checkpoint::default()
-        },
+        state: Checkpoint::new(report),
     };
     let result = run.read(input).await;
     // A stored cursor may be the cause of a failure. And a comparison alone is better repeated than continued.
@@ -232,7 +188,7 @@ impl<'r> Run<'r> {
         if steps.is_empty() {
             return Ok(());
         }
-        self.continue_last_run(&steps).await?;
+        self.continue_last_run(steps.len()).await?;
         while let Some(step) = self.next_step(&steps) {
             if self.is_at_limit() {
                 self.state.report.continues = true;
@@ -368,100 +324,6 @@ impl<'r> Run<'r> {
             ObjectReader::new(client, self.source, self.store, self.importer.lag()).await?;
         reader.ask_for_version(self.received.api_version.as_deref());
         Ok(reader)
-    }
-
-    async fn continue_last_run(&mut self, steps: &[Step]) -> Result<()> {
-        let ImportOptions {
-            scope,
-            write,
-            include_deleted,
-            handler_types,
-            ..
-        } = self.options;
-        let effects = self.source.importing_effects().map(|effect| {
-            (
-                effect.name(),
-                effect.type_patterns(),
-                Vec::from_iter(
-                    effect
-                        .any_row()
-                        .into_iter()
-                        .flat_map(|row| row.value_sources()),
-                ),
-            )
-        });
-        let task = (
-            scope,
-            write,
-            include_deleted,
-            handler_types,
-            &self.tenants,
-            steps.len(),
-            Vec::from_iter(effects),
-        );
-        self.state.task = digest(&format!("{task:?}"));
-        match self
-            .turn
-            .rest
-            .as_deref()
-            .map(serde_json::from_str::<Checkpoint>)
-        {
-            Some(Ok(last))
-                if last.task == self.state.task
-                    && self.turn.now_ms - last.saved_at < CONTINUES_WITHIN_MS =>
-            {
-                self.state = last;
-                self.state.report.was_continued = true;
-                Ok(())
-            }
-            _ => self.start_over().await,
-        }
-    }
-
-    /// Forgets the stored place, and then the marks that belong to it.
-    async fn start_over(&mut self) -> Result<()> {
-        self.marks.clear();
-        self.save(None).await?;
-        while self.store.write(ClearMarks(self.name())).await? {}
-        Ok(())
-    }
-
-    /// Records that some pages are done. Without a place, so is their step.
-    pub(super) async fn advance(&mut self, pages: u32, mut place: Option<Place>) -> Result<()> {
-        if self.state.postponed.get(&self.state.step) == Some(&0) {
-            place = None;
-        }
-        self.pages += pages;
-        self.state.step += usize::from(place.is_none());
-        self.state.place = place;
-        self.state.saved_at = self.store.clock().now_ms();
-        self.state.report.requests += self.requests.swap(0, Ordering::Relaxed);
-        let json = serde_json::to_string(&self.state).ok();
-        self.save(json.filter(|json| json.len() <= MAX_CHECKPOINT_BYTES))
-            .await
-    }
-
-    pub(super) async fn save(&mut self, rest: Option<String>) -> Result<()> {
-        let save = SaveProgress {
-            lease: self.turn.lease.clone(),
-            is_scheduled: self.turn.is_scheduled,
-            run: self.name(),
-            marks: std::mem::take(&mut self.marks),
-            rest: rest.clone(),
-        };
-        self.store.write(save).await?;
-        self.turn.rest = rest;
-        Ok(())
-    }
-
-    /// Returns the name of its marks.
-    pub(super) fn name(&self) -> Arc<str> {
-        let starter = if self.turn.is_scheduled {
-            "scheduled"
-        } else {
-            "manual"
-        };
-        format!("{}/{starter}", self.turn.lease.source).into()
     }
 
     pub(super) fn pages_left(&self) -> u32 {

@@ -173,7 +173,8 @@ impl Read {
         self.paid_ms().or_else(|| self.created_ms())
     }
 
-    pub(crate) fn state_time(&self, event_type: &str) -> StateTime {
+    /// In its own row, a cancelled subscription stays cancelled. In its customer's, another may have followed it.
+    pub(crate) fn state_time(&self, event_type: &str, is_own_row: bool) -> StateTime {
         let created = self.created_ms().unwrap_or(0);
         if event_type.ends_with("created") {
             return StateTime {
@@ -199,7 +200,8 @@ impl Read {
         });
         StateTime {
             since_ms: since.unwrap_or(created),
-            holds_now: since.is_none() && self.kind.object.paid_types().next().is_none(),
+            holds_now: (is_own_row || since.is_none())
+                && self.kind.object.paid_types().next().is_none(),
         }
     }
 

@@ -19,6 +19,8 @@ use super::item::{ApiRequest, Item};
 use super::pages::Pages;
 use crate::reports::ReadClock;
 
+const SECOND_NS: i64 = 1_000_000_000;
+
 /// Reads the objects of one source.
 pub(crate) struct ObjectReader<'r> {
     pub(crate) client: Client<'r>,
@@ -87,7 +89,9 @@ impl<'r> ObjectReader<'r> {
             .and_then(|value| value.to_str().ok());
         let ended_at = match header.map(jiff::fmt::rfc2822::parse) {
             Some(Ok(date)) if self.source.fetch().is_none() => {
-                date.timestamp().as_second().saturating_mul(1_000_000_000)
+                // The header has whole seconds. The own clock orders two reads within one.
+                let latest = date.timestamp().as_second().saturating_mul(SECOND_NS);
+                (self.now() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
             }
             _ => self.now(),
         };

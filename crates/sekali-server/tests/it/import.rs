@@ -10,6 +10,7 @@ mod payments;
 mod providers;
 mod rows;
 mod schedule;
+mod shared_rows;
 mod stripe;
 mod together;
 mod traps;

@@ -100,8 +100,17 @@ impl Slot<'_> {
                 .reports
                 .of(&own.attempt)
                 .any(|report| report.state == own.state);
-            if self.row.state == RowState::Kept && shown.attempt != own.attempt && !is_recorded {
-                self.row.state = RowState::Unrecorded;
+            self.row.is_other_attempt = shown.attempt != own.attempt;
+            let is_late = known.reports.of(&own.attempt).any(|report| {
+                report.origin.position.occurred_at > planned.event.position.occurred_at
+            });
+            match self.row.state {
+                _ if !self.row.is_other_attempt => {}
+                RowState::Kept if !is_recorded && is_late => self.row.state = RowState::Newer,
+                RowState::Kept if !is_recorded => self.row.state = RowState::Unrecorded,
+                // It is only as good as the one that is shown. Being read later must not make it win.
+                RowState::Differs if is_recorded => self.row.state = RowState::Kept,
+                _ => {}
             }
         }
     }

@@ -40,6 +40,8 @@ pub struct ComparedRow {
     pub dangling: Vec<(String, bool)>,
     /// Whether `states` has recorded attempts for it, and so chooses among them.
     pub has_attempts: bool,
+    /// Whether it shows another one than the event's. If it changes to that, a column without a value is reset.
+    pub is_other_attempt: bool,
     /// If a sent event of another entity gave it what differs, when that happened, in nanoseconds UTC.
     pub rival: Option<i64>,
 }
@@ -101,6 +103,11 @@ pub(super) struct Slot<'e> {
 }
 
 impl ComparedRow {
+    /// Returns whether the event has no values to keep in it.
+    pub fn needs_all_columns(&self) -> bool {
+        self.state == RowState::Missing || self.is_other_attempt
+    }
+
     pub(super) fn new(effect: usize, table: &str, id: RowId, state: RowState) -> Self {
         Self {
             effect,
@@ -117,6 +124,7 @@ impl ComparedRow {
             exists: false,
             dangling: Vec::new(),
             has_attempts: false,
+            is_other_attempt: false,
             rival: None,
         }
     }
@@ -125,7 +133,7 @@ impl ComparedRow {
 impl Narrowing {
     /// Keeps the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
     pub fn keep_incidental(&mut self, rows: &[ComparedRow]) {
-        let created = rows.iter().filter(|row| row.state == RowState::Missing);
+        let created = rows.iter().filter(|row| row.needs_all_columns());
         let created = BTreeSet::from_iter(created.map(|row| &row.table));
         let is_new = |table: &&&String| rows.iter().all(|row| row.table != ***table || !row.exists);
         self.new_tables

@@ -178,7 +178,7 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
     );
     for (what, names) in [
         (
-            "left out, since an import only writes rows",
+            "left out, since no imported object runs them",
             &report.left_out,
         ),
         (

@@ -172,7 +172,8 @@ fn a_forged_notification_runs_nothing_and_does_not_block_the_genuine_one() {
     notify(&shop, with(settlement("paid"), "gross_amount", "110000.00"));
     notify(&shop, with(settlement("a"), "transaction_id", "tx-paid"));
     notify(&shop, transaction("paid", "refund", "200"));
-    assert_eq!(shop.dead_letters(), ["not_confirmed"; 5].join(" "));
+    notify(&shop, transaction("paid", "capture", "200"));
+    assert_eq!(shop.dead_letters(), ["not_confirmed"; 6].join(" "));
     shop.succeeds("events redrive --all");
     store.wait_applied();
     shop.run("events replay --source shop --force --because test --wait");

@@ -127,3 +127,30 @@ fn a_file_is_older_than_every_event_unless_it_is_dated() {
         "must be in the past",
     );
 }
+
+#[test]
+fn the_last_line_of_an_object_counts() {
+    let store = TestStore::sqlite();
+    let lines = ["A", "B", "C"].map(|name| json!({ "id": 1, "name": name }).to_string());
+    let start = source(&store, OWN, "", "/data").file("all.jsonl", lines.join("\n"));
+    run(&start, "import shop --file all.jsonl --yes");
+    assert_eq!(store.query("select name from customers"), "C");
+    assert_has(
+        &run(&start, "import shop --file all.jsonl --yes"),
+        "no differences",
+    );
+}
+
+#[test]
+fn objects_get_the_only_tenant_or_need_one() {
+    let store = TestStore::sqlite();
+    let shopify = "preset = 'shopify'\nsecrets = ['env:SECRET']";
+    let start = source(&store, shopify, "'customers/update'", "")
+        .file("a", r#"{"id": 1, "name": "A"}"#)
+        .file("b", r#"{"id": 2, "name": "B"}"#);
+    run(&start, "import shop --file a --yes --tenant one");
+    run(&start, "entities erase shop --customer 1 --scope one --yes");
+    assert_has(&run(&start, "import shop --file a"), "was erased");
+    run(&start, "import shop --file b --yes --tenant other");
+    assert_has(&fail(&start, "import shop --file a"), "several tenants");
+}

@@ -28,7 +28,7 @@ fn empty_tables_end_without_differences(store: &TestStore) {
         &[
             "subscriptions sub_3: missing",
             "12 requests",
-            "only writes rows: ledger",
+            "runs them: ledger",
             "24 differences: add --yes to write 24",
         ],
     );

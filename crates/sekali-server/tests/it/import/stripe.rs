@@ -193,7 +193,8 @@ impl Account {
                 let is_listed = |object: &&Value| {
                     is_own(object)
                         && object["deleted"] != true
-                        && (object["status"] != "canceled"
+                        && (kinds != "subscriptions"
+                            || object["status"] != "canceled"
                             || request.parameter("status") == Some("all"))
                 };
                 page(all[..end].iter().rev().filter(is_listed), len)

@@ -1,0 +1,79 @@
+//! What one event of an object may write, table by table.
+
+use std::collections::BTreeSet;
+
+use sekali_engine::apply::compare::{ColumnDifference, ComparedRow, RowState};
+use sekali_engine::sources::effect::Narrowing;
+
+use super::Difference;
+
+/// What to do with one event.
+#[derive(Default)]
+pub(super) struct Narrowed {
+    /// What it would write.
+    pub(super) changes: Vec<Difference>,
+    /// What it cannot write.
+    pub(super) others: Vec<Difference>,
+    /// Whether nothing of its object may be written, since the object's other rows may need the one that cannot be.
+    pub(super) is_blocked: bool,
+    /// Whether an object that is read later may claim a row that differs.
+    pub(super) is_contested: bool,
+    /// Whether an update finds no row.
+    pub(super) lacks_row: bool,
+    /// Whether a lookup or a foreign key finds none.
+    pub(super) lacks_parent: bool,
+    pub(super) narrowing: Narrowing,
+}
+
+/// What an event does to one table. An event is narrowed by table, so the rows of a list are treated alike.
+#[derive(Default)]
+pub(super) struct TableUse {
+    pub(super) changes: Vec<Difference>,
+    pub(super) kept: BTreeSet<String>,
+    /// The kept columns that even a new row does not get.
+    pub(super) unset: BTreeSet<String>,
+    pub(super) needs_all_columns: bool,
+    /// Whether a kept column differs.
+    keeps_difference: bool,
+    /// Whether a row must not be written at all.
+    pub(super) is_held: bool,
+}
+
+impl TableUse {
+    /// Removes and returns a row's differences in the kept columns.
+    pub(super) fn drop_kept(&mut self, row: &mut ComparedRow) -> Vec<ColumnDifference> {
+        let dropped = Vec::from_iter(
+            row.differences
+                .extract_if(.., |one| self.kept.contains(&one.column)),
+        );
+        self.keeps_difference |= !dropped.is_empty();
+        if !dropped.is_empty() && row.differences.is_empty() {
+            row.state = RowState::Equal;
+        }
+        dropped
+    }
+}
+
+impl Narrowed {
+    pub(super) fn add(&mut self, name: String, table: TableUse) {
+        if table.changes.is_empty()
+            || table.is_held
+            || (table.needs_all_columns && table.keeps_difference)
+        {
+            let why = "writing it would also change a value that must stay as it is";
+            self.others
+                .extend(table.changes.into_iter().map(|change| change.because(why)));
+            self.narrowing.skipped_tables.insert(name);
+        } else {
+            let kept = if table.needs_all_columns {
+                table.unset
+            } else {
+                table.kept
+            };
+            self.narrowing
+                .kept_columns
+                .extend(kept.into_iter().map(|column| (name.clone(), column)));
+            self.changes.extend(table.changes);
+        }
+    }
+}
