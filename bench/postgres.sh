@@ -18,7 +18,7 @@ as_owner() { if [ "$(id -u)" = 0 ]; then setpriv --reuid postgres --regid postgr
 work=$(mktemp -d) programs=$(pg_config --bindir) database=$(free_port) server=
 trap '[ -z "$server" ] || kill "$server"; as_owner "$programs/pg_ctl" -s -D data -m immediate stop; rm -rf "$work"' EXIT
 chmod 777 "$work"
-cd "$work"
+cd "$work" || exit
 as_owner "$programs/initdb" -D data -A trust -U postgres -E UTF8 --no-sync >/dev/null
 as_owner "$programs/pg_ctl" -s -D data -l log -w start \
     -o "-p $database -k $work -c listen_addresses=127.0.0.1 -c max_wal_size=8GB"

@@ -37,6 +37,23 @@ impl Run<'_> {
         Ok(())
     }
 
+    /// Returns whether the first page of a kind has one of these ids. A proxy may pass on only the lists.
+    async fn lists_any(&mut self, kind: &Arc<Kind>, ids: &BTreeSet<String>) -> Result<bool> {
+        let (Some(reader), Some(call), None) = (
+            &mut self.reader,
+            kind.object.list.first(),
+            &kind.object.parent,
+        ) else {
+            return Ok(false);
+        };
+        let mut pages = reader.list(&kind.object, call, Item::NONE)?;
+        Ok(reader
+            .page(kind, &mut pages)
+            .await?
+            .iter()
+            .any(|read| ids.contains(&read.id)))
+    }
+
     /// Fails if the provider knows none of some objects that the source has. One known object is enough, so this usually takes one request.
     pub(super) async fn check_account(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
         let all = Vec::from_iter(kinds::all(self.source).filter(|kind| kind.object.one.is_some()));
@@ -80,14 +97,14 @@ impl Run<'_> {
             return Ok(());
         }
         let mut unknown = 0;
-        for (kind, id, tenant) in sample {
-            match self.ask(&kind, &id, &tenant).await? {
+        for (kind, id, tenant) in &sample {
+            match self.ask(kind, id, tenant).await? {
                 Answer::Found(_) => return Ok(()),
                 Answer::Unknown => unknown += 1,
                 Answer::Refused(_) => {}
             }
         }
-        if unknown < enough {
+        if unknown < enough || self.lists_any(&sample[0].0, &seen).await? {
             return Ok(());
         }
         Err(refusal(format!(

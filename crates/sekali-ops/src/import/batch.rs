@@ -10,7 +10,7 @@ use sekali_model::reason::Status;
 
 use super::by_id::LISTED_WITHIN_MS;
 use super::checkpoint::Round;
-use super::claims::{Claims, subjects_of};
+use super::claims::{Claims, subjects_of, witness_subjects_of};
 use super::kinds;
 use super::narrow::Narrower;
 use super::narrowed::Narrowed;
@@ -173,7 +173,9 @@ impl Run<'_> {
             .iter()
             .flatten()
             .filter(|row| !row.is_own || is_file || self.writers.shares_table(row.effect));
-        let shared = BTreeSet::from_iter(shared.flat_map(subjects_of));
+        let shared = BTreeSet::from_iter(
+            shared.flat_map(|row| subjects_of(row).chain(witness_subjects_of(row))),
+        );
         let mut claims = Claims::default();
         if !shared.is_empty() {
             claims = Claims::new(

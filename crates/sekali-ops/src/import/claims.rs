@@ -3,6 +3,8 @@
 //! So each object claims the columns of its effect with the time of its state. Say two subscriptions and an invoice update `users.plan`.
 //! The invoice was paid in March, and one subscription ended in April. The other is active, which holds now, so it wins.
 //! With `states`, the better state wins first. `postponed` holds such rows back until all objects have made their claims.
+//!
+//! Some of those times are estimates. So an object whose values the row has is a *witness*: if it may have come later, the row stays.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -25,11 +27,16 @@ pub(super) fn subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64> {
     row.names.iter().map(|name| digest(name))
 }
 
+/// Lists what the objects whose values a row has are stored under.
+pub(super) fn witness_subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64> {
+    subjects_of(row).map(|subject| !subject)
+}
+
 /// Packs what orders claims into one number: the merit of a state, whether it holds now, and its time.
 pub(super) fn merit_of(row: &ComparedRow, time: StateTime) -> i64 {
     const TIME_BITS: u32 = 44;
     ((row.merit * 2 + i64::from(time.holds_now)) << TIME_BITS)
-        + time.since_ms.clamp(0, (1 << TIME_BITS) - 1)
+        + time.likely_ms.clamp(0, (1 << TIME_BITS) - 1)
 }
 
 impl Claims {
@@ -43,9 +50,35 @@ impl Claims {
 
     /// Claims a row for an object, and returns the effects with which better objects have claimed it. Among equals, the lower ordinal wins.
     pub(super) fn claim(&mut self, row: &ComparedRow, ordinal: i64, merit: i64) -> Vec<usize> {
+        self.add(subjects_of(row), row, ordinal, merit)
+    }
+
+    /// Records that a row has an object's values, which it may have got as late as `until_ms`.
+    pub(super) fn witness(&mut self, row: &ComparedRow, ordinal: i64, until_ms: i64) {
+        self.add(witness_subjects_of(row), row, ordinal, until_ms);
+    }
+
+    /// Lists the effects of the other objects whose values a row has, and may have got at this time or later.
+    pub(super) fn witnesses(&self, row: &ComparedRow, ordinal: i64, since_ms: i64) -> Vec<usize> {
+        let marks = witness_subjects_of(row)
+            .filter_map(|subject| self.by_row.get(&subject))
+            .flatten();
+        marks
+            .filter(|mark| mark.object != ordinal && mark.merit >= since_ms)
+            .filter_map(|mark| mark.effect.try_into().ok())
+            .collect()
+    }
+
+    fn add(
+        &mut self,
+        subjects: impl Iterator<Item = i64>,
+        row: &ComparedRow,
+        ordinal: i64,
+        merit: i64,
+    ) -> Vec<usize> {
         let rank = |mark: &Mark| (mark.merit, Reverse(mark.object));
         let mut effects = Vec::new();
-        for subject in subjects_of(row) {
+        for subject in subjects {
             let own = Mark {
                 subject,
                 object: ordinal,

@@ -155,6 +155,26 @@ pub(super) fn to_read(
     Ok(ordered)
 }
 
+/// Lists the further kinds whose payment an effect awaits by name. The rows of a payment intent could hide that its checkout never ran.
+pub(super) fn only_awaited(source: &Arc<Source>, written: &[Arc<Kind>]) -> Vec<Arc<Kind>> {
+    let writes_payments = written
+        .iter()
+        .any(|kind| kind.object.paid_types().next().is_some());
+    let is_named = |own: &String| {
+        source
+            .left_out_effects()
+            .any(|effect| effect.type_patterns().contains(own))
+    };
+    let others = all(source).filter(|kind| {
+        written
+            .iter()
+            .all(|own| own.object.name != kind.object.name)
+    });
+    others
+        .filter(|kind| writes_payments && kind.object.paid_types().any(is_named))
+        .collect()
+}
+
 /// Returns whether one kind finds a row by a value that another writes.
 fn needs(kind: &Kind, other: &Kind) -> bool {
     let provides = |table: &str, column: &str| {

@@ -21,6 +21,8 @@ pub(super) struct List {
     pub(super) kind: Arc<Kind>,
     pub(super) call: Call,
     pub(super) tenant: String,
+    /// Whether it is only read for unhandled payments, so that the key need not allow it.
+    pub(super) is_optional: bool,
 }
 
 struct ListedPage {
@@ -36,10 +38,11 @@ impl Run<'_> {
             Some(Place::BeforePage(cursor)) => Some(cursor.clone()),
             _ => None,
         };
-        let (sender, mut receiver) = channel(PAGES_AHEAD);
+        let (sender, receiver) = channel(PAGES_AHEAD);
         let request =
             list.request_pages(self.new_reader().await?, start, self.pages_left(), sender);
-        let compare = async move {
+        let compare = async {
+            let mut receiver = receiver;
             let mut pages = Vec::new();
             let step = self.state.step;
             while self.state.step == step
@@ -52,15 +55,20 @@ impl Run<'_> {
         };
         // The pages from before a failed request still count.
         let (requested, ()) = tokio::try_join!(async { Ok(request.await) }, compare)?;
-        requested.map_err(|error| match error {
-            Error::Unreachable { problem } => Error::Unreachable {
-                problem: format!(
-                    "could not list the {} objects at {}: {problem}",
-                    list.kind.object.name, list.call.path
-                ),
-            },
-            other => other,
-        })
+        let Err(Error::Unreachable { problem }) = requested else {
+            return requested;
+        };
+        let problem = format!(
+            "could not list the {} objects at {}: {problem}",
+            list.kind.object.name, list.call.path
+        );
+        if !list.is_optional {
+            return Err(Error::Unreachable { problem });
+        }
+        self.state
+            .report
+            .skip("the searches for unhandled payments", &problem);
+        self.advance(0, None).await
     }
 
     async fn take_pages(&mut self, list: &List, pages: Vec<ListedPage>) -> Result<()> {

@@ -16,7 +16,7 @@ use super::writers::{Writers, value_of};
 use super::{Difference, DifferenceKind, ImportOptions, Report};
 use crate::provider::envelope::StateTime;
 
-const BY_RIVAL: &str = "an event of another object wrote it, which may be the later one";
+const BY_RIVAL: &str = "it has the value of another object, whose state may be the later one";
 
 /// Fails if a name is that of no column which an import writes.
 pub(super) fn check_columns<'e>(
@@ -180,7 +180,11 @@ impl<'n> Narrower<'n> {
         let merit = if row.is_own && row.merit == 0 && !self.writers.shares_table(row.effect) {
             self.pass.event.position.version.unwrap_or(0)
         } else {
-            merit_of(row, self.time(row))
+            let time = self.time(row);
+            if row.exists && row.state == RowState::Equal && row.merit == 0 {
+                self.claims.witness(row, self.object.ordinal, time.until_ms);
+            }
+            merit_of(row, time)
         };
         let better = self
             .claims
@@ -283,6 +287,7 @@ impl<'n> Narrower<'n> {
         let StateTime {
             since_ms,
             holds_now,
+            ..
         } = self.time(row);
         let has_rival = !row.has_attempts && row.rival > Some(since_ms * 1_000_000);
         let is_own_and_current = row.is_own && holds_now;
@@ -297,6 +302,17 @@ impl<'n> Narrower<'n> {
         } else if row.state != RowState::Differs || self.object.has_created(&row.table) {
             return None;
         }
+        let witnesses = self.claims.witnesses(
+            row,
+            self.object.ordinal,
+            if holds_now { i64::MAX } else { since_ms },
+        );
+        let has_witness = |column: &str| {
+            witnesses
+                .iter()
+                .filter_map(|index| self.source.effects.get(*index)?.any_row())
+                .any(|other| value_of(other, column).is_some())
+        };
         let mut problem = None;
         for one in &row.differences {
             let is_certain = is_own_and_current
@@ -316,7 +332,9 @@ impl<'n> Narrower<'n> {
                     "{} writes it too, and this import does not run that",
                     other.name()
                 )),
-                None if has_rival && !is_certain => Some(BY_RIVAL.to_owned()),
+                None if (has_rival || has_witness(&one.column)) && !is_certain => {
+                    Some(BY_RIVAL.to_owned())
+                }
                 None => continue,
             };
             table.kept.insert(one.column.clone());

@@ -93,7 +93,7 @@ impl Payments {
 }
 
 impl Run<'_> {
-    /// Finds the objects that are events of the provider, and have never come. A run that writes admits them, and keeps only the others.
+    /// Finds the objects that are events of the provider, and have never come. A run that writes admits them.
     pub(super) async fn take_own_events(&mut self, objects: Vec<Planned>) -> Result<Vec<Planned>> {
         let scope = &self.options.scope;
         if self.source.objects.own_events.is_none()
@@ -132,6 +132,9 @@ impl Run<'_> {
                         ..missing
                     });
                 }
+                object.stop();
+                object.is_own_event = true;
+                others.push(object);
             } else if !(self.turn.is_scheduled && self.doubt(&object)) {
                 object.found.push(missing);
                 object.is_own_event = true;
@@ -151,11 +154,15 @@ impl Run<'_> {
         Ok(others)
     }
 
-    /// Reports and removes the objects that became paid after the source's start, although no event has said so.
+    /// Reports and stops the objects that became paid after the source's start, although no event has said so.
     pub(super) async fn hold_unhandled(&mut self, objects: &mut Vec<Planned>) -> Result<()> {
         let mut paid = Vec::new();
-        for object in objects.iter().filter(|object| !object.is_own_event) {
-            if !self.payments.awaited_types(object).is_empty()
+        for object in &*objects {
+            let awaited = self.payments.awaited_types(object);
+            // The event of a refund does not make up for that of the payment.
+            let reports_itself = object.is_own_event && awaited.contains(&&object.types[0]);
+            if !awaited.is_empty()
+                && !reports_itself
                 && let Some(at) = object.read.paid_ms()
                 && let Some(entity) =
                     delivery(self.source, object.event.clone(), self.store).entity()
@@ -167,7 +174,7 @@ impl Run<'_> {
             return Ok(());
         };
         let start = self.start_of_payments(earliest).await?;
-        paid.retain(|(_, at, _)| *at >= start);
+
         let sent = self
             .store
             .read(ReadSent(
@@ -176,7 +183,12 @@ impl Run<'_> {
             .await?;
         let mut held = BTreeSet::new();
         for ((object, at, entity), sent) in paid.into_iter().zip(sent) {
+            // An unfinished row that no effect of an import finishes would wait for ever.
+            let is_due = at >= start || (self.is_for_unfinished && object.passes.is_empty());
             if self.reports_payment(object, &sent).await?
+                || !(is_due
+                    || (object.read.created_ms() == Some(at)
+                        && self.count_unpaid(object, &Vec::from_iter(&sent)).await? > 0))
                 || self.store.read(IsDismissed(entity.clone())).await?
             {
                 continue;
@@ -205,7 +217,10 @@ impl Run<'_> {
                 );
             }
         }
-        objects.retain(|object| !held.contains(&object.ordinal));
+        objects
+            .iter_mut()
+            .filter(|object| held.contains(&object.ordinal))
+            .for_each(Planned::stop);
         Ok(())
     }
 
@@ -242,6 +257,15 @@ impl Run<'_> {
             return Ok(true);
         }
         // A checkout is completed before a bank transfer has paid it.
+        Ok(self.count_unpaid(object, &sent).await? < sent.len())
+    }
+
+    /// Counts the events in which an object is not paid yet. Any of them shows that it was paid in Sekali's time.
+    async fn count_unpaid(&self, object: &Planned, sent: &[&SentEvent]) -> Result<usize> {
+        if sent.is_empty() {
+            return Ok(0);
+        }
+        let kind = &object.read.kind;
         let past = self
             .store
             .read(ReadPast {
@@ -257,8 +281,7 @@ impl Run<'_> {
         Ok(past
             .iter()
             .filter(|past| past.event.body.as_deref().is_some_and(is_unpaid))
-            .count()
-            < sent.len())
+            .count())
     }
 
     /// Fills in the events of unhandled payments from the provider's log, if it has one and the run writes.

@@ -68,6 +68,7 @@ pub(super) struct Run<'r> {
     pub(super) tenants: Vec<String>,
     /// Whether an object must name its tenant, since the run cannot know it.
     pub(super) needs_tenant: bool,
+    pub(super) is_for_unfinished: bool,
     pub(super) writers: Writers,
     /// The postponed objects of a file, each with its ordinal.
     pub(super) postponed_lines: Vec<(Read, i64)>,
@@ -140,6 +141,7 @@ pub(super) async fn run(
         reader: None,
         tenants: options.scope.tenants.clone(),
         needs_tenant: false,
+        is_for_unfinished: matches!(input, Input::Unfinished),
         writers: Writers::default(),
         postponed_lines: Vec::new(),
         marks: Vec::new(),
@@ -262,13 +264,19 @@ impl<'r> Run<'r> {
         self.connect(&columns).await?;
         let mut steps = Vec::new();
         self.writers = Writers::new(self.source, &kinds);
-        for kind in &kinds {
+        let awaited = if self.options.scope.objects.is_empty() {
+            kinds::only_awaited(self.source, &kinds)
+        } else {
+            Vec::new()
+        };
+        for (index, kind) in kinds.iter().chain(&awaited).enumerate() {
             for tenant in &self.tenants {
                 steps.extend(kind.object.list.iter().map(|call| {
                     Step::List(List {
                         kind: kind.clone(),
                         call: call.clone(),
                         tenant: tenant.clone(),
+                        is_optional: index >= kinds.len(),
                     })
                 }));
             }

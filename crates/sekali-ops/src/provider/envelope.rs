@@ -48,6 +48,10 @@ pub(crate) struct Read {
 pub(crate) struct StateTime {
     /// The earliest time at which that can have been, in milliseconds UTC.
     pub(crate) since_ms: i64,
+    /// The time by which it is ordered among others.
+    pub(crate) likely_ms: i64,
+    /// The latest time.
+    pub(crate) until_ms: i64,
     /// Whether it lasts, as a customer's address or an active subscription does. A payment or a cancellation happens once.
     pub(crate) holds_now: bool,
 }
@@ -175,33 +179,57 @@ impl Read {
 
     /// In its own row, a cancelled subscription stays cancelled. In its customer's, another may have followed it.
     pub(crate) fn state_time(&self, event_type: &str, is_own_row: bool) -> StateTime {
+        const HOUR_MS: i64 = 3_600_000;
         let created = self.created_ms().unwrap_or(0);
+        let exactly = |at| StateTime {
+            since_ms: at,
+            likely_ms: at,
+            until_ms: at,
+            holds_now: false,
+        };
         if event_type.ends_with("created") {
-            return StateTime {
-                since_ms: created,
-                holds_now: false,
-            };
+            return exactly(created);
         }
         let states = Vec::from_iter(self.kind.states(self.item()));
         let own = states
             .iter()
             .position(|state| state.types.iter().any(|own| own == event_type))
             .unwrap_or(0);
-        // A state without a time, such as a refund, comes just after the one before it.
-        let since = states[own..].iter().zip(0..).find_map(|(state, later)| {
-            Some(
-                state
-                    .since
-                    .iter()
-                    .chain(&state.paid_at)
-                    .find_map(|at| self.time_ms(at))?
-                    + later,
-            )
-        });
-        StateTime {
-            since_ms: since.unwrap_or(created),
-            holds_now: (is_own_row || since.is_none())
-                && self.kind.object.paid_types().next().is_none(),
+        if self.kind.object.paid_types().next().is_none() {
+            return match states
+                .iter()
+                .flat_map(|state| &state.since)
+                .find_map(|at| self.time_ms(at))
+            {
+                Some(at) if !is_own_row => exactly(at),
+                _ => StateTime {
+                    until_ms: i64::MAX,
+                    holds_now: true,
+                    ..exactly(created)
+                },
+            };
+        }
+        let soon = StateTime {
+            until_ms: created + 24 * HOUR_MS,
+            ..exactly(created)
+        };
+        let paid = match self.paid_ms() {
+            None => return soon,
+            // It does not say when it was paid. That was after its declined attempts, which are younger objects.
+            Some(at) if at == created => StateTime {
+                likely_ms: created + HOUR_MS,
+                ..soon
+            },
+            Some(at) => exactly(at),
+        };
+        // A refund follows its payment, at any time.
+        if states[own].paid_at.is_empty() {
+            StateTime {
+                until_ms: i64::MAX,
+                ..exactly(paid.likely_ms + 1)
+            }
+        } else {
+            paid
         }
     }
 

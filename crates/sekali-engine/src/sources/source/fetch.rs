@@ -120,10 +120,32 @@ impl<E> SourceDefinition<E> {
         Err(self.error("fetch", problem))
     }
 
+    /// Refuses effects that name only the types of bare notices, unless they write rows. No fact has such a type.
+    fn check_facts(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
+        for (index, effect) in effects.iter().enumerate() {
+            let when = effect.type_patterns();
+            if let Some(object) = objects
+                .objects
+                .iter()
+                .find(|object| when.iter().all(|own| object.types.contains(own)))
+                && let Some(paid) = object.paid_types().next()
+                && !(when.is_empty() || effect.is_ordered_row())
+            {
+                let problem = format!(
+                    "with fetch, an event has the type of the object's state; write that in when, such as {paid}"
+                );
+                return Err(self.error(&format!("effect[{index}]"), problem));
+            }
+        }
+        Ok(())
+    }
+
     /// Refuses effects that the objects of thin events would miss or mislead.
     pub(super) fn check_fetching(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
-        let (true, Some(Fetch::Thin(thin))) = (self.fetches(), &objects.fetch) else {
-            return Ok(());
+        let thin = match &objects.fetch {
+            Some(Fetch::Thin(thin)) if self.fetches() => thin,
+            Some(Fetch::Bare(_)) if self.fetches() => return self.check_facts(objects, effects),
+            _ => return Ok(()),
         };
         let is_fetched = |pattern: &str| {
             objects

@@ -42,7 +42,11 @@ impl<'a> Printer<'a> {
             Progress::Found(difference) => return self.show_difference(difference),
             Progress::Compared(objects, rows) => {
                 return self.spinner.show(
-                    format!("{objects} objects compared, {rows} rows written"),
+                    format!(
+                        "{} compared, {} written",
+                        counted(objects, "object"),
+                        counted(rows, "row")
+                    ),
                     false,
                 );
             }

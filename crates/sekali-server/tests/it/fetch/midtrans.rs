@@ -365,3 +365,18 @@ fn the_commands_test_and_send_work_with_fetch() {
     shop.send("events.jsonl");
     assert_eq!(shop.ledger(), "a");
 }
+
+#[test]
+fn a_refund_does_not_hide_that_its_payment_never_came() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, START);
+    set(&shop, transaction("a", "partial_refund", "200"));
+    set_unfinished(&shop, &["a"]);
+    assert_has(
+        &shop.succeeds("import shop --unfinished --yes"),
+        "never handled; no settlement",
+    );
+    notify(&shop, settlement("a"));
+    assert_eq!(shop.ledger(), "a");
+    shop.succeeds("status");
+}

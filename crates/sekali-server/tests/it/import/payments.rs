@@ -90,3 +90,33 @@ fn an_event_from_before_the_payment_does_not_report_it() {
     shop.deliver(&event);
     shop.assert_nothing_to_write();
 }
+
+#[test]
+fn an_old_object_that_a_webhook_showed_unpaid_was_paid_since() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
+    shop.announce("invoice.finalized", "in_1", json!({}));
+    shop.change("in_1", "status", "paid");
+    shop.import("", &["in_1: paid at the provider, never handled"]);
+}
+
+#[test]
+fn a_ledger_may_await_another_object_than_the_rows() {
+    let store = TestStore::sqlite();
+    let shop = Shop::start(
+        &store,
+        1,
+        &[START, INVOICES, LEDGER, "when = ['charge.succeeded']\n"],
+    );
+    shop.stripe.account().add(
+        json!({ "object": "charge", "id": "ch_1", "status": "succeeded", "created": now() - 60 }),
+    );
+    shop.import("", &["ch_1: paid at the provider, never handled"]);
+    shop.stripe.intercept(|request| {
+        request
+            .route
+            .ends_with("charges")
+            .then(|| super::stripe::reply(403, &json!({})))
+    });
+    shop.import("", &["could not list the charge objects", "in_1: missing"]);
+}

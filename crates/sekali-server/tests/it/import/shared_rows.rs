@@ -58,7 +58,7 @@ fn a_row_with_two_keys_shows_the_latest_state(store: &TestStore) {
             "invoice",
             &format!("in_{user}"),
             paid_after,
-            json!({ "customer": customer, "user": user, "status": "paid" }),
+            json!({ "customer": customer, "user": user, "status": "paid", "status_transitions": { "paid_at": LONG_AGO + paid_after + 1 } }),
         );
     }
     // Each page is a run of its own, also in the second round.
@@ -221,4 +221,40 @@ fn the_rows_of_a_deleted_customer_are_written_without_her() {
         );
     }
     shop.assert_nothing_to_write();
+}
+
+#[test]
+fn a_payment_follows_its_declined_charge_unless_the_row_says_otherwise() {
+    let store = TestStore::sqlite();
+    let [paid, failed] = [
+        ("payment_intent.succeeded", "paid"),
+        ("charge.failed", "failed"),
+    ]
+    .map(|(when, status)| {
+        effect(
+            "upsert",
+            when,
+            "invoices",
+            &format!("key.id = '@order'; columns.status = 'literal:{status}'"),
+        )
+    });
+    let shop = Shop::start(&store, 0, &[&paid, &failed]);
+    add(
+        &shop,
+        "payment_intent",
+        "pi_1",
+        0,
+        json!({ "status": "succeeded", "order": "a" }),
+    );
+    add(
+        &shop,
+        "charge",
+        "ch_1",
+        30,
+        json!({ "status": "failed", "order": "a" }),
+    );
+    shop.import("--yes", &["1 written, 0 left"]);
+    assert_eq!(store.query("select status from invoices"), "paid");
+    store.run("update invoices set status = 'failed'");
+    shop.import("--yes", &["pi_1: undecided", "0 written"]);
 }
