@@ -163,6 +163,8 @@ pub struct State {
     pub paid_at: Vec<Pointer>,
     /// Set if it is over once it has happened, as a cancellation is. The first of these fields that has a value says when.
     pub since: Vec<Pointer>,
+    /// How much older a payment may be, and still have come after it. A declined charge is younger than the intent that is paid next.
+    pub precedes: Option<Span>,
     /// A template for the id of the event that a bare notice gives for it.
     pub fact: Option<String>,
 }

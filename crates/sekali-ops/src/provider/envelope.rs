@@ -2,6 +2,7 @@
 //!
 //! The object keeps its bytes, so its numbers keep their digits.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -14,7 +15,7 @@ use sekali_engine::sources::effect::ObjectForm;
 use sekali_engine::sources::objects::{Object, State};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::payloads;
-use sekali_model::clock::Clock;
+use sekali_model::clock::{Clock, millis};
 use sekali_model::event::{Delivery, NewEvent};
 use sekali_model::facts::EventOrigin;
 use sekali_model::order::IMPORT_PREFIX;
@@ -103,8 +104,10 @@ impl Kind {
             .states(item)
             .flat_map(|state| &state.types)
             .chain(&self.object.types);
+        let mut seen = BTreeSet::new();
         templates
             .filter_map(|template| item.expand(template, &Settings::default()))
+            .filter(|own| seen.insert(own.clone()))
             .collect()
     }
 
@@ -179,7 +182,8 @@ impl Read {
 
     /// In its own row, a cancelled subscription stays cancelled. In its customer's, another may have followed it.
     pub(crate) fn state_time(&self, event_type: &str, is_own_row: bool) -> StateTime {
-        const HOUR_MS: i64 = 3_600_000;
+        const PAID_WITHIN_MS: i64 = 24 * 3_600_000;
+        const REPORTED_WITHIN_MS: i64 = 10_000;
         let created = self.created_ms().unwrap_or(0);
         let exactly = |at| StateTime {
             since_ms: at,
@@ -210,26 +214,23 @@ impl Read {
             };
         }
         let soon = StateTime {
-            until_ms: created + 24 * HOUR_MS,
+            until_ms: created + PAID_WITHIN_MS,
             ..exactly(created)
         };
-        let paid = match self.paid_ms() {
-            None => return soon,
-            // It does not say when it was paid. That was after its declined attempts, which are younger objects.
-            Some(at) if at == created => StateTime {
-                likely_ms: created + HOUR_MS,
+        let state = states.get(own);
+        match self.paid_ms() {
+            None => StateTime {
+                likely_ms: created - state.and_then(|state| state.precedes).map_or(0, millis),
                 ..soon
             },
-            Some(at) => exactly(at),
-        };
-        // A refund follows its payment, at any time.
-        if states[own].paid_at.is_empty() {
-            StateTime {
+            // A refund follows its payment, and the other objects that report that one.
+            Some(at) if states[own].paid_at.is_empty() => StateTime {
                 until_ms: i64::MAX,
-                ..exactly(paid.likely_ms + 1)
-            }
-        } else {
-            paid
+                ..exactly(at + REPORTED_WITHIN_MS)
+            },
+            // It does not say when it was paid.
+            Some(at) if at == created => soon,
+            Some(at) => exactly(at),
         }
     }
 
