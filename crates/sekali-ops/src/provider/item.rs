@@ -2,12 +2,14 @@
 //!
 //! The JSON is never serialized again, so a payload keeps its bytes, and its numbers keep their digits.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::api::Call;
 use sekali_verify::{Pointer, Settings};
+use serde::de::{Deserializer as _, Error as _, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
@@ -24,12 +26,18 @@ impl<'j> Item<'j> {
 
     /// Returns the value at a pointer, unless it is null.
     pub(crate) fn at(self, pointer: &Pointer) -> Option<Self> {
-        Self::unless_null(pointer.find_raw(self.0)?)
+        let found = pointer.tokens().iter().try_fold(self, |item, token| {
+            match item.0.get().as_bytes().first() {
+                Some(b'[') => item.elements()?.get(token.parse::<usize>().ok()?).copied(),
+                _ => item.member(token),
+            }
+        })?;
+        Self::unless_null(found.0)
     }
 
-    /// Returns a member of an object, unless it is null.
+    /// Returns a member of an object, unless it is null or is there twice.
     pub(crate) fn member(self, name: &str) -> Option<Self> {
-        Self::unless_null(self.members()?.get(name)?)
+        Self::unless_null(self.0.deserialize_map(FindMember(name)).ok()??)
     }
 
     fn unless_null(value: &'j RawValue) -> Option<Self> {
@@ -125,6 +133,32 @@ impl<'j> Item<'j> {
             self.expand_json(value, values)?;
         }
         Some(request)
+    }
+}
+
+/// Finds one member without collecting the others, which would be the largest cost of an import.
+struct FindMember<'n>(&'n str);
+
+impl<'j> Visitor<'j> for FindMember<'_> {
+    type Value = Option<&'j RawValue>;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'j>>(self, mut members: A) -> Result<Self::Value, A::Error> {
+        #[derive(serde::Deserialize)]
+        struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
+
+        let mut found = None;
+        while let Some(Name(name)) = members.next_key()? {
+            if name != self.0 {
+                members.next_value::<IgnoredAny>()?;
+            } else if found.replace(members.next_value()?).is_some() {
+                return Err(A::Error::custom("a member is there twice"));
+            }
+        }
+        Ok(found)
     }
 }
 
