@@ -95,4 +95,4 @@ pub use summaries::{history, read_event};
 pub use variants::VariantRow;
 
 pub(crate) use inbox::readmit;
-pub use inbox::{discard_reconciled, erased_at, is_stored};
+pub use inbox::{IsStored, discard_reconciled, erased_at};

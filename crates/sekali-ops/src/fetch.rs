@@ -26,7 +26,7 @@ use crate::provider::ProviderApi;
 use crate::provider::client::Client;
 use crate::provider::envelope::{Kind, Read, delivery, to_store};
 use crate::provider::objects::ObjectReader;
-use crate::provider::received::{CompareRows, IsStored, ReadErased};
+use crate::provider::received::{CompareRows, ReadErased};
 use crate::reconcile::store::AdmitListed;
 
 mod bare;
@@ -146,12 +146,7 @@ impl Fetching<'_> {
         {
             return Ok(Some(Fetched::Done(source.explain_exclusion(own))));
         }
-        let is_stored = IsStored {
-            sender: source.sender.clone(),
-            scope: event.scope.clone(),
-            event_type: notice.event_type.clone(),
-            event_id: notice.event_id.clone(),
-        };
+        let is_stored = notice.is_stored(source, &event.scope);
         match fetch {
             Fetch::Bare(_) => Ok(None),
             _ if self.store.read(is_stored).await? => Ok(Some(Fetched::Done(

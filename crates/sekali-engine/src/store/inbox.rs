@@ -29,7 +29,7 @@ mod known;
 pub(crate) mod readmit;
 mod reconciled;
 
-pub use codes::is_stored;
+pub use codes::IsStored;
 pub use erased::erased_at;
 pub use fast_path::FastAdmit;
 pub use reconciled::discard_reconciled;

@@ -9,6 +9,7 @@ use sekali_db::error::Result;
 use sekali_engine::admit::identify::{ObjectEvent, Purpose};
 use sekali_engine::apply::fetcher::Fetched;
 use sekali_engine::sources::objects::BareNotices;
+use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
@@ -16,7 +17,6 @@ use tokio::time::{Instant, sleep_until};
 use super::{Fetching, Notices, erased, gave};
 use crate::provider::envelope::Read;
 use crate::provider::objects::Answer;
-use crate::provider::received::IsStored;
 use crate::provider::state::ReadPruned;
 
 /// The minimum time between two reads of one object. The notices that come meanwhile share the next read.
@@ -87,7 +87,12 @@ impl Fetching<'_> {
             };
             let was_paid_before =
                 !state.paid_at.is_empty() && read.paid_ms() < self.fetcher.start_ms;
-            if was_paid_before || self.store.read(IsStored::of(self.source, &event)).await? {
+            if was_paid_before
+                || self
+                    .store
+                    .read(IsStored::of(&self.source.sender, &event))
+                    .await?
+            {
                 continue;
             }
             if may_be_pruned {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
-use sekali_engine::store::ReadPast;
+use sekali_engine::store::{IsStored, ReadPast};
 use sekali_model::error::chain;
 use sekali_model::handled::Registration;
 use sekali_model::pattern::matches_pattern;
@@ -24,7 +24,6 @@ use crate::findings::unhandled::{IsDismissed, ReadSent, SaveUnhandled, SentEvent
 use crate::handlers::registrations;
 use crate::provider::envelope::{delivery, to_store};
 use crate::provider::item::Item;
-use crate::provider::received::IsStored;
 use crate::provider::state::ReadPruned;
 use crate::reconcile::RunOptions;
 use crate::reconcile::store::{AdmitListed, FindOldest};
@@ -117,7 +116,11 @@ impl Run<'_> {
             };
             let missing = Difference::of(DifferenceKind::EventMissing, &object.read)
                 .because(format!("no {} was received", event.event_type));
-            if self.store.read(IsStored::of(self.source, &event)).await? {
+            if self
+                .store
+                .read(IsStored::of(&self.source.sender, &event))
+                .await?
+            {
                 others.push(object);
             } else if self.options.write {
                 let receipts = self
@@ -155,7 +158,7 @@ impl Run<'_> {
     }
 
     /// Reports and stops the objects that became paid after the source's start, although no event has said so.
-    pub(super) async fn hold_unhandled(&mut self, objects: &mut Vec<Planned>) -> Result<()> {
+    pub(super) async fn hold_unhandled(&mut self, objects: &mut [Planned]) -> Result<()> {
         let mut paid = Vec::new();
         for object in &*objects {
             let awaited = self.payments.awaited_types(object);
@@ -183,12 +186,8 @@ impl Run<'_> {
             .await?;
         let mut held = BTreeSet::new();
         for ((object, at, entity), sent) in paid.into_iter().zip(sent) {
-            // An unfinished row that no effect of an import finishes would wait for ever.
-            let is_due = at >= start || (self.is_for_unfinished && object.passes.is_empty());
             if self.reports_payment(object, &sent).await?
-                || !(is_due
-                    || (object.read.created_ms() == Some(at)
-                        && self.count_unpaid(object, &Vec::from_iter(&sent)).await? > 0))
+                || (at < start && !self.is_due_anyway(object, &sent).await?)
                 || self.store.read(IsDismissed(entity.clone())).await?
             {
                 continue;
@@ -241,6 +240,16 @@ impl Run<'_> {
             self.payments.oldest = start.filter(|at| *at >= earliest);
         }
         Ok(start.max(self.payments.pruned_until).unwrap_or(i64::MAX))
+    }
+
+    /// Returns whether a payment that seems older than the source is still the source's to handle.
+    async fn is_due_anyway(&self, object: &Planned, sent: &[SentEvent]) -> Result<bool> {
+        // An unfinished row that no effect of an import finishes would wait for ever.
+        if self.is_for_unfinished && object.passes.is_empty() {
+            return Ok(true);
+        }
+        let has_no_time = object.read.paid_ms() == object.read.created_ms();
+        Ok(has_no_time && self.count_unpaid(object, &Vec::from_iter(sent)).await? > 0)
     }
 
     async fn reports_payment(&self, object: &Planned, sent: &[SentEvent]) -> Result<bool> {

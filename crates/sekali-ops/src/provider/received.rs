@@ -8,8 +8,8 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::apply::compare::{Candidate, ComparedRow, compare};
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
-use sekali_engine::store::{ReadPast, erased_at, is_stored};
-use sekali_model::event::{ClaimedEvent, Delivery, NewEvent, Sender};
+use sekali_engine::store::{ReadPast, erased_at};
+use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_verify::Environment;
 
 use super::item::Item;
@@ -80,41 +80,6 @@ impl Transaction for ReadReceived {
             received.events.push(past.event);
         }
         Ok(received)
-    }
-}
-
-/// Reads whether the inbox has an event.
-pub(crate) struct IsStored {
-    pub(crate) sender: Arc<Sender>,
-    pub(crate) scope: String,
-    pub(crate) event_type: String,
-    pub(crate) event_id: String,
-}
-
-impl IsStored {
-    pub(crate) fn of(source: &Source, event: &NewEvent) -> Self {
-        Self {
-            sender: source.sender.clone(),
-            scope: event.scope.clone(),
-            event_type: event.event_type.clone(),
-            event_id: event.event_id.clone(),
-        }
-    }
-}
-
-impl Transaction for IsStored {
-    type Output = bool;
-    const STEP: &'static str = "find an event by its id";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        is_stored(
-            conn,
-            &self.sender,
-            &self.scope,
-            &self.event_type,
-            &self.event_id,
-        )
-        .await
     }
 }
 

@@ -4,14 +4,13 @@
 //! slow provider holds up only its own source.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use sekali_db::error::{Error, Result};
-use sekali_db::{Conn, Transaction};
 use sekali_model::error::{Failure, chain};
-use sekali_model::event::{ClaimedEvent, Sender};
+use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::{Detail, Reason, Status};
 
 use super::Worker;
@@ -22,7 +21,7 @@ use crate::apply::fetcher::Fetched;
 use crate::sources::objects::Fetch;
 use crate::sources::source::Notice;
 use crate::store::readmit::as_delivery;
-use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX, is_stored};
+use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX};
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;
@@ -123,11 +122,7 @@ impl Worker {
                 Reason::SourceRetired.sentence().to_owned(),
             ));
         };
-        let is_fetched = IsFetched {
-            sender: source.sender.clone(),
-            scope: notice.scope.clone(),
-            notice: announced.clone(),
-        };
+        let is_fetched = announced.is_stored(source, &notice.scope);
         if self.claims.store.read(is_fetched).await? {
             return Ok(Fetched::Done("its event is stored already".to_owned()));
         } else if source.fetch().is_some() {
@@ -206,28 +201,5 @@ impl Worker {
             }
         };
         self.leave(notice, leases, &message, next).await;
-    }
-}
-
-/// Reads whether the inbox has the event that a notice announces.
-struct IsFetched {
-    sender: Arc<Sender>,
-    scope: String,
-    notice: Notice,
-}
-
-impl Transaction for IsFetched {
-    type Output = bool;
-    const STEP: &'static str = "find the event of a notice";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        is_stored(
-            conn,
-            &self.sender,
-            &self.scope,
-            &self.notice.event_type,
-            &self.notice.event_id,
-        )
-        .await
     }
 }

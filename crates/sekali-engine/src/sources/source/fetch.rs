@@ -15,6 +15,7 @@ use super::{Mode, Source, SourceDefinition};
 use crate::sources::effect::Effect;
 use crate::sources::mapping::Lookup;
 use crate::sources::objects::{Fetch, Object, ObjectApi};
+use crate::store::IsStored;
 
 /// The type under which a notice is stored.
 pub const NOTICE_TYPE: &str = "notice";
@@ -42,6 +43,16 @@ pub struct Notice {
 }
 
 impl Notice {
+    /// Returns the question whether the inbox has the event that it announces.
+    pub fn is_stored(&self, source: &Source, scope: &str) -> IsStored {
+        IsStored {
+            source: source.sender.clone(),
+            scope: scope.to_owned(),
+            event_type: self.event_type.clone(),
+            event_id: self.event_id.clone(),
+        }
+    }
+
     /// Reads a stored notice. Returns `None` if its payload is gone.
     pub fn of(event: &ClaimedEvent) -> Option<Self> {
         serde_json::from_str(event.context.as_deref()?).ok()
