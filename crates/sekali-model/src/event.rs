@@ -182,16 +182,13 @@ pub struct Sender {
     /// Whether events may also come from its provider's API.
     #[doc(hidden)]
     pub has_api: bool,
-    /// Set if its ids end in a code that the API may give otherwise. It lists the types for which that code matters.
-    #[doc(hidden)]
-    pub coded_types: Option<Vec<String>>,
 }
 
 impl Sender {
     /// Splits an id such as `tx:expire:202@suffix` around its code, if the same event can have another one there.
     #[doc(hidden)]
     pub fn around_code<'i>(&self, event_type: &str, id: &'i str) -> Option<(&'i str, &'i str)> {
-        let coded_types = self.coded_types.as_ref()?;
+        let coded_types = self.fingerprinter.coded_types.as_ref()?;
         let (main, suffix) = id.split_at(id.find(['@', '#']).unwrap_or(id.len()));
         let (stem, _) = main.rsplit_once(':')?;
         coded_types

@@ -69,6 +69,11 @@ pub struct Fingerprinter {
     rule: FingerprintRule,
     volatile: Vec<Pointer>,
     revision: [u8; 4],
+    /// Set if ids end in a code that may differ for one event. It lists the types for which that code matters.
+    ///
+    /// It is here because `Sender` is released, and cannot get a field.
+    #[doc(hidden)]
+    pub coded_types: Option<Vec<String>>,
 }
 
 impl Fingerprinter {
@@ -81,6 +86,7 @@ impl Fingerprinter {
             rule,
             volatile,
             revision,
+            coded_types: None,
         }
     }
 

@@ -94,16 +94,17 @@ impl<E> SourceDefinition<E> {
     ) -> Result<Sender> {
         let rules = mapping.rules.all.iter();
         let own_events = self.api.as_ref().and(objects.own_events.as_ref());
+        let mut fingerprinter = self.fingerprinter();
+        fingerprinter.coded_types = own_events.and_then(|own| own.coded_types.clone());
         Ok(Sender {
             id: self.id.as_str().into(),
             answers: self.answers(preset)?,
-            fingerprinter: self.fingerprinter(),
+            fingerprinter,
             id_rules: rules
                 .filter(|rule| rule.event_id_suffix.is_some() || rule.repeats.is_some())
                 .cloned()
                 .collect(),
             has_api: self.api.is_some(),
-            coded_types: own_events.and_then(|own| own.coded_types.clone()),
         })
     }
 

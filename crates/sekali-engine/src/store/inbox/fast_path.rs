@@ -193,7 +193,7 @@ impl FastAdmit {
         (delivery.event.initial_state == InitialState::Due || is_leased(delivery))
             && delivery.only_if_known.is_none()
             && delivery.event.context.is_none()
-&& delivery.source.coded_types.is_none()
+            && delivery.source.fingerprinter.coded_types.is_none()
             // The statements look for one former id. An id with two suffixes has two.
             && delivery.former_id().is_none_or(|id| !id.contains('@'))
     }
