@@ -51,7 +51,10 @@ impl Health {
             found.causes.retain(|cause, count| {
                 !is_accepted(&dismissed, cause, *count, found.since.get(cause))
             });
-            self.notes.extend(found.note.take());
+            // A key for the log alone need not read endpoints, so only `doctor` notes that.
+            if source.jobs != [Job::Endpoint] {
+                self.notes.extend(found.note.take());
+            }
             if *job == Job::Endpoint {
                 let advice = Vec::from_iter(found.causes.keys().cloned()).join(". Also, ");
                 self.push_found(
@@ -179,7 +182,7 @@ impl Health {
                 "source {id} fetches for thin events, and got {}, which ran nothing",
                 counted(count, "full event")
             );
-            let detail = "thin and full events are twins with different ids; send only thin ones to this source, then run `sekali events dismiss ID --because twin` for each";
+            let detail = "thin and full events are twins with different ids; send only thin ones to this source, then run `sekali events dismiss ID --because twin` for each that `sekali events list --status dead_letter` shows";
             self.problems.push(
                 HealthProblem::new(ProblemKind::FetchFailed, id, *count, *at, text)
                     .with_detail(detail),
