@@ -49,8 +49,10 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
             .env("APPLICATION_SECRET", APPLICATION_SECRET)
             .file("events.jsonl", research::EVENTS)
             .serve();
+        // A slow statement says nothing about the example. On MySQL, a start waits for the migrations of other tests.
+        let warns = |line: &str| line.contains("WARN") && !line.contains("slow statement");
         assert!(
-            folder != CURRENT || !server.log().contains("WARN"),
+            folder != CURRENT || !server.log().lines().any(warns),
             "{example} starts with a warning"
         );
         server
