@@ -9,6 +9,7 @@ use sekali_model::order::Position;
 use sekali_verify::ValueSource;
 use serde::{Deserialize, Serialize};
 
+use super::value::{AsCell, Found, Reader, in_document};
 use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 
 /// What an imported object leaves alone. It is the context of its event, so that replays and rebuilds do the same.
@@ -122,12 +123,40 @@ impl ValueDefinition {
     }
 }
 
-/// Returns whether a filter reads a member of the whole body. After a pipe, a path may start anywhere.
+impl Reader<'_, '_> {
+    /// Returns whether an imported object has none of the fields that a value's filter reads. For jq, a missing field is null.
+    pub(super) fn lacks_input(&self, value: &ValueDefinition) -> bool {
+        let ([ValuePath::Jq(filter)], true) = (&value.from.0[..], self.event.position.is_import())
+        else {
+            return false;
+        };
+        let is_missing = |path: &str| {
+            let (document, steps) = match path.strip_prefix("$item") {
+                Some(steps) => (self.item.map(|item| item.json), steps),
+                None => (self.lookup.view.json(), path),
+            };
+            let pointer = steps.replace(['?', ']'], "").replace('.', "/");
+            let path = pointer.trim_end_matches('/').parse().ok();
+            document.zip(path).is_some_and(|(document, path)| {
+                matches!(in_document(document, &path, AsCell), Ok(Found::Missing))
+            })
+        };
+        let mut paths = leading_paths(filter.text()).peekable();
+        paths.peek().is_some() && paths.all(is_missing)
+    }
+}
+
+/// Returns whether a filter reads a member of the whole body.
 fn reads_member(filter: &str, name: &str) -> bool {
+    leading_paths(filter).any(|path| path.strip_prefix('.') == Some(name))
+}
+
+/// Lists a filter's paths into the body or into `$item`, each up to its first index. After a pipe, a path may start anywhere.
+fn leading_paths(filter: &str) -> impl Iterator<Item = &str> {
     let start = filter.split('|').next().unwrap_or_default();
-    let mut paths =
-        start.split(|letter: char| !letter.is_alphanumeric() && !"._]?".contains(letter));
-    paths.any(|path| path.strip_prefix('.') == Some(name))
+    start
+        .split(|letter: char| !letter.is_alphanumeric() && !"._]?$".contains(letter))
+        .filter(|word| word.starts_with('.') || word.starts_with("$item"))
 }
 
 fn is_within(inner: &str, outer: &str) -> bool {

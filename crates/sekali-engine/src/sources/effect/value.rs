@@ -192,6 +192,7 @@ impl<'r, 'a> Reader<'r, 'a> {
     ) -> Result<Cell, Problem> {
         let cell = match self.first(&value.from, take)? {
             Found::Value(cell) => cell,
+            Found::Null if keeps && self.lacks_input(value) => return Ok(Cell::Keep),
             Found::Null => return Ok(Cell::Null),
             Found::Cleared | Found::Missing if !value.optional => {
                 return Err(Reason::FieldMissing.into());

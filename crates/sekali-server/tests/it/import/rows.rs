@@ -219,6 +219,27 @@ fn the_version_of_the_webhooks_is_asked_for_and_a_missing_field_clears_nothing()
 }
 
 #[test]
+fn a_filter_clears_a_column_for_a_null_and_not_for_a_missing_field() {
+    let store = TestStore::sqlite();
+    store.run(
+        "create table cities (id text primary key, city text); \
+        insert into cities values ('cus_1', 'Old'), ('cus_2', 'Old'), ('cus_3', 'Old'), ('cus_4', 'Old'), ('cus_5', 'Old')",
+    );
+    let cities = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated']\ntable = 'cities'\nkey.id = '/data/object/id'\n\
+        columns.city.jq = '.data.object.address.city // .data.object.sites[0].city'\n";
+    let shop = Shop::start(&store, 5, &[cities]);
+    shop.stripe.account().object("cus_2")["address"] = json!(null);
+    shop.stripe.account().object("cus_3")["address"] = json!({ "city": null });
+    shop.stripe.account().object("cus_4")["sites"] = json!([]);
+    shop.stripe.account().object("cus_5")["sites"] = json!([{ "city": "New" }]);
+    shop.import("--yes", &["comparable value: cities.city", "4 written"]);
+    assert_eq!(
+        store.query("select id, city from cities where city is not null order by id"),
+        "cus_1|Old\ncus_5|New"
+    );
+}
+
+#[test]
 fn connected_accounts_and_the_lists_of_parents_are_read() {
     let store = TestStore::sqlite();
     store.run("create table cards (id text primary key, account text)");
