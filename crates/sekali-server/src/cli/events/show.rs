@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::Args;
 use sekali_engine::sources::app::missed_in;
+use sekali_model::reason::Detail;
 use sekali_ops::display::format::{columns_note, decision_text, shell_word, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::EventHistory;
@@ -102,6 +103,10 @@ fn print_details(history: &EventHistory) {
         "Event {} (#{}) of source {}",
         event.event_id, event.seq, event.source
     ));
+    let message_label = match event.status_detail {
+        Some(Detail::Fetched) => "fetched",
+        _ => "error",
+    };
     let facts = [
         (
             "result",
@@ -128,7 +133,7 @@ fn print_details(history: &EventHistory) {
             "because",
             event.explanation().unwrap_or_default().to_owned(),
         ),
-        ("error", or_dash(event.error_message.as_deref())),
+        (message_label, or_dash(event.error_message.as_deref())),
         ("next try", or_dash(event.next_attempt_at.map(time))),
     ];
     for (name, value) in facts
