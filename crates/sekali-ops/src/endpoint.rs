@@ -228,6 +228,18 @@ impl EndpointCheck {
         {
             causes.push(format!("the endpoint has the API version {}, but the newest event had {}; check the paths of your effects against it, or create the endpoint again with the other in {place}", version.escape_debug(), had.escape_debug()));
         }
+        for (at, needed) in &self.described.needs {
+            let mut found = own
+                .iter()
+                .filter_map(|endpoint| Some(endpoint.find(at)?.text()));
+            if let Some(other) = found.find(|value| value != needed) {
+                causes.push(format!(
+                    "the endpoint's {} is {}, but this source needs {needed}; replace the endpoint in {place}. {catch_up}",
+                    at.trim_start_matches('/'),
+                    other.escape_debug()
+                ));
+            }
+        }
         let lacking = self.lacking(&own, named);
         if !lacking.is_empty() {
             causes.push(format!(

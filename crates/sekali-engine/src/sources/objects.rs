@@ -247,6 +247,9 @@ pub struct Endpoints {
     pub url: Pointer,
     /// The values that the fields of an enabled endpoint have, by their pointers.
     pub enabled: BTreeMap<String, Vec<String>>,
+    /// The value that each further field must have for this source, by its pointer.
+    #[serde(default)]
+    pub needs: BTreeMap<String, String>,
     /// The array of the types that it subscribes to.
     pub types: Pointer,
     /// Where an element of that array has its name, unless it is the name.

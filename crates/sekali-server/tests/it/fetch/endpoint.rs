@@ -84,6 +84,7 @@ fn at_stripe_with_thin_events() {
     let types = ["customer.created", "customer.updated", "customer.deleted"];
     let endpoint = json!({
         "webhook_endpoint": { "url": URL }, "status": "enabled", "livemode": true, "enabled_events": types.map(|own| format!("v1.{own}")),
+        "event_payload": "thin",
     });
     let changes = [
         ("/data/0/webhook_endpoint", Value::Null, MISSING),
@@ -99,6 +100,11 @@ fn at_stripe_with_thin_events() {
             "subscribe to v1.customer.deleted",
         ),
         // These are endpoints for full events.
+        (
+            "/data/0/event_payload",
+            json!("snapshot"),
+            "event_payload is snapshot, but this source needs thin",
+        ),
         (
             "/data/0/enabled_events",
             json!(types),
