@@ -205,7 +205,7 @@ impl Fetching<'_> {
                 &sources,
                 &own.kind.source.id,
                 &event,
-                own.kind.form.clone(),
+                own.form(),
                 own.at / 1_000_000,
             )?;
             Ok((event, CompareRows(sources, vec![candidate])))

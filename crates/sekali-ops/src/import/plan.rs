@@ -195,7 +195,7 @@ impl Planner {
             };
             let now_ms = self.undated_at.unwrap_or(read.at) / 1_000_000;
             let candidate =
-                Candidate::plan(&self.sources, &source.id, &event, form.clone(), now_ms)?;
+                Candidate::plan(&self.sources, &source.id, &event, read.form(), now_ms)?;
             let rows = Vec::from_iter(
                 candidate
                     .effects()

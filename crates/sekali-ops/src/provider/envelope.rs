@@ -155,6 +155,15 @@ impl Read {
         self.kind.is_deleted(self.item())
     }
 
+    /// Returns what its event says about it. Several types may bring any other state, but only one a deletion.
+    pub(crate) fn form(&self) -> Arc<ObjectForm> {
+        let mut form = self.kind.form.clone();
+        if self.is_deleted() {
+            Arc::make_mut(&mut form).has_type = true;
+        }
+        form
+    }
+
     fn time_ms(&self, pointer: &Pointer) -> Option<i64> {
         let text = self.item().at(pointer)?.text();
         Some(parse_any(&text, NumberUnit::Auto, self.kind.source.time_offset())? / 1_000_000)

@@ -56,7 +56,7 @@ pub(super) fn is_undated(position: &Position) -> bool {
 }
 
 /// Which part of an event's body is the object, as opposed to what Sekali has made up around it.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ObjectForm {
     /// The pointer to the object.
     pub at: String,
@@ -64,7 +64,7 @@ pub struct ObjectForm {
     pub volatile: Vec<String>,
     /// The pointers of the envelope's other members. Those that are not volatile follow from the object, as its tenant does.
     pub members: Vec<String>,
-    /// Whether the event's type is a field of the object.
+    /// Whether the event's type follows from the object, as one of its fields or as its deletion.
     pub has_type: bool,
 }
 
@@ -82,6 +82,7 @@ impl ObjectForm {
                 ValuePath::RandomUuid | ValuePath::TimeUuid => false,
                 ValuePath::Jq(filter) => {
                     filter.reads_item()
+                        || (self.has_type && reads_member(filter.text(), "type"))
                         || self.at.split('/').all(|step| filter.text().contains(step))
                 }
             })

@@ -182,6 +182,26 @@ fn only_an_object_that_says_so_is_deleted() {
 }
 
 #[test]
+fn a_column_that_is_computed_from_the_type_shows_a_deletion() {
+    let store = TestStore::sqlite();
+    store.run(
+        "create table people (id text primary key, name text, is_gone boolean); \
+        insert into people values ('cus_1', 'Ada', false)",
+    );
+    let people = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated', 'customer.deleted']\ntable = 'people'\n\
+        key.id = '/data/object/id'\ncolumns.name = { from = '/data/object/name', missing = 'null' }\n\
+        columns.is_gone.jq = '.type == \"customer.deleted\"'\n";
+    let shop = Shop::start(&store, 2, &[people]);
+    shop.stripe.account().object("cus_1")["deleted"] = json!(true);
+    shop.import("--yes", &["2 written"]);
+    assert_eq!(
+        store.query("select id, name from people where is_gone"),
+        "cus_1|Ada"
+    );
+    shop.import("", &["no differences"]);
+}
+
+#[test]
 fn the_subscription_of_a_customer_who_was_deleted_long_ago_is_no_difference() {
     let store = TestStore::sqlite();
     let shop = Shop::start(&store, 3, &[CUSTOMERS, SUBSCRIPTIONS]);
