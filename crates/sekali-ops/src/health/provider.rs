@@ -142,7 +142,7 @@ impl Health {
         let remedy = if source.has_log {
             format!("run `sekali reconcile {id} --fill` with a --since before the payment")
         } else if built.objects.own_events.is_some() {
-            "set reconcile.start to when Sekali took over, and import again".to_owned()
+            "set reconcile.start to when Sekali took over, and import again; if it is set, have the provider send the webhook again".to_owned()
         } else {
             "have the provider send the webhook again".to_owned()
         };
