@@ -11,12 +11,16 @@ use sekali_engine::apply::fetcher::Fetched;
 use sekali_engine::sources::objects::BareNotices;
 use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
+use sekali_model::event::NewEvent;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
 
 use super::{Fetching, Notices, erased, gave};
-use crate::provider::envelope::Read;
+use crate::findings::unhandled::ReadSent;
+use crate::provider::envelope::{Read, delivery};
+use crate::provider::item::Item;
 use crate::provider::objects::Answer;
+use crate::provider::received::count_showing;
 use crate::provider::state::ReadPruned;
 
 /// The minimum time between two reads of one object. The notices that come meanwhile share the next read.
@@ -59,6 +63,22 @@ impl Fetching<'_> {
         std::mem::replace(next, *next + READ_AGAIN_AFTER)
     }
 
+    /// A payment without a time counts from its object's creation, unless an earlier read has found it unpaid.
+    async fn was_paid_before_start(&self, read: &Read, event: &NewEvent) -> Result<bool> {
+        let seems_older = read.paid_ms() < self.fetcher.start_ms;
+        if !seems_older || read.paid_ms() != read.created_ms() {
+            return Ok(seems_older);
+        }
+        let entity = delivery(&read.kind.source, event.clone(), self.store).entity();
+        let sent = self.store.read(ReadSent(Vec::from_iter(entity))).await?;
+        let seqs = sent.iter().flatten().map(|event| event.seq).collect();
+        // A notice from before `fetch` was switched on shows no state at all.
+        let is_unpaid = |item: Item<'_>| {
+            self.kind.states(item).next().is_some() && self.kind.paid_state(item).is_none()
+        };
+        Ok(count_showing(self.store, &self.kind.object, seqs, is_unpaid).await? == 0)
+    }
+
     async fn admit_facts(&self, read: &Read) -> Result<Fetched> {
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let may_be_pruned = read.earliest_ms() < pruned_ms;
@@ -86,7 +106,7 @@ impl Fetching<'_> {
                 Err(problem) => return Ok(Fetched::Refused(problem)),
             };
             let was_paid_before =
-                !state.paid_at.is_empty() && read.paid_ms() < self.fetcher.start_ms;
+                !state.paid_at.is_empty() && self.was_paid_before_start(read, &event).await?;
             if was_paid_before
                 || self
                     .store

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
-use sekali_engine::store::{IsStored, ReadPast};
+use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
 use sekali_model::handled::Registration;
 use sekali_model::pattern::matches_pattern;
@@ -23,7 +23,7 @@ use super::{Difference, DifferenceKind, Importer};
 use crate::findings::unhandled::{IsDismissed, ReadSent, SaveUnhandled, SentEvent};
 use crate::handlers::registrations;
 use crate::provider::envelope::{delivery, to_store};
-use crate::provider::item::Item;
+use crate::provider::received::count_showing;
 use crate::provider::state::ReadPruned;
 use crate::reconcile::RunOptions;
 use crate::reconcile::store::{AdmitListed, FindOldest};
@@ -271,26 +271,12 @@ impl Run<'_> {
 
     /// Counts the events in which an object is not paid yet. Any of them shows that it was paid in Sekali's time.
     async fn count_unpaid(&self, object: &Planned, sent: &[&SentEvent]) -> Result<usize> {
-        if sent.is_empty() {
-            return Ok(0);
-        }
         let kind = &object.read.kind;
-        let past = self
-            .store
-            .read(ReadPast {
-                seqs: sent.iter().map(|event| event.seq).collect(),
-            })
-            .await?
-            .0;
-        let is_unpaid = |body: &[u8]| {
-            Item::parse(body)
-                .and_then(|body| body.find(kind.object.at()))
-                .is_some_and(|item| kind.paid_state(item).is_none())
-        };
-        Ok(past
-            .iter()
-            .filter(|past| past.event.body.as_deref().is_some_and(is_unpaid))
-            .count())
+        let seqs = sent.iter().map(|event| event.seq).collect();
+        count_showing(self.store, &kind.object, seqs, |item| {
+            kind.paid_state(item).is_none()
+        })
+        .await
     }
 
     /// Fills in the events of unhandled payments from the provider's log, if it has one and the run writes.

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::apply::compare::{Candidate, ComparedRow, compare};
+use sekali_engine::sources::objects::Object;
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};
 use sekali_model::event::{ClaimedEvent, Delivery};
@@ -109,4 +110,22 @@ impl Transaction for CompareRows {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         compare(conn, &self.0, &self.1).await
     }
+}
+
+/// Counts those of the given events whose stored bodies show their object in a certain state.
+pub(crate) async fn count_showing(
+    store: &Store,
+    object: &Object,
+    seqs: Vec<i64>,
+    has_state: impl Fn(Item<'_>) -> bool,
+) -> Result<usize> {
+    if seqs.is_empty() {
+        return Ok(0);
+    }
+    let past = store.read(ReadPast { seqs }).await?.0;
+    Ok(past
+        .iter()
+        .filter_map(|past| Item::parse(past.event.body.as_deref()?)?.find(object.at()))
+        .filter(|item| has_state(*item))
+        .count())
 }

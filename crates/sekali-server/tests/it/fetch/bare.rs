@@ -68,6 +68,26 @@ fn refunds_and_a_chargeback_pay_nothing_again(store: &TestStore) {
 }
 
 #[test]
+fn an_old_payment_without_a_time_pays_only_if_it_was_seen_unpaid() {
+    let store = TestStore::sqlite();
+    let shop = start(&store, "");
+    for (id, status, refunded) in [
+        ("tr_seen", "open", "0.00"),
+        ("tr_seen", "paid", "0.00"),
+        ("tr_seen", "paid", "2.00"),
+        ("tr_old", "paid", "2.00"),
+        ("tr_old", "paid", "4.00"),
+    ] {
+        let mut old = payment(id, status, refunded, "0.00");
+        old["status"] = status.into();
+        old["createdAt"] = "2023-01-01T00:00:00+00:00".into();
+        old["paidAt"] = Value::Null;
+        announce(&shop, &old);
+    }
+    assert_eq!(shop.ledger(), "tr_seen");
+}
+
+#[test]
 fn a_refund_first_gives_the_paid_event_unless_that_is_before_the_start() {
     let store = TestStore::sqlite();
     let shop = start(&store, "");
