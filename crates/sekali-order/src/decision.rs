@@ -1,4 +1,4 @@
-//! What [`decide`](crate::decide) returns: the writes, the waits and the reasons.
+//! What [`decide`](crate::decide()) returns: the writes, the waits and the reasons.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Decides what an event may write, when it has to wait, and why. Nothing here does I/O.
 //!
-//! [`decide`] takes an [`Event`] and a [`Snapshot`] of what is known about its entity and rows. It returns a [`Decision`], or
+//! [`decide()`] takes an [`Event`] and a [`Snapshot`] of what is known about its entity and rows. It returns a [`Decision`], or
 //! names what has to be loaded first:
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! Orders all stored events of a row at once, by the rules with which [`decide`](crate::decide) takes them one by one.
+//! Orders all stored events of a row at once, by the rules with which [`decide`](crate::decide()) takes them one by one.
 //!
 //! A rebuild cannot simply decide each event again. Some are pruned, and the values of statements and handlers are unknown.
 

@@ -93,7 +93,7 @@ pub fn missed_in(summary: &str) -> impl Iterator<Item = &str> {
     names.into_iter().flat_map(|names| names.split(", "))
 }
 
-/// Finds the pattern that misses an event's type most narrowly, by at most [`MAX_TYPOS`].
+/// Finds the pattern that misses an event's type most narrowly, by at most `MAX_TYPOS`.
 ///
 /// Of a pattern with `*`, the part before it counts: `checkout.sesion.*` is compared with `checkout.session.`.
 pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
