@@ -196,7 +196,7 @@ pub enum WarningCode {
     EventIdAsKey,
     /// An amount in minor units goes into a column with decimals unconverted, or one in whole units is converted.
     WrongUnits,
-    /// An effect writes the status of a payment without `states`.
+    /// An effect writes the status of a payment without `states`, or with too few in `states.paid`.
     MissingStates,
     /// A statement adds to a column for several types that report one payment.
     CountedTwice,

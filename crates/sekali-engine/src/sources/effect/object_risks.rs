@@ -156,6 +156,32 @@ impl Effect {
         ))
     }
 
+    /// Describes a `states.paid` that has only some of the provider's words for a payment.
+    pub(super) fn unlisted_payment(&self, object: &PayloadObject) -> Option<String> {
+        // `settlement*` and `capture:accept` begin with their event's type.
+        let type_of = |state: &str| {
+            state
+                .split([':', '*'])
+                .next()
+                .unwrap_or_default()
+                .to_owned()
+        };
+        let own = &self.states()?.states.paid;
+        let (listed, unlisted): (Vec<_>, Vec<_>) = (object.states.as_ref()?.paid.iter())
+            .map(|state| type_of(state))
+            .filter(|paid| object.changed.contains(paid) && self.matches(paid))
+            .partition(|paid| {
+                own.iter()
+                    .any(|own| type_of(own) == *paid || super::matches_pattern(own, paid))
+            });
+        Some(format!(
+            "has {} in states.paid, but not {}, which is a payment too, so another attempt can overwrite it; \
+             copy states from `sekali init`",
+            listed.first()?,
+            unlisted.first()?
+        ))
+    }
+
     /// Describes statements that add to a column for two types which report one payment. `earlier` has the effects before this one.
     pub(super) fn counted_twice<'p>(
         &self,

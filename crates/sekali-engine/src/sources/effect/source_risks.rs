@@ -53,8 +53,10 @@ impl Effect {
             ),
             (
                 WarningCode::MissingStates,
-                (payloads.objects.iter())
-                    .find_map(|(name, object)| self.missing_states(mapping, name, object)),
+                (payloads.objects.iter()).find_map(|(name, object)| {
+                    self.missing_states(mapping, name, object)
+                        .or_else(|| self.unlisted_payment(object))
+                }),
             ),
             (WarningCode::WrongUnits, self.divided_amount(payloads)),
             (

@@ -147,8 +147,8 @@ fn an_order_that_stays_pending_is_not_kept() {
     let store = TestStore::sqlite();
     let setup = Setup::new(&store, TABLES);
     let reversed = STATES.replace(
-        "'pending', 'expire', 'settlement'",
-        "'settlement', 'expire', 'pending'",
+        "'pending', 'expire', 'capture', 'settlement'",
+        "'settlement', 'capture', 'expire', 'pending'",
     );
     setup.configure("midtrans", &format!("{ORDERS}{reversed}"));
     setup.write(

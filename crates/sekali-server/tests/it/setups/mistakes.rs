@@ -62,8 +62,8 @@ pub(super) const ORDERS: &str = "
 pub(super) const STATES: &str = "
     states.state = '/transaction_status'
     states.attempt = '/transaction_id'
-    states.order = ['pending', 'expire', 'settlement', 'refund']
-    states.paid = ['settlement']
+    states.order = ['pending', 'expire', 'capture', 'settlement', 'refund']
+    states.paid = ['settlement', 'capture']
     states.refunded = ['refund']
     states.failed = ['expire']";
 
@@ -113,16 +113,17 @@ const NOTED_IN_BILLING: [Mistake; 3] = [
 ];
 
 #[rustfmt::skip]
-const IN_ORDERS: [Mistake; 11] = [
+const IN_ORDERS: [Mistake; 12] = [
     ["key.id", "columns.total = { from = '/gross_amount', minor_units = 'literal:USD' }\nkey.id", "[wrong_units]"],
     ["key.id", "columns.total = { from = '/gross_ammount', missing = 'keep' }\nkey.id", "did you mean /gross_amount?"],
     [STATES, "", "[missing_states]"],
     ["states.attempt = '/transaction_id'", "", "FAULT ending"],
     ["attempt = '/transaction_id'", "attempt = '/order_id'", "FAULT ending"],
-    ["paid = ['settlement']", "paid = ['SETTLEMENT']", "has SETTLEMENT in states.paid"],
+    ["'settlement', 'capture']", "'settlement']", "in states.paid, but not capture"],
+    ["paid = ['settlement'", "paid = ['SETTLEMENT'", "has SETTLEMENT in states.paid"],
     ["'settlement', 'refund'", "'setlement', 'refund'", "is spelled settlement"],
     ["failed = ['expire']", "failed = ['expired']", "is spelled expire"],
-    ["'pending', 'expire', 'settlement'", "'settlement', 'expire', 'pending'", "FAULT ending"],
+    ["'pending', 'expire', 'capture', 'settlement'", "'settlement', 'capture', 'expire', 'pending'", "FAULT ending"],
     ["state = '/transaction_status'", "state = '/status'", "never found /status"],
     ["table = 'orders'", "table = 'orders'\ncondition = '.status_code == 200'", "its condition was never true"],
 ];
