@@ -142,8 +142,23 @@ impl Reader<'_, '_> {
                 matches!(in_document(document, &path, AsCell), Ok(Found::Missing))
             })
         };
-        let mut paths = leading_paths(filter.text()).peekable();
-        paths.peek().is_some() && paths.all(is_missing)
+        // In `.data.object | .email`, the first stage says where the paths of the next one start.
+        let mut start = String::new();
+        for stage in filter.text().split('|') {
+            let paths = Vec::from_iter(leading_paths(stage));
+            let whole = |path: &str| match path {
+                _ if path.starts_with('$') => path.to_owned(),
+                _ => format!("{}{path}", start.trim_end_matches('.')),
+            };
+            if !paths.is_empty() && paths.iter().all(|path| is_missing(&whole(path))) {
+                return true;
+            }
+            if paths != [stage.trim()] {
+                break;
+            }
+            start = whole(paths[0]);
+        }
+        false
     }
 }
 

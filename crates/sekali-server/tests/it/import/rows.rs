@@ -240,14 +240,21 @@ fn the_version_of_the_webhooks_is_asked_for_and_a_missing_field_clears_nothing()
 
 #[test]
 fn a_filter_clears_a_column_for_a_null_and_not_for_a_missing_field() {
+    assert_clears_only_for_null(".data.object.address.city // .data.object.sites[0].city");
+    assert_clears_only_for_null(".data | .object | .address.city // .sites[0].city");
+}
+
+fn assert_clears_only_for_null(filter: &str) {
     let store = TestStore::sqlite();
     store.run(
         "create table cities (id text primary key, city text); \
         insert into cities values ('cus_1', 'Old'), ('cus_2', 'Old'), ('cus_3', 'Old'), ('cus_4', 'Old'), ('cus_5', 'Old')",
     );
-    let cities = "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated']\ntable = 'cities'\nkey.id = '/data/object/id'\n\
-        columns.city.jq = '.data.object.address.city // .data.object.sites[0].city'\n";
-    let shop = Shop::start(&store, 5, &[cities]);
+    let cities = format!(
+        "[[source.effect]]\nkind = 'upsert'\nwhen = ['customer.updated']\ntable = 'cities'\nkey.id = '/data/object/id'\n\
+        columns.city.jq = '{filter}'\n"
+    );
+    let shop = Shop::start(&store, 5, &[&cities]);
     shop.stripe.account().object("cus_2")["address"] = json!(null);
     shop.stripe.account().object("cus_3")["address"] = json!({ "city": null });
     shop.stripe.account().object("cus_4")["sites"] = json!([]);
