@@ -163,7 +163,7 @@ pub struct State {
     pub paid_at: Vec<Pointer>,
     /// Set if it is over once it has happened, as a cancellation is. The first of these fields that has a value says when.
     pub since: Vec<Pointer>,
-    /// How much older a payment may be, and still have come after it. A declined charge is younger than the intent that is paid next.
+    /// How much earlier than its creation it is ordered. A declined charge is created after its intent, but before that is paid.
     pub precedes: Option<Span>,
     /// A template for the id of the event that a bare notice gives for it.
     pub fact: Option<String>,

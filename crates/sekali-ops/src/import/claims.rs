@@ -27,7 +27,7 @@ pub(super) fn subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64> {
     row.names.iter().map(|name| digest(name))
 }
 
-/// Lists what the objects whose values a row has are stored under.
+/// Lists the keys under which a row's witnesses are stored.
 pub(super) fn witness_subjects_of(row: &ComparedRow) -> impl Iterator<Item = i64> {
     subjects_of(row).map(|subject| !subject)
 }

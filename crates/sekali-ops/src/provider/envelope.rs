@@ -155,7 +155,7 @@ impl Read {
         self.kind.is_deleted(self.item())
     }
 
-    /// Returns what its event says about it. Several types may bring any other state, but only one a deletion.
+    /// Returns which parts of its event can be compared. For a deleted object, that includes the event's type.
     pub(crate) fn form(&self) -> Arc<ObjectForm> {
         let mut form = self.kind.form.clone();
         if self.is_deleted() {

@@ -43,7 +43,7 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// Returns the question whether the inbox has the event that it announces.
+    /// Returns a query for whether the inbox has the event that it announces.
     pub fn is_stored(&self, source: &Source, scope: &str) -> IsStored {
         IsStored {
             source: source.sender.clone(),
