@@ -24,6 +24,7 @@ pub mod redis;
 mod server;
 mod session;
 pub mod sqs;
+pub mod wire;
 
 pub use ports::free_port;
 pub use process::{Process, signal};

@@ -10,6 +10,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use crate::wire::{Protocol, Reader, Transcript};
+
 /// A network fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -37,6 +39,8 @@ pub struct Proxy {
 
 struct Shared {
     target: AtomicU16,
+    /// Set if statements are recorded.
+    protocol: Option<Protocol>,
     state: Mutex<State>,
     changed: Condvar,
     came: AtomicUsize,
@@ -48,11 +52,13 @@ struct State {
     fault: Option<Fault>,
     has_ended: bool,
     connections: Vec<Arc<Connection>>,
+    transcript: Transcript,
 }
 
 /// A proxied connection: its client and server sockets, and its fault state.
 struct Connection {
     sockets: [TcpStream; 2],
+    reader: Option<Mutex<Reader>>,
     has_ended: AtomicBool,
     is_black_holed: AtomicBool,
     loses_answer: AtomicBool,
@@ -73,10 +79,25 @@ impl Proxy {
     ///
     /// Panics if no port is free.
     pub fn start(target: u16) -> Self {
+        Self::listen(target, None)
+    }
+
+    /// Starts a proxy that also records the statements of its clients.
+    pub fn recording(target: u16, protocol: Protocol) -> Self {
+        Self::listen(target, Some(protocol))
+    }
+
+    /// Returns what was recorded since the last call.
+    pub fn take_transcript(&self) -> Transcript {
+        std::mem::take(&mut self.shared.lock().transcript)
+    }
+
+    fn listen(target: u16, protocol: Option<Protocol>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = listener.local_addr().unwrap().port();
         let shared = Arc::new(Shared {
             target: AtomicU16::new(target),
+            protocol,
             state: Mutex::default(),
             changed: Condvar::new(),
             came: AtomicUsize::new(0),
@@ -174,6 +195,7 @@ impl Shared {
     fn join(self: &Arc<Self>, client: TcpStream, server: TcpStream, is_black_holed: bool) {
         let connection = Arc::new(Connection {
             sockets: [client, server],
+            reader: self.protocol.map(Reader::new).map(Mutex::new),
             has_ended: AtomicBool::new(false),
             is_black_holed: AtomicBool::new(is_black_holed),
             loses_answer: AtomicBool::new(false),
@@ -212,6 +234,15 @@ impl Shared {
             else {
                 return Ok(());
             };
+            if let Some(reader) = &connection.reader {
+                let mut reader = reader.lock().unwrap();
+                match direction {
+                    Direction::ToServer => {
+                        reader.request(&chunk[..len], &mut self.lock().transcript)
+                    }
+                    Direction::ToClient => reader.answer(&chunk[..len]),
+                }
+            }
             to.write_all(&chunk[..len])?;
             if connection.is_halved.load(Ordering::SeqCst) && direction == Direction::ToClient {
                 return Ok(());

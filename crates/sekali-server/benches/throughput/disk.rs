@@ -44,3 +44,8 @@ pub(crate) fn bytes_at_rest(db: &BenchDatabase, session: &mut Session) -> Result
     };
     Ok(session.number(sql)? as f64)
 }
+
+/// Returns the path of a file in `target/tmp`.
+pub(crate) fn scratch_file(name: &str) -> std::path::PathBuf {
+    std::path::Path::new(option_env!("CARGO_TARGET_TMPDIR").unwrap_or(".")).join(name)
+}

@@ -26,6 +26,7 @@ mod ceiling;
 mod check;
 mod compare;
 mod contender;
+mod counts;
 mod deliver;
 mod disk;
 mod error;
@@ -176,6 +177,7 @@ async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Resul
     for name in names.split(',') {
         let section = match parts.iter().find(|part| part.name == name) {
             Some(part) => comparison.run(part).await?,
+            None if name == "counts" => counts::measure(&mut comparison.harness).await?,
             None if name == "real" => real::measure(&mut comparison.harness).await?,
             None if name == "calm" => calm::measure(&mut comparison.harness).await?,
             None if name == "testing" => {

@@ -1,6 +1,7 @@
 //! Reads processor time and memory from `/proc`.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 /// `PF_KTHREAD`, the flag of kernel threads.
 const KERNEL: u64 = 0x20_0000;
@@ -112,6 +113,18 @@ impl Process {
             is_kernel: fields.get(5)? & KERNEL != 0,
             nanos: nanos(10..12)?.max(nanos_of_threads(id)) + nanos(12..14)?,
         })
+    }
+}
+
+/// Waits until a process has done next to nothing for a moment.
+pub(crate) async fn wait_until_idle(id: u32) {
+    const MOMENT: Duration = Duration::from_millis(40);
+    loop {
+        let before = nanos_of_threads(id);
+        tokio::time::sleep(MOMENT).await;
+        if Duration::from_nanos(nanos_of_threads(id).saturating_sub(before)) < MOMENT / 20 {
+            return;
+        }
     }
 }
 

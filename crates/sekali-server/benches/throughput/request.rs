@@ -73,7 +73,16 @@ impl Connection {
 
     /// Sends a request, reads the whole answer, and returns its status.
     pub(crate) async fn exchange(&mut self, request: &[u8]) -> Result<u16> {
-        self.stream.write_all(request).await?;
+        self.send(request).await?;
+        self.read_status().await
+    }
+
+    pub(crate) async fn send(&mut self, request: &[u8]) -> Result<()> {
+        Ok(self.stream.write_all(request).await?)
+    }
+
+    /// Reads a whole answer, and returns its status.
+    pub(crate) async fn read_status(&mut self) -> Result<u16> {
         let mut len = 0;
         loop {
             let read = self.stream.read(&mut self.answer[len..]).await?;

@@ -62,6 +62,16 @@ pub(crate) struct Database {
     server: u32,
 }
 
+impl Database {
+    pub(crate) fn port(&self) -> Result<u16> {
+        Ok(self
+            .url
+            .parse::<http::Uri>()?
+            .port_u16()
+            .ok_or("a URL without a port")?)
+    }
+}
+
 /// The servers, each started on first use.
 #[derive(Default)]
 pub(crate) struct Servers {

@@ -36,6 +36,14 @@ impl Session {
         }))
     }
 
+    /// Runs statements that return nothing.
+    pub(crate) fn run(&mut self, sql: &str) -> Result<()> {
+        match self {
+            Self::File(db) => Ok(db.execute_batch(sql)?),
+            Self::Client(_) => self.number(&format!("{sql}; select 0")).map(drop),
+        }
+    }
+
     /// Runs statements that return one number.
     pub(crate) fn number(&mut self, sql: &str) -> Result<i64> {
         match self {

@@ -1,0 +1,134 @@
+//! Reads a client's statements from its unencrypted connection to a database.
+
+use std::collections::HashMap;
+
+/// A database's protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// PostgreSQL's.
+    Postgres,
+    /// That of MySQL and MariaDB.
+    MySql,
+}
+
+/// What clients have asked of a database.
+#[derive(Clone, Debug, Default)]
+pub struct Transcript {
+    /// The text of each statement that ran. A block of MariaDB's is one, as in that server's `Questions`.
+    pub statements: Vec<String>,
+    /// How often a client waited for an answer. That includes pings and the preparing of statements.
+    pub round_trips: usize,
+    /// The committed transactions, including writes outside of any.
+    pub commits: usize,
+}
+
+/// Follows one connection.
+pub(crate) struct Reader {
+    protocol: Protocol,
+    unread: Vec<u8>,
+    has_started: bool,
+    is_in_transaction: bool,
+    /// The text of each prepared statement, by its name or id.
+    prepared: HashMap<Vec<u8>, String>,
+    /// The statement whose id is in MySQL's next answer.
+    preparing: Option<String>,
+}
+
+impl Reader {
+    pub(crate) fn new(protocol: Protocol) -> Self {
+        Self {
+            protocol,
+            unread: Vec::new(),
+            has_started: false,
+            is_in_transaction: false,
+            prepared: HashMap::new(),
+            preparing: None,
+        }
+    }
+
+    /// Reads bytes that the client has sent.
+    pub(crate) fn request(&mut self, bytes: &[u8], transcript: &mut Transcript) {
+        self.unread.extend_from_slice(bytes);
+        while let Some(len) = self.next_len().filter(|len| *len <= self.unread.len()) {
+            let message: Vec<u8> = self.unread.drain(..len).collect();
+            match self.protocol {
+                Protocol::Postgres if !self.has_started => self.has_started = true,
+                Protocol::Postgres => self.postgres(message[0], &message[5..], transcript),
+                // Only a command has the sequence number 0.
+                Protocol::MySql if message[3] != 0 => {}
+                Protocol::MySql => self.mysql(message[4], &message[5..], transcript),
+            }
+        }
+    }
+
+    /// Reads bytes that the server has sent.
+    pub(crate) fn answer(&mut self, bytes: &[u8]) {
+        if let Some((sql, id)) = self.preparing.take().zip(bytes.get(5..9)) {
+            self.prepared.insert(id.to_vec(), sql);
+        }
+    }
+
+    fn next_len(&self) -> Option<usize> {
+        let [a, b, c, d, e] = *self.unread.first_chunk()?;
+        let len = match self.protocol {
+            Protocol::Postgres if self.has_started => 1 + u32::from_be_bytes([b, c, d, e]),
+            Protocol::Postgres => u32::from_be_bytes([a, b, c, d]),
+            Protocol::MySql => 4 + u32::from_le_bytes([a, b, c, 0]),
+        };
+        Some(len as usize)
+    }
+
+    fn postgres(&mut self, kind: u8, body: &[u8], transcript: &mut Transcript) {
+        const QUERY: u8 = b'Q';
+        const PARSE: u8 = b'P';
+        const BIND: u8 = b'B';
+        const SYNC: u8 = b'S';
+        let field = |index| body.split(|byte| *byte == 0).nth(index).unwrap();
+        transcript.round_trips += usize::from(matches!(kind, QUERY | SYNC));
+        match kind {
+            QUERY => self.run(&text(field(0)), transcript),
+            PARSE => _ = self.prepared.insert(field(0).to_vec(), text(field(1))),
+            BIND => self.run(&self.prepared[field(1)].clone(), transcript),
+            _ => {}
+        }
+    }
+
+    fn mysql(&mut self, command: u8, body: &[u8], transcript: &mut Transcript) {
+        const QUERY: u8 = 0x03;
+        const PING: u8 = 0x0e;
+        const PREPARE: u8 = 0x16;
+        const EXECUTE: u8 = 0x17;
+        transcript.round_trips += usize::from(matches!(command, QUERY | PING | PREPARE | EXECUTE));
+        match command {
+            QUERY => self.run(&text(body), transcript),
+            PREPARE => self.preparing = Some(text(body)),
+            EXECUTE => self.run(&self.prepared[&body[..4]].clone(), transcript),
+            _ => {}
+        }
+    }
+
+    /// Records the statements of one request. Sekali's literals have no semicolons.
+    fn run(&mut self, sql: &str, transcript: &mut Transcript) {
+        if sql.starts_with("begin not atomic") {
+            transcript.commits += usize::from(sql.contains("COMMIT;"));
+            transcript.statements.push(sql.to_owned());
+            return;
+        }
+        for statement in sql.split(';').map(str::trim) {
+            let lower = statement.to_lowercase();
+            let starts = |words: &[&str]| words.iter().any(|word| lower.starts_with(word));
+            if starts(&["begin", "start transaction", "set autocommit = 0"]) {
+                self.is_in_transaction = true;
+            } else if lower == "commit" || lower == "rollback" {
+                self.is_in_transaction = false;
+            }
+            let commits = starts(&["commit", "with", "insert", "update", "delete"]);
+            transcript.commits += usize::from(commits && !self.is_in_transaction);
+            transcript.statements.push(statement.to_owned());
+        }
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
