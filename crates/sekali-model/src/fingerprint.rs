@@ -98,6 +98,7 @@ impl Fingerprinter {
                 let mut hasher = CanonicalHasher {
                     sha: Context::new(&SHA256),
                     buffer: Vec::with_capacity(2 * FLUSH_BYTES),
+                    order: Vec::with_capacity(128),
                 };
                 hasher.write(json, &volatile);
                 hasher.finish()
@@ -134,6 +135,8 @@ const FLUSH_BYTES: usize = 2048;
 struct CanonicalHasher {
     sha: Context,
     buffer: Vec<u8>,
+    /// The members of all open objects, each as the [`prefix`] of its key and its index.
+    order: Vec<(u64, usize)>,
 }
 
 impl CanonicalHasher {
@@ -147,7 +150,7 @@ impl CanonicalHasher {
             Json::Array(items) => {
                 self.put(b'a', &items.len().to_le_bytes());
                 for (index, item) in items.iter().enumerate() {
-                    let inner = below(volatile, || index.to_string());
+                    let inner = below(volatile, |step| step == index.to_string());
                     if inner.iter().any(|rest| rest.is_empty()) {
                         self.put(b'v', b"")
                     } else {
@@ -156,17 +159,21 @@ impl CanonicalHasher {
                 }
             }
             Json::Object(members) => {
-                let mut sorted: Vec<_> = members
-                    .iter()
-                    .map(|(key, value)| (prefix(key.as_bytes()), key, value))
-                    .collect();
-                sorted.sort_by(|(one, a, _), (other, b, _)| {
-                    one.cmp(other).then_with(|| a.as_bytes().cmp(b.as_bytes()))
+                let (first, key_of) =
+                    (self.order.len(), |index: usize| members[index].0.as_bytes());
+                self.order
+                    .extend((0..members.len()).map(|index| (prefix(key_of(index)), index)));
+                self.order[first..].sort_by(|(one, a), (other, b)| {
+                    one.cmp(other).then_with(|| key_of(*a).cmp(key_of(*b)))
                 });
                 self.put(b'o', b"");
-                for (_, key, value) in sorted {
-                    let inner = below(volatile, || {
-                        String::from_utf8_lossy(key.as_bytes()).into_owned()
+                for place in first..self.order.len() {
+                    let (key, value) = &members[self.order[place].1];
+                    let inner = below(volatile, |step| {
+                        key.as_str().map_or_else(
+                            || step == String::from_utf8_lossy(key.as_bytes()),
+                            |key| step == key,
+                        )
                     });
                     if inner.iter().any(|rest| rest.is_empty()) {
                         continue;
@@ -175,14 +182,16 @@ impl CanonicalHasher {
                     self.write(value, &inner);
                 }
                 self.put(b'e', b"");
+                self.order.truncate(first);
             }
         }
     }
 
+    #[inline]
     fn put(&mut self, tag: u8, bytes: &[u8]) {
         let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
-        self.buffer.push(tag);
-        self.buffer.extend_from_slice(&len.to_le_bytes());
+        let [a, b, c, d] = len.to_le_bytes();
+        self.buffer.extend_from_slice(&[tag, a, b, c, d]);
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() > FLUSH_BYTES {
             self.sha.update(&self.buffer);
@@ -198,21 +207,24 @@ impl CanonicalHasher {
 
 /// Returns a number that sorts like the first eight bytes of a key. Most keys differ there.
 fn prefix(key: &[u8]) -> u64 {
+    if let Some(start) = key.first_chunk() {
+        return u64::from_be_bytes(*start);
+    }
     let padded = key.iter().copied().chain([0; 8]).take(8);
     padded.fold(0, |number, byte| number << 8 | u64::from(byte))
 }
 
-/// Returns the remainders of the volatile paths that start with `key`. An empty one means that the key itself is
+/// Returns the remainders of the volatile paths that start with a key. An empty one means that the key itself is
 /// volatile.
-fn below<'a>(volatile: &[&'a [String]], key: impl FnOnce() -> String) -> Vec<&'a [String]> {
+fn below<'a>(volatile: &[&'a [String]], is_key: impl Fn(&str) -> bool) -> Vec<&'a [String]> {
     if volatile.is_empty() {
         return Vec::new();
     }
-    let key = key();
+
     volatile
         .iter()
         .filter_map(|path| path.split_first())
-        .filter(|(first, _)| **first == key)
+        .filter(|(first, _)| is_key(first))
         .map(|(_, rest)| rest)
         .collect()
 }

@@ -1,6 +1,8 @@
 //! Stores the allow-listed headers of a delivery as a JSON object. Credentials are stored only as digests.
 
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use sekali_verify::{Json, Text};
 use sha2::{Digest as _, Sha256};
 
 /// Longer values are truncated, because every event of a batch stores a copy of the delivery's headers.
@@ -35,8 +37,8 @@ impl KeptHeaders {
     /// Encodes the allowed headers of a delivery as a JSON object.
     #[doc(hidden)]
     pub fn write(&self, headers: &HeaderMap) -> String {
-        let mut text = String::with_capacity(128);
-        text.push('{');
+        let mut text = Vec::with_capacity(512);
+        text.push(b'{');
         for (name, is_credential) in &self.names {
             let Some(value) = headers.get(name) else {
                 continue;
@@ -47,14 +49,45 @@ impl KeptHeaders {
                 String::from_utf8_lossy(value.as_bytes())
             };
             let value = &value[..value.floor_char_boundary(MAX_VALUE_BYTES)];
-            text.push_str(if text.len() == 1 { "\"" } else { ",\"" });
-            text.push_str(name.as_str());
-            text.push_str("\":");
+            text.extend_from_slice(if text.len() == 1 { b"\"" } else { b",\"" });
+            text.extend_from_slice(name.as_ref());
+            text.extend_from_slice(b"\":");
             // Serializing a string cannot fail.
-            text.push_str(&serde_json::to_string(&value).unwrap_or_default());
+            let _ = serde_json::to_writer(&mut text, value);
         }
-        text.push('}');
-        text
+        text.push(b'}');
+        String::from_utf8(text).unwrap_or_default()
+    }
+
+    /// Decodes stored headers like [`decode`]. The names that it knows need no memory of their own.
+    #[doc(hidden)]
+    pub fn decode(&self, text: &str) -> Option<HeaderMap> {
+        let bytes = Bytes::copy_from_slice(text.as_bytes());
+        let Ok(Json::Object(kept)) = Json::parse(&bytes) else {
+            return text.is_empty().then(HeaderMap::new);
+        };
+        let pair = |(name, value): &(Text<'_>, Json<'_>)| {
+            let name = match self
+                .names
+                .iter()
+                .find(|(known, _)| name.as_str() == Some(known.as_str()))
+            {
+                Some((known, _)) => known.clone(),
+                None => HeaderName::from_bytes(name.as_bytes()).ok()?,
+            };
+            let value = match value {
+                Json::String(Text::Borrowed(plain)) => {
+                    HeaderValue::from_maybe_shared(bytes.slice_ref(plain.as_bytes()))
+                }
+                escaped => HeaderValue::from_str(escaped.as_str()?),
+            };
+            Some((name, value.ok()?))
+        };
+        let mut headers = HeaderMap::try_with_capacity(kept.len()).ok()?;
+        for (name, value) in kept.iter().filter_map(pair) {
+            headers.insert(name, value);
+        }
+        Some(headers)
     }
 }
 
@@ -65,14 +98,7 @@ pub fn read(text: &str) -> HeaderMap {
 
 /// Decodes stored headers. Returns `None` if they are damaged.
 pub fn decode(text: &str) -> Option<HeaderMap> {
-    let Ok(serde_json::Value::Object(kept)) = serde_json::from_str(text) else {
-        return text.is_empty().then(HeaderMap::new);
-    };
-    let pair = |(name, value): (&String, &serde_json::Value)| {
-        let value = HeaderValue::from_str(value.as_str()?).ok()?;
-        Some((name.parse::<HeaderName>().ok()?, value))
-    };
-    Some(kept.iter().filter_map(pair).collect())
+    KeptHeaders::default().decode(text)
 }
 
 /// Returns whether a header or parameter with this name may carry a credential.

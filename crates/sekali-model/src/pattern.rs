@@ -2,15 +2,16 @@
 
 /// Returns whether `text` matches a pattern in which `*` matches zero or more characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let mut parts = pattern.split('*');
-    let first = parts.next().unwrap_or_default();
-    let Some(mut rest) = text.strip_prefix(first) else {
-        return false;
-    };
-    let mut parts: Vec<&str> = parts.collect();
-    let Some(last) = parts.pop() else {
-        return rest.is_empty();
-    };
+    let same = pattern
+        .bytes()
+        .zip(text.bytes())
+        .take_while(|(wanted, found)| wanted == found && *wanted != b'*')
+        .count();
+    if pattern.as_bytes().get(same) != Some(&b'*') {
+        return same == pattern.len() && same == text.len();
+    }
+    let (mut parts, mut rest) = (pattern[same + 1..].split('*'), &text[same..]);
+    let last = parts.next_back().unwrap_or_default();
     for part in parts {
         match rest.find(part) {
             Some(at) => rest = &rest[at + part.len()..],

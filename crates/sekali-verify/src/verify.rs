@@ -131,6 +131,14 @@ impl Verified {
         hash
     }
 
+    /// Returns whether [`Self::signed_digest`] is the SHA-256 of the body.
+    #[doc(hidden)]
+    pub fn signs_only_body(&self) -> bool {
+        self.proof
+            .as_ref()
+            .is_none_or(|proof| proof.signed == [&self.body])
+    }
+
     /// Returns whether a signature covers every byte of the body.
     pub fn covers_whole_body(&self) -> bool {
         let proof = self.proof.as_ref();

@@ -324,7 +324,9 @@ impl<'v> View<'v> {
                     .map(|value| hash(value.as_text().as_bytes())),
             ),
             ValueSource::Join(pieces) => {
-                text(self.join(pieces)?.map(|parts| parts.concat().into()))
+                let mut joined = String::with_capacity(64);
+                let is_whole = self.visit_pieces(pieces, |part| joined.push_str(part))?;
+                text(is_whole.then_some(joined.into()))
             }
         }
     }
@@ -332,22 +334,29 @@ impl<'v> View<'v> {
     /// Evaluates each piece of a template. Returns `None` if a required value is missing.
     pub fn join(&self, pieces: &[Piece]) -> Result<Option<Vec<String>>, Unreadable> {
         let mut parts = Vec::with_capacity(pieces.len());
+        let is_whole = self.visit_pieces(pieces, |part| parts.push(part.to_owned()))?;
+        Ok(is_whole.then_some(parts))
+    }
+
+    /// Passes on the text of each piece. Returns `false` if a required value is missing.
+    fn visit_pieces(
+        &self,
+        pieces: &[Piece],
+        mut visit: impl FnMut(&str),
+    ) -> Result<bool, Unreadable> {
         for piece in pieces {
-            let (source, is_optional) = match piece {
-                Piece::Text(text) => {
-                    parts.push(text.clone());
-                    continue;
+            match piece {
+                Piece::Text(text) => visit(text),
+                Piece::Optional(source) => {
+                    visit(self.scalar(source)?.as_ref().map_or("", Scalar::as_text))
                 }
-                Piece::Needed(source) => (source, false),
-                Piece::Optional(source) => (source, true),
-            };
-            match self.scalar(source)? {
-                Some(scalar) => parts.push(scalar.as_text().to_owned()),
-                None if is_optional => parts.push(String::new()),
-                None => return Ok(None),
+                Piece::Needed(source) => match self.scalar(source)? {
+                    Some(scalar) => visit(scalar.as_text()),
+                    None => return Ok(false),
+                },
             }
         }
-        Ok(Some(parts))
+        Ok(true)
     }
 
     fn key(&self, path: &Path) -> Result<Option<&'v str>, Unreadable> {

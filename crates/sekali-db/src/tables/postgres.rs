@@ -1,5 +1,6 @@
 //! PostgreSQL: all rows in one statement.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _, SqlSafeStr as _};
@@ -242,14 +243,14 @@ fn bound<'q>(
     width: usize,
     rows: &[&ConvertedRow<'_>],
 ) -> sqlx::query::Query<'q, sqlx::Postgres, sqlx::postgres::PgArguments> {
-    let text = |value: &Value<'_>| match *value {
-        Value::Int(value) => Some(value.to_string()),
-        Value::Text(value) => Some(value.to_owned()),
+    let text = |value| match value {
+        Value::Int(value) => Some(Cow::Owned(value.to_string())),
+        Value::Text(value) => Some(Cow::Borrowed(value)),
         Value::Null(_) | Value::Bytes(_) => None,
     };
     let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
     (0..width).fold(query, |query, index| {
-        let column = rows.iter().map(|row| text(&row.cell(index).as_value()));
-        query.bind(column.collect::<Vec<Option<String>>>())
+        let column = rows.iter().map(|row| text(row.cell(index).as_value()));
+        query.bind(column.collect::<Vec<_>>())
     })
 }

@@ -168,24 +168,27 @@ impl EntityOwner {
 
     /// Returns the entity that owns a row. It need not exist.
     pub fn of_row(&self, key: &KeyValues) -> Option<EntityKey> {
-        let mut parts = self.fixed.clone();
+        let [entity_id, scope, entity_type, source] = self.parts_of_row(key)?;
+        Some(EntityKey {
+            source: source.into(),
+            scope: scope.into(),
+            entity_type: entity_type.into(),
+            entity_id: entity_id.into(),
+        })
+    }
+
+    /// Returns the [`parts`] of that entity.
+    fn parts_of_row<'k>(&'k self, key: &'k KeyValues) -> Option<[&'k str; 4]> {
+        let mut parts = self.fixed.each_ref().map(String::as_str);
         for (column, value) in self.columns.iter().zip(key.iter()) {
             let value = value.as_deref()?;
             match column {
-                KeyColumn::Part(part) if is_storable(value) => {
-                    *parts.get_mut(*part)? = value.into()
-                }
+                KeyColumn::Part(part) if is_storable(value) => *parts.get_mut(*part)? = value,
                 KeyColumn::Constant(constant) if constant == value => {}
                 _ => return None,
             }
         }
-        let [entity_id, scope, entity_type, source] = parts;
-        (!entity_id.is_empty()).then(|| EntityKey {
-            source: source.into(),
-            scope,
-            entity_type,
-            entity_id,
-        })
+        (!parts[0].is_empty()).then_some(parts)
     }
 
     /// Returns the key of the row that an entity owns, if it is of the owners' kind.
@@ -195,7 +198,13 @@ impl EntityOwner {
             KeyColumn::Constant(constant) => Some(constant.clone()),
         };
         let key: KeyValues = self.columns.iter().map(value).collect();
-        (self.of_row(&key).as_ref() == Some(entity)).then_some(key)
+        // See `EntityKey::parts` for why `==` is slow for empty parts.
+        let is_owner = self
+            .parts_of_row(&key)?
+            .into_iter()
+            .zip(parts(entity))
+            .all(|(one, other)| one.bytes().eq(other.bytes()));
+        is_owner.then_some(key)
     }
 }
 

@@ -95,7 +95,7 @@ impl<'a> Parser<'a> {
             let value = self.value()?;
             self.members.push((key, value));
             if self.eat_comma_or_end(b'}')? {
-                return Ok(Json::Object(self.members.drain(first..).collect()));
+                return Ok(Json::Object(self.members.split_off(first)));
             }
         }
     }

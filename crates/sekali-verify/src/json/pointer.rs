@@ -128,6 +128,15 @@ pub enum PointerError {
     BadEscape(String),
 }
 
+impl Json<'_> {
+    /// Finds the member or item that one unescaped step names.
+    pub(crate) fn get_step(&self, token: &str) -> Result<Option<&Self>, Ambiguous> {
+        self.child(token).map_err(|DuplicateKey| Ambiguous {
+            at: format!("/{}", token.replace('~', "~0").replace('/', "~1")),
+        })
+    }
+}
+
 /// Where a pointer leads.
 enum Walk<N> {
     Found(N),

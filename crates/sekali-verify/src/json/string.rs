@@ -7,6 +7,7 @@ use super::{JsonError, Text};
 
 impl<'a> Parser<'a> {
     /// Reads a string whose opening quote is next.
+    #[inline(always)]
     pub(super) fn string(&mut self) -> Result<Text<'a>, JsonError> {
         self.at += 1;
         let start = self.at;

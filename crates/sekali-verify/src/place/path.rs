@@ -60,13 +60,13 @@ fn walk<'j, 'a>(
     let Some((step, rest)) = steps.split_first() else {
         return Ok(Some(at));
     };
-    let key = match step {
+    let key: &str = match step {
         PathStep::Key(key) => match at.1 {
-            Json::Array(items) if key == "-1" => items.len().saturating_sub(1).to_string(),
-            _ => key.clone(),
+            Json::Array(items) if key == "-1" => &items.len().saturating_sub(1).to_string(),
+            _ => key,
         },
         PathStep::At(pointer) => match document.get(pointer)?.and_then(Json::as_str) {
-            Some(key) => key.to_owned(),
+            Some(key) => key,
             None => return Ok(None),
         },
         PathStep::Any => {
@@ -83,11 +83,7 @@ fn walk<'j, 'a>(
             return Ok(None);
         }
     };
-    let escaped = key.replace('~', "~0").replace('/', "~1");
-    let Ok(pointer) = Pointer::try_from(format!("/{escaped}")) else {
-        return Ok(None);
-    };
-    let Some(value) = at.1.get(&pointer)? else {
+    let Some(value) = at.1.get_step(key)? else {
         return Ok(None);
     };
     let name = match at.1 {
