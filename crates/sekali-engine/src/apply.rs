@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 
 use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue, held};
 use crate::sources::source::{Sources, Work};
-use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
+use crate::store::{LeasedRows, Leases};
 
 mod batch;
 pub mod compare;
@@ -124,6 +124,9 @@ impl Worker {
 
     /// Applies the events of a job, and releases those that are left.
     pub(crate) async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
+        if job.taken.chunks.len() > 1 && !job.taken.is_more {
+            self.claims.scheduler.record_stream();
+        }
         let leases = Mutex::new(job.taken);
         let mut turn = Some(WorkerTurn {
             holding: job.holding,
@@ -173,11 +176,13 @@ impl Worker {
 
     /// Reads the leased events and applies those that are visible.
     async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
-        match self
-            .claims
-            .read(leases, |taken| ReadLeasedEvents { taken })
-            .await
-        {
+        // Nothing undoes a request or a handler if its event has been erased meanwhile.
+        let can_be_undone = |id: &str| {
+            self.sources
+                .get(id)
+                .is_some_and(|source| !source.needs_raw_payload() && source.fetch().is_none())
+        };
+        match self.claims.read_events(leases, can_be_undone).await {
             Ok(events) => self.apply_events(events, leases, turn).await,
             Err(error) => {
                 self.claims.store_failed("read what was claimed", &error);
@@ -255,9 +260,11 @@ impl Worker {
                 || prepared.event.stored_answer.is_some()
                 || prepared.event.has_damaged_answer
         };
-        let (forwarded, others) = usable.into_iter().partition(is_forwarded);
+        let forwarded = usable
+            .extract_if(.., |prepared| is_forwarded(prepared))
+            .collect();
         // Events without a forward go first, so that they do not wait for another source's application.
-        self.apply_usable(others, leases).await;
+        self.apply_usable(usable, leases).await;
         let answered = self.forward_all(forwarded, leases).await;
         let is_waited_for =
             |prepared: &Prepared| held(leases).answers.contains_key(&prepared.event.seq);

@@ -19,7 +19,9 @@ use crate::apply::{
     AllForwardGroups, Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues,
 };
 use crate::deliver::{self, Pull, Relay};
-use crate::queue::claims::{FairScheduler, IdleWorkers, QueueConsumer, RelayHandover, SourceQueue};
+use crate::queue::claims::{
+    FairScheduler, IdleWorkers, QueueConsumer, RecentChunks, RelayHandover, SourceQueue,
+};
 use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
 use crate::queue::wake::Wake;
@@ -459,6 +461,7 @@ fn worker(
             node: fastrand::u64(..),
             count: Arc::new(AtomicU64::new(0)),
             store_error: Arc::default(),
+            recent: (options.workers > 0).then(RecentChunks::default),
             idle: IdleWorkers::default(),
             congestion: Congestion::default(),
         },

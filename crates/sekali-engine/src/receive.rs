@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::DefaultBodyLimit;
+
 use axum::response::Response;
 use axum::routing::any;
 use http::request::Parts;
@@ -191,7 +191,6 @@ impl Receiver {
             .route("/hooks/{source}", any(hooks::receive))
             .route("/hooks/{source}/", any(hooks::receive))
             .route("/hooks/{source}/{*tail}", any(hooks::receive))
-            .layer(DefaultBodyLimit::disable())
             .with_state(self.state.clone())
     }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use sekali_verify::MapRule;
 use sha2::{Digest as _, Sha256};
 
+use crate::document::Document;
 use crate::facts::{AllowedEffects, EventOrigin, KeyForm};
 use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
@@ -156,6 +157,8 @@ pub struct NewEvent {
     pub body: Bytes,
     /// The body as a zstd frame, if it is to be stored that way.
     pub zstd_body: Option<Bytes>,
+    /// The parsed body, if it is kept for the worker.
+    pub document: Option<Arc<Document>>,
     /// W3C trace context of the request.
     pub traceparent: Option<String>,
     /// Its initial state.
@@ -324,7 +327,11 @@ pub struct ClaimedEvent {
     /// The values that effects read from other parts of the request, as a JSON object.
     pub context: Option<String>,
     /// `None` if the payload is gone or unreadable.
-    pub body: Option<Vec<u8>>,
+    pub body: Option<Bytes>,
+    /// The parsed body, if admission has passed it on.
+    pub document: Option<Arc<Document>>,
+    /// Whether it was read from the database, where its body may have been damaged.
+    pub was_read_back: bool,
     /// The values to redact from error messages.
     pub private: Private,
     /// The answer that an earlier attempt stored.
@@ -368,7 +375,9 @@ impl ClaimedEvent {
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),
             context: event.context.clone(),
-            body: Some(event.body.to_vec()),
+            body: Some(event.body.clone()),
+            document: event.document.clone(),
+            was_read_back: false,
             private: Private::default(),
             stored_answer: None,
             early_refusal: None,

@@ -6,6 +6,7 @@
 pub mod answers;
 pub mod backoff;
 pub mod clock;
+pub mod document;
 pub mod edition;
 pub mod erased;
 pub mod error;

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::sources::effect::{Effect, ValueDefinition};
@@ -180,7 +179,7 @@ impl Transaction for ObserveEvents {
             // The event or its body may have been pruned or erased.
             let found = find_event(conn, *seq)
                 .await?
-                .and_then(|mut event| Some((Bytes::from(event.body.take()?), event)));
+                .and_then(|mut event| Some((event.body.take()?, event)));
             bytes += found
                 .as_ref()
                 .map_or(0, |(body, _)| body.len())

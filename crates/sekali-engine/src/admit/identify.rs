@@ -10,9 +10,9 @@ use bytes::Bytes;
 use http::HeaderMap;
 use sekali_db::error::{Error, Result};
 use sekali_model::clock::Clock;
+use sekali_model::document::Document;
 use sekali_model::event::{
-    ClaimedEvent, Delivery, EntityKey, Hash, InitialState, NewEvent, variant_id, webhook_id,
-    with_suffix,
+    ClaimedEvent, Delivery, EntityKey, InitialState, NewEvent, variant_id, webhook_id, with_suffix,
 };
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 use sekali_model::fingerprint::payload_hash;
@@ -39,6 +39,9 @@ pub use notices::announced_event;
 pub use objects::{ObjectEvent, Purpose};
 pub use sekali_verify::parse_time;
 use usable::{Needs, Verdict, initial_state};
+
+/// A larger document is parsed again by the worker. Otherwise queued requests could take many times the memory of their bodies.
+const MAX_KEPT_TREE_BYTES: usize = 64 * 1024;
 
 /// Why a verified delivery is not an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -75,11 +78,10 @@ pub fn identify(
     verified: &Verified,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    let replay_key = source.has_replay_guard().then(|| verified.signed_digest());
     let mut events = read(
         source,
         verified.body(),
-        replay_key,
+        Some(verified),
         arrival,
         Notices::Recognised,
     )?;
@@ -97,11 +99,10 @@ pub fn identify_sample(
     verified: &Verified,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    let replay_key = source.has_replay_guard().then(|| verified.signed_digest());
     read(
         source,
         verified.body(),
-        replay_key,
+        Some(verified),
         arrival,
         Notices::Ignored,
     )
@@ -212,7 +213,8 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
 /// One event's bytes, before the mapping is applied.
 struct RawEvent<'a> {
     body: &'a Bytes,
-    replay_key: Option<Hash>,
+    /// The request from which its replay key is computed, if it gets one.
+    guarded: Option<&'a Verified>,
     /// Why the body as a whole cannot be read.
     problem: Option<Reason>,
     /// The event as it was stored, if it is read again.
@@ -227,7 +229,7 @@ impl<'a> RawEvent<'a> {
     fn of(body: &'a Bytes) -> Self {
         Self {
             body,
-            replay_key: None,
+            guarded: None,
             problem: None,
             stored: None,
             object: None,
@@ -250,7 +252,7 @@ struct ParsedDelivery<'a> {
 fn read(
     source: &Source,
     body: &Bytes,
-    replay_key: Option<Hash>,
+    verified: Option<&Verified>,
     arrival: Arrival<'_>,
     notices: Notices,
 ) -> Result<Vec<NewEvent>, Refusal> {
@@ -258,18 +260,29 @@ fn read(
         .url
         .unwrap_or_else(|| Request::post(arrival.headers, body));
     let decoded = source.mapping.open(&request);
-    let json = decoded.json();
+    let document = Document::parse(match decoded.document() {
+        whole if whole == body => body.clone(),
+        part => Bytes::copy_from_slice(part),
+    })
+    .map(Arc::new);
     let delivery = ParsedDelivery {
         source,
         notices,
         arrival,
         body,
         decoded: &decoded,
-        json: json.as_ref(),
+        json: document.as_deref().map(Document::json),
         view: View::whole(arrival.headers, arrival.url, &decoded, body),
     };
     match delivery.batch_elements(&request)? {
-        None => Ok(vec![delivery.map_single(delivery.raw_single(replay_key))?]),
+        None => {
+            let guarded = verified.filter(|_| source.has_replay_guard());
+            let mut event = delivery.map_single(delivery.raw_single(guarded))?;
+            event.document = document
+                .ok()
+                .filter(|document| document.tree_bytes() <= MAX_KEPT_TREE_BYTES);
+            Ok(vec![event])
+        }
         Some((document, elements)) => elements
             .iter()
             .map(|element| delivery.read_element(document, element))
@@ -295,12 +308,12 @@ impl ParsedDelivery<'_> {
         Ok(found.map(|elements| (document, elements)))
     }
 
-    fn raw_single(&self, replay_key: Option<Hash>) -> RawEvent<'_> {
+    fn raw_single<'r>(&'r self, guarded: Option<&'r Verified>) -> RawEvent<'r> {
         let mapping = &self.source.mapping;
         let expects_json = !self.decoded.is_no_json_by_right()
             && (mapping.reads_the_body() || !self.body.is_empty());
         RawEvent {
-            replay_key,
+            guarded,
             problem: self.json.err().filter(|_| expects_json).map(json_reason),
             ..RawEvent::of(self.body)
         }
@@ -385,6 +398,7 @@ fn map_event(
     let event = NewEvent {
         customer_id,
         zstd_body: None,
+        document: None,
         scope: found.scope.take().unwrap_or_default(),
         event_id,
         event_type,
@@ -397,7 +411,13 @@ fn map_event(
             .sender
             .fingerprinter
             .of(lookup.view.json(), payload_hash),
-        replay_key: raw.replay_key,
+        replay_key: raw.guarded.map(|verified| {
+            if verified.signs_only_body() && verified.body() == body {
+                payload_hash
+            } else {
+                verified.signed_digest()
+            }
+        }),
         origin: EventOrigin::Webhook,
         is_signed: source.is_signed(),
         allowed_effects: AllowedEffects::All,

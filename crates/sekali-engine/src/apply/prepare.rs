@@ -210,7 +210,7 @@ pub(crate) async fn prepare_stored(
     is_wanted: WantedEffects,
 ) -> sekali_db::error::Result<Option<Prepared>> {
     Ok(find_event(conn, seq).await?.and_then(|mut event| {
-        let body = Bytes::from(event.body.clone()?);
+        let body = event.body.clone()?;
         let mapping = &source.mapping;
         let (event_type, new_entity) =
             mapping.look(&headers::read(&event.headers), &body, |lookup| {
@@ -263,16 +263,16 @@ fn prepare_for(
     let Some(body) = event.body.take() else {
         return fail(event, Reason::PayloadUnseen);
     };
-    if payload_hash(&body)[..] != event.payload_hash[..] {
+    if event.was_read_back && payload_hash(&body)[..] != event.payload_hash[..] {
         return fail(event, Reason::PayloadDamaged);
     }
-    let Some(headers) = headers::decode(&event.headers) else {
+    let Some(headers) = source.kept_headers.decode(&event.headers) else {
         return fail(event, Reason::PayloadDamaged);
     };
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
         return fail(event, Reason::AttemptsExhausted);
     }
-    let body = Bytes::from(body);
+
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
@@ -336,47 +336,50 @@ pub(crate) fn plans(
     body: &Bytes,
     is_wanted: WantedEffects,
 ) -> (Plans, RemappedEvent, Option<Exclusion>) {
-    source.mapping.look(headers, body, |lookup| {
-        let mut remapped = source.mapping.read_stored(event, &lookup);
-        remapped.is_untimed &= source.feeds_app()
-            || source
-                .effects_for(&event.event_type)
-                .any(|effect| effect.order() == EffectOrder::LatestWins);
-        if remapped.is_untimed {
-            // For `event:occurred_at`, and for an entity that has no event yet.
-            event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
-        }
-        if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
-            return (Plans::new(), remapped, Some(Exclusion::Environment(own)));
-        }
-        if let Some(problem) = source.mapping.contradiction(&lookup) {
-            return (
-                Plans::new(),
-                remapped,
-                Some(Exclusion::Contradiction(problem)),
-            );
-        }
-        let matching = source
-            .effects
-            .iter()
-            .enumerate()
-            .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
-            .filter(|(_, effect)| effect.is_allowed(event, source.mapping.id_places()));
-        let plan = |(index, effect): (usize, &Effect)| match effect
-            .matches_condition(lookup.view.document())
-        {
-            Ok(true) => Some((index, effect.plan(event, &lookup))),
-            Ok(false) => None,
-            Err(failure) => Some((index, Err(failure))),
-        };
-        let mut plans = Plans::new();
-        for (index, plan) in matching.filter_map(plan) {
-            let is_last = is_temporary_failure(&plan);
-            plans.push((index, plan));
-            if is_last {
-                break;
+    let document = event.document.take();
+    source
+        .mapping
+        .look_parsed(headers, body, document.as_deref(), |lookup| {
+            let mut remapped = source.mapping.read_stored(event, &lookup);
+            remapped.is_untimed &= source.feeds_app()
+                || source
+                    .effects_for(&event.event_type)
+                    .any(|effect| effect.order() == EffectOrder::LatestWins);
+            if remapped.is_untimed {
+                // For `event:occurred_at`, and for an entity that has no event yet.
+                event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
             }
-        }
-        (plans, remapped, None)
-    })
+            if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
+                return (Plans::new(), remapped, Some(Exclusion::Environment(own)));
+            }
+            if let Some(problem) = source.mapping.contradiction(&lookup) {
+                return (
+                    Plans::new(),
+                    remapped,
+                    Some(Exclusion::Contradiction(problem)),
+                );
+            }
+            let matching = source
+                .effects
+                .iter()
+                .enumerate()
+                .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
+                .filter(|(_, effect)| effect.is_allowed(event, source.mapping.id_places()));
+            let plan = |(index, effect): (usize, &Effect)| match effect
+                .matches_condition(lookup.view.document())
+            {
+                Ok(true) => Some((index, effect.plan(event, &lookup))),
+                Ok(false) => None,
+                Err(failure) => Some((index, Err(failure))),
+            };
+            let mut plans = Plans::new();
+            for (index, plan) in matching.filter_map(plan) {
+                let is_last = is_temporary_failure(&plan);
+                plans.push((index, plan));
+                if is_last {
+                    break;
+                }
+            }
+            (plans, remapped, None)
+        })
 }

@@ -120,6 +120,7 @@ impl From<NewEvent> for event::NewEvent {
         let (headers, context) = split_context(&event.headers);
         Self {
             zstd_body: None,
+            document: None,
             customer_id: None,
             origin: markers::origin(None, event.signature_valid, &event.payload_hash),
             is_signed: event.signature_valid == Some(true),

@@ -45,7 +45,9 @@ impl Stepper {
             deliveries: deliveries.clone(),
             lease: reserved.as_ref().map(|(worker, _)| worker.lease.clone()),
         };
-        let Admitted { receipts, leased } = claims.store.write(admit).await?;
+        let Admitted {
+            receipts, leased, ..
+        } = claims.store.write(admit).await?;
         if let Some(((worker, job), chunk)) = reserved.zip(leased) {
             let new = deliveries.iter().zip(&receipts);
             let events =
@@ -82,7 +84,9 @@ impl Stepper {
             deliveries: deliveries.clone(),
             lease: Some(lease),
         };
-        let Admitted { receipts, leased } = claims.store.write(admit).await?;
+        let Admitted {
+            receipts, leased, ..
+        } = claims.store.write(admit).await?;
         if let Some(chunk) = leased {
             let new = deliveries.iter().zip(&receipts);
             let events = Vec::from_iter(

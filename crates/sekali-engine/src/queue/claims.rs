@@ -23,6 +23,7 @@ use crate::store::{
 mod handover;
 mod low_water_mark;
 mod policy;
+mod recent;
 mod relay_handover;
 mod scheduler;
 mod slots;
@@ -30,6 +31,7 @@ mod source_queue;
 
 pub(crate) use handover::{HandedEvents, IdleWorkers, Reservation};
 pub(crate) use policy::CAUTIOUS_LEN;
+pub(crate) use recent::RecentChunks;
 pub(crate) use relay_handover::{HandedMessages, RelayHandover, RelayReservation};
 pub(crate) use scheduler::FairScheduler;
 pub(crate) use slots::SlotGuard;
@@ -61,6 +63,8 @@ pub(crate) struct QueueConsumer {
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) scheduler: FairScheduler,
     pub(crate) idle: IdleWorkers,
+    /// `None` if this process has no workers.
+    pub(crate) recent: Option<RecentChunks>,
     pub(crate) congestion: Congestion,
     /// A random number that keeps this process's lease tokens distinct from those of other processes.
     pub(crate) node: u64,
@@ -82,6 +86,10 @@ impl QueueConsumer {
                     Some(job) => return Some(job),
                     None => continue,
                 }
+            }
+            if let Some(delay) = self.scheduler.claim_delay() {
+                tokio::time::sleep(delay).await;
+                continue;
             }
             self.update_low_water_marks().await;
             let (shares, holding) = self.scheduler.next();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::body::{Body, HttpBody as _};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http::HeaderMap;
 use http_body_util::BodyExt as _;
 use sekali_model::reason::{Outcome, Reason};
@@ -138,36 +138,23 @@ pub(crate) async fn receive(
 
 async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBody, BodyError> {
     let mut share = limits.budget.hold();
-    let mut first = Bytes::new();
-    let mut more = BytesMut::new();
+    // A frame would keep the connection's whole buffer alive for as long as its event.
+    let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| (Outcome::Malformed, Reason::BodyIncomplete))?;
         let Ok(data) = frame.into_data() else {
             continue;
         };
-        if first.len() + more.len() + data.len() > limits.max_bytes {
+        if bytes.len() + data.len() > limits.max_bytes {
             return Err((Outcome::TooLarge, Reason::BodyTooLarge));
         }
         if !share.take(data.len()) {
             return Err((Outcome::Unavailable, Reason::MemoryFull));
         }
-        // Most bodies arrive in one frame, which needs no copy.
-        match (first.is_empty(), more.is_empty()) {
-            (true, true) => first = data,
-            (false, true) => {
-                more.extend_from_slice(&std::mem::take(&mut first));
-                more.extend_from_slice(&data);
-            }
-            _ => more.extend_from_slice(&data),
-        }
+        bytes.extend_from_slice(&data);
     }
-    let bytes = if more.is_empty() {
-        first
-    } else {
-        more.freeze()
-    };
     Ok(ReceivedBody {
-        bytes,
+        bytes: bytes.into(),
         _share: share,
     })
 }

@@ -1,9 +1,11 @@
 //! Maps a source's payloads to event fields such as id, type, entity and version.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName};
+use sekali_model::document::Document;
 
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
 use sekali_order::{self as order, SequenceValue};
@@ -182,11 +184,26 @@ impl Mapping {
         body: &Bytes,
         read: impl FnOnce(Lookup<'_>) -> T,
     ) -> T {
+        self.look_parsed(headers, body, None, read)
+    }
+
+    /// Does the same with a body that may be parsed already.
+    pub(crate) fn look_parsed<T>(
+        &self,
+        headers: &HeaderMap,
+        body: &Bytes,
+        parsed: Option<&Document>,
+        read: impl FnOnce(Lookup<'_>) -> T,
+    ) -> T {
         let opening = self.open(&Request::post(headers, body));
-        let json = opening.json().ok();
-        let lineage: Vec<&Json<'_>> = json.iter().collect();
+        let json = match parsed {
+            Some(parsed) if parsed.bytes() == opening.document() => {
+                Some(Cow::Borrowed(parsed.json()))
+            }
+            _ => opening.json().ok().map(Cow::Owned),
+        };
         let view = View::whole(headers, None, &opening, body);
-        self.with_inner(view, &lineage, read)
+        self.with_inner(view, json.as_deref().as_slice(), read)
     }
 
     /// Returns whether events report the values that they replace, which shows the order of tied ones.

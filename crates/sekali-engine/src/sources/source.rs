@@ -575,7 +575,7 @@ impl Source {
     /// Returns what each effect finds in an event, or `None` for one that does not match its type.
     #[doc(hidden)]
     pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<Reading>> {
-        let body = event.body.clone().unwrap_or_default().into();
+        let body = event.body.clone().unwrap_or_default();
         let headers = sekali_model::headers::read(&event.headers);
         self.mapping.look(&headers, &body, |lookup| {
             let read = |effect: &Effect| {

@@ -27,7 +27,7 @@ pub(super) struct FreeChunk {
     /// The sequence numbers of its events.
     pub(super) seqs: Vec<i64>,
     pub(super) bytes: i64,
-    received_at: i64,
+    pub(super) received_at: i64,
     /// Whether another worker's lease on it expired.
     pub(super) is_expired: bool,
 }

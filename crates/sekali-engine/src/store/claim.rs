@@ -166,6 +166,11 @@ impl Claim {
             claimed_at: now,
             token: self.token.clone(),
             chunks: taken,
+            arrivals: selection
+                .whole
+                .iter()
+                .map(|chunk| (chunk.id, chunk.received_at))
+                .collect(),
             deadline: LeaseDeadline::default(),
             is_takeover: selection.is_takeover,
             is_more: offered.sum::<usize>() > chosen,

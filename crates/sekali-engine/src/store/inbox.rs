@@ -69,6 +69,8 @@ pub struct Admitted<R> {
     pub receipts: Vec<R>,
     /// The id of the chunk that was written under the [`WorkerLease`].
     pub(crate) leased: Option<i64>,
+    /// Whether a new event is queued under another id than its delivery has. Workers must then read it back.
+    pub(crate) has_renamed: bool,
 }
 
 /// An event's unique key: `(source, scope, event_id)`.
@@ -118,11 +120,24 @@ impl Transaction for Admit {
             .collect();
         name_problems(conn, all, &new).await?;
         let receipts = receipts(conn, all, order, &new, now).await?;
-        let lease = self.lease.as_ref().map(|lease| lease.starting(now));
+        let has_renamed = new.iter().any(|(_, index)| {
+            let event = &all[*index].event;
+            event.initial_state == InitialState::Due
+                && event.event_id != self.deliveries[*index].event.event_id
+        });
+        let lease = self
+            .lease
+            .as_ref()
+            .filter(|_| !has_renamed)
+            .map(|lease| lease.starting(now));
         let leased = write(conn, all, &new, &receipts, lease, now)
             .await
             .step(Self::STEP)?;
-        Ok(Admitted { receipts, leased })
+        Ok(Admitted {
+            receipts,
+            leased,
+            has_renamed,
+        })
     }
 }
 

@@ -27,6 +27,8 @@ pub(crate) struct Leases {
     pub(crate) token: String,
     /// The id of each leased chunk, with its events' sequence numbers.
     pub(crate) chunks: Vec<(i64, Vec<i64>)>,
+    /// When the first event of each claimed chunk arrived, by the chunk's id.
+    pub(crate) arrivals: HashMap<i64, i64>,
     /// Scheduled events, which are leased individually.
     pub(crate) scheduled: Vec<i64>,
     /// Where each scheduled event stood before it was claimed.
@@ -391,7 +393,11 @@ fn claimed(
         key_form: markers::key_form(row.get("key_form")?, marked),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,
-        body: StoredBody::read_bytes(row)?.filter(|_| headers.is_some()),
+        body: StoredBody::read_bytes(row)?
+            .filter(|_| headers.is_some())
+            .map(Into::into),
+        document: None,
+        was_read_back: true,
         headers: headers.unwrap_or_default(),
         context: row.get("context")?,
         private: Private::default(),

@@ -138,7 +138,7 @@ impl Transaction for ReadPast {
             let Some((status, event)) = event(conn, *seq).await? else {
                 continue;
             };
-            bytes += event.body.as_ref().map_or(0, Vec::len);
+            bytes += event.body.as_ref().map_or(0, |body| body.len());
             events.push(PastEvent::read(conn, status, event).await?);
         }
         Ok((events, consumed))

@@ -71,9 +71,7 @@ pub async fn changes(
         let (events, read_count) = store.read(read).await?;
         seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
-            let (Some(body), Some(applied)) =
-                (event.body.take().map(Bytes::from), applied.get(&event.seq))
-            else {
+            let (Some(body), Some(applied)) = (event.body.take(), applied.get(&event.seq)) else {
                 continue;
             };
             let redacted = without_private(&body).into();

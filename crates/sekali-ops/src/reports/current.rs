@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
 use sekali_engine::apply::stored::plan_rows;
@@ -146,7 +145,7 @@ async fn origin_events(
         let (events, read_count) = store.read(ReadPast { seqs: seqs.clone() }).await?;
         seqs.drain(..read_count);
         for mut event in events.into_iter().map(|past| past.event) {
-            let body = event.body.take().map(Bytes::from);
+            let body = event.body.take();
             let rows = body.map(|body| plan_rows(source, &event, &body));
             found.insert(
                 event.position.event_id,

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use sekali_db::error::{DbErrorKind, Error, Result};
 use sekali_model::error::chain;
-use sekali_model::event::{ClaimedEvent, Delivery, Receipt};
+use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
 use sekali_model::in_flight::InFlight;
 use sekali_model::limits::Limits;
 use sekali_model::reason::Outcome;
@@ -174,12 +174,16 @@ impl BatchWriter {
             deliveries: deliveries.clone(),
         };
         match self.claims.store.write_autocommit(at_once).await {
-            Ok(Admitted { receipts, leased }) => {
+            Ok(Admitted {
+                receipts,
+                leased,
+                has_renamed,
+            }) => {
                 let stored = deliveries
                     .iter()
                     .zip(&receipts)
                     .filter_map(|(delivery, receipt)| Some((delivery, receipt.as_ref()?)));
-                self.admitted(stored, worker.zip(leased));
+                self.admitted(stored, worker.zip(leased), has_renamed);
                 let mut left = (Vec::new(), Vec::new());
                 for ((delivery, (_, answer)), receipt) in
                     deliveries.iter().zip(waiting).zip(receipts)
@@ -234,13 +238,21 @@ impl BatchWriter {
             deliveries: deliveries.clone(),
             lease: worker.as_ref().map(|worker| worker.lease.clone()),
         };
-        let Admitted { receipts, leased } = self
+        let Admitted {
+            receipts,
+            leased,
+            has_renamed,
+        } = self
             .claims
             .store
             .write_with_priority(admit)
             .await
             .inspect_err(|error| self.failed(deliveries.len(), error))?;
-        self.admitted(deliveries.iter().zip(&receipts), worker.zip(leased));
+        self.admitted(
+            deliveries.iter().zip(&receipts),
+            worker.zip(leased),
+            has_renamed,
+        );
         Ok(receipts)
     }
 
@@ -249,12 +261,13 @@ impl BatchWriter {
         &self,
         stored: impl Iterator<Item = (&'r Delivery, &'r Receipt)> + Clone,
         leased: Option<(Reservation, i64)>,
+        has_renamed: bool,
     ) {
         if let len @ 1.. = stored.clone().count() {
             self.claims.observer.admitted_batch(len);
         }
         // A request that holds a lease applies its event itself.
-        let mut new = stored
+        let new = stored
             .filter(|(_, receipt)| receipt.outcome == Outcome::Accepted && receipt.lease.is_none());
         if let Some((worker, chunk)) = leased {
             let events = new.filter_map(|(delivery, receipt)| {
@@ -265,7 +278,19 @@ impl BatchWriter {
                 })
             });
             worker.hand_over(chunk, events.collect());
-        } else if new.next().is_some() {
+        } else if new.clone().next().is_some() {
+            if let Some(recent) = &self.claims.recent
+                && !has_renamed
+            {
+                let queued =
+                    new.filter(|(delivery, _)| delivery.event.initial_state == InitialState::Due);
+                recent.add(
+                    queued.filter_map(|(delivery, receipt)| {
+                        ClaimedEvent::accepted(delivery, receipt)
+                    }),
+                    Instant::now(),
+                );
+            }
             // Before the sender is answered, so that its next event is not handed over ahead of this one.
             self.claims.scheduler.mark_all_pending();
             self.claims.wake.announce();

@@ -1,6 +1,5 @@
 //! Identifies a stored event again, after the configuration that made it a dead letter was corrected.
 
-use bytes::Bytes;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::EventOrigin;
 use sekali_model::headers;
@@ -24,12 +23,10 @@ pub(crate) fn reread(
     origin: EventOrigin,
     now_ms: i64,
 ) -> Result<Reread, String> {
-    let body = Bytes::from(
-        stored
-            .body
-            .clone()
-            .ok_or("its payload is no longer stored")?,
-    );
+    let body = stored
+        .body
+        .clone()
+        .ok_or("its payload is no longer stored")?;
     let headers = headers::read(&stored.headers);
     let request = Request::post(&headers, &body);
     let decoded = source.mapping.open(&request);

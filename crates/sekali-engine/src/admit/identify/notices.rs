@@ -3,7 +3,6 @@
 //! A notice has an id of its own, so that the provider's id stays free for the event that it announces. A forged notice thus
 //! cannot take the place of the genuine one.
 
-use bytes::Bytes;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::AllowedEffects;
 use sekali_model::headers;
@@ -93,12 +92,10 @@ pub fn announced_event(
     notice: &ClaimedEvent,
     now_ms: i64,
 ) -> Result<NewEvent, String> {
-    let body = Bytes::from(
-        notice
-            .body
-            .clone()
-            .ok_or(Reason::PayloadMissing.sentence())?,
-    );
+    let body = notice
+        .body
+        .clone()
+        .ok_or(Reason::PayloadMissing.sentence())?;
     let headers = headers::read(&notice.headers);
     let arrival = Arrival {
         headers: &headers,

@@ -15,6 +15,7 @@ use tokio::task::JoinSet;
 use super::Worker;
 use crate::apply::prepare::{Prepared, prepare};
 use crate::queue::claims::{FairScheduler, SlotGuard};
+
 use crate::sources::effect::Effect;
 use crate::sources::source::Sources;
 
@@ -40,6 +41,7 @@ impl PreparedEvents {
     /// Prepares events until `budget` is used up. The rest stay leased and are released when the claim ends.
     pub(crate) fn of(sources: &Sources, events: Vec<ClaimedEvent>, budget: Duration) -> Self {
         let (mut planned, began) = (Self::default(), Instant::now());
+        planned.usable.reserve_exact(events.len());
         for event in events {
             match prepare(sources, event, false) {
                 Ok(prepared) => planned.usable.push(prepared),
@@ -69,12 +71,14 @@ impl<'w> Filtering<'w> {
     ) -> (Vec<ClaimedEvent>, Self) {
         let mut unfiltered = Vec::with_capacity(events.len());
         let mut filtered = HashMap::<String, Vec<ClaimedEvent>>::new();
+        let mut known = HashMap::new();
         for event in events {
-            if worker
-                .sources
-                .get(&event.source)
-                .is_some_and(|source| source.effects.iter().any(Effect::has_filter))
-            {
+            let has_filters = worker.sources.get(&event.source).is_some_and(|source| {
+                *known
+                    .entry(&source.id)
+                    .or_insert_with(|| source.effects.iter().any(Effect::has_filter))
+            });
+            if has_filters {
                 filtered
                     .entry(event.source.clone())
                     .or_default()

@@ -39,6 +39,8 @@ pub(super) struct SchedulingPolicy {
     pub(super) shares_time: bool,
     /// Whether the last claim was [`Dedication::Only`].
     was_dedicated: bool,
+    /// No claim starts before this time.
+    next_claim_at: Instant,
     refresh: RefreshTimer,
 }
 
@@ -94,6 +96,7 @@ impl SchedulingPolicy {
             turn: 0,
             shares_time: false,
             was_dedicated: false,
+            next_claim_at: now,
             refresh: RefreshTimer::new(longest_lease, now),
         }
     }
@@ -202,6 +205,17 @@ impl SchedulingPolicy {
         });
         source.handed_at = Some(now + delay);
         delay
+    }
+
+    /// Gives claims the interval of hand-overs. Otherwise workers that keep up with a stream would take ever smaller batches.
+    pub(super) fn record_stream(&mut self, now: Instant) {
+        self.next_claim_at = now + HANDOVER_INTERVAL;
+    }
+
+    pub(super) fn claim_delay(&self, now: Instant) -> Option<Duration> {
+        let is_early =
+            now < self.next_claim_at && !self.sources.values().any(|source| source.has_backlog);
+        is_early.then(|| self.next_claim_at - now)
     }
 
     pub(super) fn is_any_claimable(&self, now: Instant) -> bool {

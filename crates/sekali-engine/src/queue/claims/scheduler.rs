@@ -59,6 +59,16 @@ impl FairScheduler {
         self.lock().handover_delay(source, Instant::now())
     }
 
+    /// Records that a claim has emptied the queue of several commits, so that more are likely to follow.
+    pub(crate) fn record_stream(&self) {
+        self.lock().record_stream(Instant::now());
+    }
+
+    /// Returns how long the next claim waits for more events.
+    pub(super) fn claim_delay(&self) -> Option<Duration> {
+        self.lock().claim_delay(Instant::now())
+    }
+
     /// Releases one slot of each source.
     pub(super) fn release(&self, sources: impl Iterator<Item = Arc<str>>) {
         let mut policy = self.lock();

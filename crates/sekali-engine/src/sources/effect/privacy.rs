@@ -19,13 +19,13 @@ impl ValueDefinition {
     /// Returns whether its value may contain a private one, or be a part of one. If that is unknown, it returns true.
     pub fn may_read(&self, private: &[Pointer]) -> bool {
         let may_read = |path: &ValuePath| match path {
-            ValuePath::Item(_) | ValuePath::Jq(_) => !private.is_empty(),
+            ValuePath::Item(_) | ValuePath::Jq(_) => true,
             _ => path
                 .places()
                 .iter()
                 .any(|place| private.iter().any(|hidden| overlaps(place, hidden))),
         };
-        self.paths().any(may_read)
+        !private.is_empty() && self.paths().any(may_read)
     }
 }
 

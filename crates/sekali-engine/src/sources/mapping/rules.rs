@@ -1,5 +1,7 @@
 //! Matches events against the mapping rules of a source's preset.
 
+use std::sync::Arc;
+
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::{
@@ -21,7 +23,11 @@ pub struct Rules {
 }
 
 /// The rules that match an event.
-pub struct Matched<'r>(Vec<&'r MapRule>);
+pub struct Matched<'r> {
+    /// May include rules of later revisions.
+    rules: Arc<[&'r MapRule]>,
+    revision: Revision,
+}
 
 impl Rules {
     pub(crate) fn new(preset: &Preset, own: &Map, revision: Revision) -> Self {
@@ -63,9 +69,15 @@ impl Rules {
 
     pub fn matched(&self, lookup: &Lookup<'_>, revision: Revision) -> Matched<'_> {
         if self.all.is_empty() {
-            return Matched(Vec::new());
+            return Matched {
+                rules: Arc::default(),
+                revision,
+            };
         }
-        let event_type = lookup.text(&self.type_places, MAX_KEY_BYTES).ok().flatten();
+        let event_type = lookup
+            .borrow_text(&self.type_places, MAX_KEY_BYTES)
+            .ok()
+            .flatten();
         self.matched_as(&event_type.unwrap_or_default(), lookup, revision)
     }
 
@@ -84,7 +96,10 @@ impl Rules {
                         .any(|pattern| matches_pattern(pattern, event_type)))
                 && rule.has_value_in(&lookup.view)
         };
-        Matched(self.all.iter().filter(is_match).collect())
+        Matched {
+            rules: self.all.iter().filter(is_match).collect(),
+            revision,
+        }
     }
 
     /// Returns every value source that the rules read.
@@ -154,14 +169,24 @@ impl<'r> Matched<'r> {
         key: fn(&MapRule) -> &Option<ValueSources>,
         map: &'r [ValueSource],
     ) -> &'r [ValueSource] {
-        self.0
-            .iter()
+        self.iter()
             .rev()
             .find_map(|rule| key(rule).as_ref())
             .map_or(map, |places| &places.0)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &'r MapRule> {
-        self.0.iter().copied()
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &'r MapRule> {
+        self.rules
+            .iter()
+            .copied()
+            .filter(|rule| rule.revision <= self.revision)
+    }
+
+    /// Returns those of the rules that an earlier revision has.
+    pub(super) fn up_to(&self, revision: Revision) -> Self {
+        Self {
+            rules: self.rules.clone(),
+            revision,
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! Reads a stored event with today's rules. It may have been stored under another revision, or by an earlier release.
 
-use bytes::Bytes;
+use std::borrow::Cow;
+
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::headers::{self, is_credential};
 use sekali_model::limits::MAX_KEY_BYTES;
@@ -19,30 +20,36 @@ const NEWEST_FIRST: [Revision; 4] = [
 
 impl Mapping {
     pub(crate) fn read_stored(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> RemappedEvent {
-        if self.rules.all.is_empty() {
+        if self.rules.all.is_empty() || event.entity_id.is_empty() {
             return RemappedEvent::default();
         }
-        let Some(stored) = event.entity() else {
-            return RemappedEvent::default();
-        };
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
-        let matched = |revision| self.rules.matched_as(&event_type, lookup, revision);
-        let all = NEWEST_FIRST.map(matched);
-        let own = matched(self.rules.revision);
-        let entity = |rules: &Matched<'_>| EntityKey {
-            entity_type: read_again(
-                &rules.reading(*lookup),
-                rules.places(|rule| &rule.entity_type, &self.entity_type),
-                &stored.entity_type,
-            ),
-            entity_id: read_again(
-                &rules.reading(*lookup),
-                rules.places(|rule| &rule.entity_id, &self.entity_id),
-                &stored.entity_id,
-            ),
-            ..stored.clone()
+        let newest = self.rules.matched_as(&event_type, lookup, NEWEST_FIRST[0]);
+        let all = NEWEST_FIRST.map(|revision| newest.up_to(revision));
+        let own = newest.up_to(self.rules.revision);
+        // An entity is its type and its id here.
+        let stored = [&event.entity_type, &event.entity_id].map(Cow::from);
+        let entities = all.each_ref().map(|rules| {
+            let lookup = rules.reading(*lookup);
+            [
+                read_again(
+                    &lookup,
+                    rules.places(|rule| &rule.entity_type, &self.entity_type),
+                    &event.entity_type,
+                ),
+                read_again(
+                    &lookup,
+                    rules.places(|rule| &rule.entity_id, &self.entity_id),
+                    &event.entity_id,
+                ),
+            ]
+        });
+        let key = |[entity_type, entity_id]: [Cow<'_, str>; 2]| EntityKey {
+            source: event.source.as_str().into(),
+            scope: event.scope.clone(),
+            entity_type: entity_type.into_owned(),
+            entity_id: entity_id.into_owned(),
         };
-        let entities = all.each_ref().map(entity);
         // The rules that gave the event its entity. Admission may have used a later revision than the source's.
         let stored_under = entities.iter().position(|entity| *entity == stored);
         let fitting = &all[stored_under.unwrap_or(all.len() - 1)];
@@ -50,18 +57,16 @@ impl Mapping {
             NEWEST_FIRST.partition_point(|revision| *revision > self.rules.stored_revision());
         let new_entity = stored_under
             .is_none_or(|index| index > today)
-            .then(|| entities[today].clone());
+            .then(|| key(entities[today].clone()));
         let renamed = own
             .iter()
             .flat_map(|rule| &rule.former_entity_types)
-            .map(|former| EntityKey {
-                entity_type: former.clone(),
-                ..stored.clone()
-            });
+            .map(|former| [former, &event.entity_id].map(Cow::from));
         RemappedEvent {
             former_entities: renamed
                 .chain(entities.into_iter().skip(today + 1))
                 .filter(|entity| *entity != stored)
+                .map(key)
                 .collect(),
             is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
             deletes: fitting.iter().any(|rule| rule.deletes),
@@ -75,7 +80,7 @@ impl Mapping {
     /// Reads what is left of an event for the order. If its body is erased, its type still decides.
     pub(crate) fn payload(&self, mut event: ClaimedEvent) -> Payload {
         let has_body = event.body.is_some();
-        let body = Bytes::from(event.body.take().unwrap_or_default());
+        let body = event.body.take().unwrap_or_default();
         self.look(&headers::read(&event.headers), &body, |lookup| Payload {
             is_placed: event.position.is_placed(),
             received_at: event.received_at,
@@ -110,7 +115,7 @@ impl Mapping {
             (MappedKey::EntityId, &mut found.entity_id, &stored.entity_id),
         ] {
             if has_lost(key) && !former.is_empty() {
-                *value = Some(read_again(&lookup, self.places(key, rules).1, former));
+                *value = Some(read_again(&lookup, self.places(key, rules).1, former).into_owned());
             }
         }
         found.version = found.version.or(stored
@@ -131,14 +136,10 @@ impl Mapping {
     /// Returns the time that the event would get today, if its body is still stored.
     #[doc(hidden)]
     pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {
-        self.look(
-            &headers::read(&event.headers),
-            &event.body?.into(),
-            |lookup| {
-                let rules = self.rules.matched(&lookup, self.rules.revision);
-                self.find(lookup, &rules).occurred_at
-            },
-        )
+        self.look(&headers::read(&event.headers), &event.body?, |lookup| {
+            let rules = self.rules.matched(&lookup, self.rules.revision);
+            self.find(lookup, &rules).occurred_at
+        })
     }
 
     /// Returns the type that the event would get today.
@@ -152,18 +153,19 @@ impl Mapping {
             rules.places(|rule| &rule.event_type, &self.event_type),
             &event.event_type,
         )
+        .into_owned()
     }
 }
 
 /// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
 /// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
-fn read_again(lookup: &Lookup<'_>, places: &[ValueSource], stored: &str) -> String {
+fn read_again<'a>(lookup: &Lookup<'a>, places: &'a [ValueSource], stored: &'a str) -> Cow<'a, str> {
     let readable = places.iter().take_while(|source| !is_lost(source)).count();
     lookup
-        .text(&places[..readable], MAX_KEY_BYTES)
+        .borrow_text(&places[..readable], MAX_KEY_BYTES)
         .ok()
         .flatten()
-        .unwrap_or_else(|| stored.to_owned())
+        .unwrap_or(Cow::Borrowed(stored))
 }
 
 fn is_lost(source: &ValueSource) -> bool {

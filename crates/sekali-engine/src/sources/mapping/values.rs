@@ -1,5 +1,6 @@
 //! Reads single values from a delivery: ids, text, versions, times and the trace context.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use http::HeaderMap;
@@ -83,10 +84,20 @@ impl<'a> Lookup<'a> {
         sources: &[ValueSource],
         max: usize,
     ) -> Result<Option<String>, Reason> {
-        let Some(scalar) = self.scalar(sources)? else {
-            return Ok(None);
+        Ok(self.borrow_text(sources, max)?.map(Cow::into_owned))
+    }
+
+    /// Does the same without copying the text.
+    pub(crate) fn borrow_text(
+        &self,
+        sources: &[ValueSource],
+        max: usize,
+    ) -> Result<Option<Cow<'a, str>>, Reason> {
+        let text = match self.scalar(sources)? {
+            Some(Scalar::Text(text)) => text,
+            Some(Scalar::Number(number)) => number.into(),
+            None => return Ok(None),
         };
-        let text = scalar.as_text();
         if text.trim().is_empty() {
             return Ok(None);
         }
@@ -96,7 +107,7 @@ impl<'a> Lookup<'a> {
         if text.len() > max {
             return Err(Reason::FieldTooLong);
         }
-        Ok(Some(text.to_owned()))
+        Ok(Some(text))
     }
 
     /// Returns a version: an integer from 0 to 2^63 − 1, as a number or as decimal text, or a time.

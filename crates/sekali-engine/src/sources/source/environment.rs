@@ -96,7 +96,7 @@ impl Source {
     #[doc(hidden)]
     pub fn environment_of(&self, event: &ClaimedEvent) -> Option<Environment> {
         self.mapping.environment_mark.as_ref()?;
-        let body = Bytes::from(event.body.clone()?);
+        let body = event.body.clone()?;
         self.mapping
             .look(&headers::read(&event.headers), &body, |lookup| {
                 self.read_environment(&lookup, event.context.as_deref())

@@ -175,7 +175,11 @@ impl Transaction for FastAdmit {
         for (index, receipt) in done.await.step(Self::STEP)? {
             receipts[index] = receipt;
         }
-        Ok(Admitted { receipts, leased })
+        Ok(Admitted {
+            receipts,
+            leased,
+            has_renamed: false,
+        })
     }
 }
 

@@ -148,5 +148,6 @@ pub(super) async fn admit(
                 .map(|seq| receipt(delivery, Outcome::Accepted, *seq)),
         ],
         leased: worker.and(ids.get(3).copied()),
+        has_renamed: false,
     })
 }
