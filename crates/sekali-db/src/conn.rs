@@ -68,7 +68,7 @@ pub enum Conn<'c> {
     },
 }
 
-pub(crate) use mysql::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
+pub(crate) use mysql::{PACKET_BYTES, block, literal_rows, push_literal, rendered, run_several};
 pub(crate) use postgres::ColumnTypes;
 
 /// The result of a query.

@@ -42,7 +42,7 @@ pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, SampleValues, Table, TableColumn, UniqueIndex};
 pub use find::RowFinder;
 pub use read::{ReadRow, has_values};
-pub use references::{ForeignKey, is_same_table, read_referrers};
+pub use references::{ForeignKey, is_same_table, read_foreign_keys, read_referrers};
 pub use setup::{CheckAll, Setup};
 pub use state::StateColumn;
 pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
@@ -229,7 +229,7 @@ impl Write {
         }
         if let Conn::MySql { db, wire } = conn {
             return wire
-                .within(self.mysql.run(self, db, rows, uses_guard))
+                .within(self.mysql.run(self, db, *wire, rows, uses_guard))
                 .await;
         }
         let mut absent = Vec::new();

@@ -74,7 +74,7 @@ impl Conn<'_> {
         ))
     }
 
-    /// Runs inserts as a transaction of their own in one round trip, and returns the id that each one generated.
+    /// Runs inserts as a transaction of their own in one round trip, and returns the id of each one whose table generates ids.
     ///
     /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB. On a member of a
     /// cluster it runs nothing, and returns no ids.
@@ -86,10 +86,7 @@ impl Conn<'_> {
         let Self::MySql { db, wire } = self else {
             return Err(DbError::OtherStore);
         };
-        match wire.session.filter(|session| session.server.is_alone) {
-            Some(session) => mysql::commit_at_once(db, session, inserts).boxed().await,
-            None => Ok(Vec::new()),
-        }
+        mysql::commit_at_once(db, *wire, inserts).boxed().await
     }
 
     /// Runs one bulk write and returns the number of affected rows. MySQL also counts unchanged rows that matched.
@@ -116,7 +113,7 @@ impl Conn<'_> {
                     .collect::<Result<Vec<u64>, DbError>>()?
             }
             Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).boxed().await?,
-            Self::MySql { db, .. } => mysql::change_all(db, &non_empty).boxed().await?,
+            Self::MySql { db, wire } => mysql::change_all(db, *wire, &non_empty).boxed().await?,
         };
         Ok(counts(changes, changed))
     }

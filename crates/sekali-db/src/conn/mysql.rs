@@ -3,6 +3,7 @@
 //!
 //! Only features that both servers have are used.
 
+use std::fmt::Write as _;
 use std::pin::pin;
 
 use base64::Engine as _;
@@ -13,13 +14,14 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Either, Executor as _, MySql, MySqlConnection, SqlSafeStr as _};
 
 use super::many::inserted_ids;
-use super::{Row, Value};
+use super::{ConnectionState, Row, Value};
 use crate::error::DbError;
 use crate::network::CommitMode;
-use crate::network::driver::Session;
+
 use crate::network::mysql::{closing, opening};
 use crate::rows::{BulkWrite, Insert, Kind, Rows, fill_placeholders};
 
+pub(crate) mod block;
 mod literal;
 
 pub(crate) use literal::{push as push_literal, rendered, rows as literal_rows};
@@ -66,7 +68,14 @@ fn json(rows: &Rows<'_>) -> String {
 fn push_value(out: &mut String, value: &Value<'_>) {
     match *value {
         Value::Null(_) => out.push_str("null"),
-        Value::Int(value) => out.push_str(&format!("\"{value}\"")),
+        Value::Int(value) => drop(write!(out, "\"{value}\"")),
+        Value::Text(value)
+            if !value
+                .bytes()
+                .any(|byte| matches!(byte, b'"' | b'\\' | ..0x20)) =>
+        {
+            out.extend(["\"", value, "\""])
+        }
         // Serializing a string cannot fail.
         Value::Text(value) => out.push_str(&serde_json::to_string(value).unwrap_or_default()),
         Value::Bytes(value) => {
@@ -114,6 +123,7 @@ pub(super) async fn fetch_all(
 /// Runs bulk writes in one round trip and returns how many rows each one changed.
 pub(super) async fn change_all(
     db: &mut MySqlConnection,
+    wire: ConnectionState<'_>,
     changes: &[&BulkWrite<'_>],
 ) -> Result<Vec<u64>, DbError> {
     if let [change] = changes
@@ -123,14 +133,14 @@ pub(super) async fn change_all(
         let changed = execute_all(db, &change.texts().mysql, &change.rows);
         return Ok(vec![changed.await?]);
     }
-    let ended = run_several(
-        db,
-        changes
-            .iter()
-            .map(|change| literal_change(change))
-            .collect(),
-    )
-    .await?;
+    let statements: Vec<_> = changes
+        .iter()
+        .map(|change| literal_change(change))
+        .collect();
+    if block::suits(wire, &statements) {
+        return block::run(db, statements, "row_count()").await;
+    }
+    let ended = run_several(db, statements).await?;
     Ok(ended.into_iter().map(|ended| ended.changed).collect())
 }
 
@@ -244,19 +254,29 @@ pub(crate) async fn run_several(
 /// Runs inserts as a transaction of one packet, and returns the id that each one generated.
 pub(super) async fn commit_at_once(
     db: &mut MySqlConnection,
-    session: &Session,
+    wire: ConnectionState<'_>,
     inserts: &[(&str, Vec<Value<'_>>)],
 ) -> Result<Vec<i64>, DbError> {
-    let mut text = opening(session, CommitMode::Plain);
-    let before = text.split(';').count();
-    for (sql, values) in inserts {
-        text.push(';');
-        text.push_str(&literal::rendered(sql, values));
-    }
-    text.push(';');
-    text.push_str(&closing(session, CommitMode::Plain, "COMMIT"));
-    let ended = match run_several(db, vec![text]).await {
-        Ok(ended) => ended,
+    let Some(session) = wire.session.filter(|session| session.server.is_alone) else {
+        return Ok(Vec::new());
+    };
+    let mut statements = vec![opening(session, CommitMode::Plain)];
+    let before = statements[0].split(';').count();
+    statements.extend(
+        inserts
+            .iter()
+            .map(|(sql, values)| literal::rendered(sql, values)),
+    );
+    statements.push(closing(session, CommitMode::Plain, "COMMIT"));
+    let ids = if block::suits(wire, &statements) {
+        block::run(db, statements, "last_insert_id()").await
+    } else {
+        run_several(db, vec![statements.join(";")])
+            .await
+            .map(|all| all.iter().map(|ended| ended.first_id).collect())
+    };
+    let ids = match ids {
+        Ok(ids) => ids,
         Err(error) => {
             let rollback = script(db, &closing(session, CommitMode::Plain, "rollback")).await;
             // This kind of error closes the connection, on which the transaction may still be open.
@@ -264,8 +284,8 @@ pub(super) async fn commit_at_once(
             return Err(error);
         }
     };
-    let id = |ended: &StatementResult| i64::try_from(ended.first_id).unwrap_or_default();
-    Ok(ended
+    let id = |id: &u64| i64::try_from(*id).unwrap_or_default();
+    Ok(ids
         .iter()
         .skip(before)
         .take(inserts.len())

@@ -40,8 +40,8 @@ pub(crate) struct Session {
 pub(crate) struct ServerTraits {
     /// Whether it is no member of a cluster, so that it rolls nothing back without an error.
     pub(crate) is_alone: bool,
-    /// Whether it ends an idle transaction without ending idle connections too, as MariaDB does.
-    pub(crate) ends_idle_transactions: bool,
+    /// MariaDB runs blocks of statements, and ends an idle transaction without ending idle connections too.
+    pub(crate) is_mariadb: bool,
 }
 
 /// What a server says as a transaction begins.

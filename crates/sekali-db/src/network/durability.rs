@@ -37,7 +37,7 @@ impl ServerSettings {
         ServerTraits {
             is_alone: !self.is("wsrep_on", &["on", "1"])
                 && self.get("group_replication_group_name").is_empty(),
-            ends_idle_transactions: self.0.contains_key("idle_transaction_timeout"),
+            is_mariadb: self.0.contains_key("idle_transaction_timeout"),
         }
     }
 

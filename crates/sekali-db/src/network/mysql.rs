@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use sqlx::mysql::MySqlConnectOptions;
-use sqlx::{AssertSqlSafe, Executor as _, MySql, MySqlConnection, Row as _};
+use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, MySql, MySqlConnection, Row as _};
 
 use super::driver::{Begun, Driver, Session, whole_seconds};
 use super::durability::{self, ServerSettings};
@@ -26,9 +26,7 @@ const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
 pub(crate) fn opening(session: &Session, mode: CommitMode) -> String {
     let idle = whole_seconds(session.idle);
     match mode {
-        CommitMode::Plain if session.server.ends_idle_transactions => {
-            "start transaction".to_owned()
-        }
+        CommitMode::Plain if session.server.is_mariadb => "start transaction".to_owned(),
         CommitMode::Plain => format!("set wait_timeout = {idle}; start transaction"),
         CommitMode::Atomic | CommitMode::Autocommit => {
             format!(
@@ -42,7 +40,7 @@ pub(crate) fn opening(session: &Session, mode: CommitMode) -> String {
 /// Returns the statements that end a transaction with `end`, and undo the settings of [`opening`].
 pub(crate) fn closing(session: &Session, mode: CommitMode, end: &str) -> String {
     match mode {
-        CommitMode::Plain if session.server.ends_idle_transactions => end.to_owned(),
+        CommitMode::Plain if session.server.is_mariadb => end.to_owned(),
         CommitMode::Plain => format!("{end}; set wait_timeout = default"),
         CommitMode::Atomic | CommitMode::Autocommit => {
             format!("{end}; set autocommit = 1, wait_timeout = default")
@@ -59,7 +57,10 @@ impl Driver for MySql {
             None => url.to_owned(),
         };
         let options: MySqlConnectOptions = url.parse()?;
-        Ok(options.statement_cache_capacity(256))
+        // The driver would log the text of a slow statement, and with it the bodies in its literals.
+        Ok(options
+            .statement_cache_capacity(256)
+            .disable_statement_logging())
     }
 
     async fn begin_session(

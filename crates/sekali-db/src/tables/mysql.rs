@@ -17,7 +17,9 @@ use super::find::{self, MYSQL_KEYS_PER_STATEMENT};
 use super::single::SingleRow;
 use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::Cell;
-use crate::conn::{PACKET_BYTES, literal_rows, push_literal, rendered, run_several};
+use crate::conn::{
+    ConnectionState, PACKET_BYTES, block, literal_rows, push_literal, rendered, run_several,
+};
 use crate::error::{DbError, DbErrorKind};
 
 /// Up to this many rows get a statement each, which is sure to use the index and so locks no other row.
@@ -35,6 +37,7 @@ impl MySqlRowWriter {
         &self,
         write: &Write,
         db: &mut MySqlConnection,
+        wire: ConnectionState<'_>,
         rows: &[ConvertedRow<'_>],
         uses_guard: bool,
     ) -> Result<WriteOutcome, DbError> {
@@ -59,7 +62,7 @@ impl MySqlRowWriter {
             }));
         }
         let is_refused = !batched.is_empty()
-            && match run_batched(write, db, &batched, uses_guard).await {
+            && match run_batched(write, db, wire, &batched, uses_guard).await {
                 Ok(is_written) => !is_written,
                 Err(error) if error.kind().refuses_row() || error.kind() == DbErrorKind::Other => {
                     true
@@ -203,6 +206,7 @@ async fn run_row_by_row<'r, 'c>(
 async fn run_batched(
     write: &Write,
     db: &mut MySqlConnection,
+    wire: ConnectionState<'_>,
     rows: &[&ConvertedRow<'_>],
     uses_guard: bool,
 ) -> Result<bool, DbError> {
@@ -219,6 +223,9 @@ async fn run_batched(
         rest = more;
     }
     statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
+    if block::suits(wire, &statements) {
+        statements = vec![block::of(&statements)];
+    }
     let results = run_several(db, statements).await?;
     Ok(results.iter().all(|result| result.found == 0))
 }

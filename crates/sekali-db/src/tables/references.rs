@@ -51,7 +51,8 @@ const REFERRERS: [&str; 3] = [
         where referenced_table_schema = coalesce(nullif(?, ''), database()) and referenced_table_name = ? order by 1",
 ];
 
-pub(super) async fn read_foreign_keys(
+/// Reads the foreign keys of a table.
+pub async fn read_foreign_keys(
     conn: &mut Conn<'_>,
     table: &str,
 ) -> Result<Vec<ForeignKey>, DbError> {

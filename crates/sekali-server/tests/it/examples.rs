@@ -49,7 +49,7 @@ pub(crate) fn run_all(store: &TestStore, folder: &str) {
             .env("APPLICATION_SECRET", APPLICATION_SECRET)
             .file("events.jsonl", research::EVENTS)
             .serve();
-        // A slow statement says nothing about the example. On MySQL, a start waits for the migrations of other tests.
+        // A slow statement says nothing about the example.
         let warns = |line: &str| line.contains("WARN") && !line.contains("slow statement");
         assert!(
             folder != CURRENT || !server.log().lines().any(warns),

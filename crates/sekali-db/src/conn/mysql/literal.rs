@@ -1,7 +1,7 @@
 //! Renders values as SQL literals.
 //!
-//! With bound values, a multi-row insert would need one prepared statement per row count. Bytes, and text with special
-//! characters, are encoded as hex or base64. So no value can end its literal, whatever the server's escape rules are.
+//! With bound values, a multi-row insert would need one prepared statement per row count. A value with special
+//! characters is encoded as hex or base64. So no value can end its literal, whatever the server's escape rules are.
 
 use std::fmt::Write as _;
 
@@ -63,15 +63,23 @@ pub(crate) fn push(out: &mut String, value: &Value<'_>) {
             out.push_str("_utf8mb4 ");
             push_hex(out, text.as_bytes());
         }
+        Value::Bytes(bytes)
+            if let Ok(text) = std::str::from_utf8(bytes)
+                && is_plain(text) =>
+        {
+            out.extend(["_binary'", text, "'"])
+        }
         Value::Bytes(bytes) if bytes.len() > MAX_HEX_BYTES => push_base64(out, bytes),
         Value::Bytes(bytes) => push_hex(out, bytes),
     }
 }
 
-/// Returns whether the text is short and has no character that is special to any server.
+/// Returns whether the text is printable ASCII that can be taken neither for the end of its literal or statement, nor for a placeholder.
 fn is_plain(text: &str) -> bool {
-    let is_harmless = |byte: &u8| byte.is_ascii_alphanumeric() || b"_-.:/ ".contains(byte);
-    text.len() < 256 && text.as_bytes().iter().all(is_harmless)
+    let is_harmless =
+        |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\' | b';' | b'?');
+    // Without an early exit, the processor checks many bytes at once.
+    text.bytes().fold(true, |all, byte| all & is_harmless(byte))
 }
 
 fn push_hex(out: &mut String, bytes: &[u8]) {
@@ -122,6 +130,19 @@ mod tests {
             &text[..40]
         );
         assert!(text.len() < long.len() * 3 / 2);
+    }
+
+    #[test]
+    fn only_printable_ascii_without_special_characters_is_written_as_it_is() {
+        for byte in 0..=u8::MAX {
+            let is_special = !(0x20..0x7f).contains(&byte) || br"'\;?".contains(&byte);
+            let expected = if is_special {
+                format!("x'61{byte:02x}'")
+            } else {
+                format!("_binary'a{}'", char::from(byte))
+            };
+            assert_eq!(rendered("?", &[Value::Bytes(&[b'a', byte])]), expected);
+        }
     }
 
     #[test]

@@ -1,0 +1,46 @@
+//! Sends several short statements to MariaDB as one block.
+//!
+//! The server answers each statement of a packet on its own, and each answer wakes the client. A block has one answer.
+//! Like a packet, it stops at the first error and undoes only the statement that failed.
+
+use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
+
+use crate::conn::ConnectionState;
+use crate::error::DbError;
+
+/// The server keeps a block's whole text and all its parsed statements, which outweighs a few answers in a large batch.
+const MAX_BYTES: usize = 32 * 1024;
+
+/// Returns whether statements should run as a block. A cluster may end a transaction between two of them.
+pub(crate) fn suits(wire: ConnectionState<'_>, statements: &[String]) -> bool {
+    wire.session
+        .is_some_and(|session| session.server.is_mariadb && session.server.is_alone)
+        && statements.len() > 1
+        && statements.iter().map(String::len).sum::<usize>() <= MAX_BYTES
+}
+
+/// Joins statements into a block.
+pub(crate) fn of(statements: &[String]) -> String {
+    format!("begin not atomic {}; end", statements.join(";"))
+}
+
+/// Runs statements, and returns the value that `function` has after each of them.
+pub(super) async fn run(
+    db: &mut MySqlConnection,
+    statements: Vec<String>,
+    function: &str,
+) -> Result<Vec<u64>, DbError> {
+    let names: Vec<String> = (0..statements.len())
+        .map(|index| format!("sekali_{index}"))
+        .collect();
+    let mut all = vec![format!("declare {} bigint", names.join(", "))];
+    for (statement, name) in statements.into_iter().zip(&names) {
+        all.extend([statement, format!("set {name} = {function}")]);
+    }
+    all.push(format!("select {}", names.join(", ")));
+    let rows = sqlx::raw_sql(AssertSqlSafe(of(&all))).fetch_all(db).await?;
+    let row = rows.first().ok_or(DbError::Gone)?;
+    (0..names.len())
+        .map(|index| Ok(row.try_get_unchecked(index)?))
+        .collect()
+}
