@@ -30,6 +30,7 @@ use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue, held};
 use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases};
 
+mod awaited;
 mod batch;
 pub mod compare;
 mod decide;

@@ -445,6 +445,7 @@ fn worker(
         owners: Owners::default(),
         fits: Arc::default(),
         grants: Grants::default(),
+        waiters: Arc::default(),
         claims: QueueConsumer {
             queue: &EVENTS,
             scheduler: FairScheduler::new(

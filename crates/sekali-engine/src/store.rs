@@ -42,10 +42,11 @@ mod stalls;
 mod summaries;
 pub mod undecodable;
 mod variants;
+mod waits;
 
 pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
+pub(crate) use attempts::Attempt;
 pub use attempts::read_attempts;
-pub(crate) use attempts::{Attempt, ReadWaitingSince};
 pub(crate) use claim::{
     Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
     WORKER_TIMEOUT, expire_all_leases,
@@ -82,7 +83,9 @@ pub use replays::{ChangeReplay, ListReplays, ReplayRow};
 pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver_again};
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub use sekali_order::{EntityState, EventSummary, PastAttempt};
-pub(crate) use settle::{AttemptResults, EncodedAnswer, RecordFailure, Settlement, settle};
+pub(crate) use settle::{
+    AttemptResults, EncodedAnswer, FailedAttempt, RecordFailures, Settlement, settle,
+};
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
@@ -93,6 +96,7 @@ pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};
 pub use variants::VariantRow;
+pub(crate) use waits::{ReadWaits, Wait, WakeEvents};
 
 pub(crate) use inbox::readmit;
 pub use inbox::{IsStored, discard_reconciled, erased_at};

@@ -206,12 +206,13 @@ pub fn variant_id(id: &str, payload_hash: &Hash) -> String {
     format!("{id}#{}", hex::encode(&payload_hash[..8]))
 }
 
+const WEBHOOK_SUFFIX: &str = "#webhook";
+
 /// Returns the id of a webhook that replaces a reconciled event.
 pub fn webhook_id(id: &str) -> String {
-    const SUFFIX: &str = "#webhook";
     format!(
-        "{}{SUFFIX}",
-        &id[..id.floor_char_boundary(MAX_KEY_BYTES - SUFFIX.len())]
+        "{}{WEBHOOK_SUFFIX}",
+        &id[..id.floor_char_boundary(MAX_KEY_BYTES - WEBHOOK_SUFFIX.len())]
     )
 }
 
@@ -383,6 +384,14 @@ impl ClaimedEvent {
             early_refusal: None,
             has_damaged_answer: false,
         }
+    }
+
+    /// Returns its id as effects read it. A webhook that admission has stored under [`webhook_id`] keeps its sender's id.
+    pub fn id_for_effects(&self) -> &str {
+        let id = &self.position.event_id;
+        id.strip_suffix(WEBHOOK_SUFFIX)
+            .filter(|_| !self.bypasses_equal_version)
+            .unwrap_or(id)
     }
 
     /// Creates the first attempt at a delivery's event, if admission has stored it as a new one and not erased it.

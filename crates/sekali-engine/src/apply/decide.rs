@@ -3,9 +3,10 @@
 //! No rule of the order is here. `settlement` turns the answer into the event's status and its attempt.
 
 use sekali_db::Conn;
-use sekali_db::error::Result;
+use sekali_db::error::{Result, StepContext as _};
 use sekali_order::{
-    self as order, Comparison, Decision, Event, Followed, Occasion, Placement, TableNeed,
+    self as order, Comparison, Decision, Event, Facts, Followed, Occasion, Options, Placement,
+    TableNeed,
 };
 
 use super::load::{Loader, Planned};
@@ -48,6 +49,40 @@ pub(super) async fn decide<'e, 's: 'e>(
             } else {
                 let read = loader.read_table(conn, planned, place, need).await;
                 read.map_err(|error| blame_query(owner.effect, error))?;
+            }
+        }
+    }
+}
+
+impl<'s> Loader<'s> {
+    /// Decides what a worker would do with an event at the time `now`. `known` has the facts that need not be read.
+    pub(super) async fn forecast<'e>(
+        &mut self,
+        conn: &mut Conn<'_>,
+        planned: &Planned<'e>,
+        known: Facts<'s>,
+        now: i64,
+        checks_rows_first: bool,
+    ) -> Result<Decision<'e>>
+    where
+        's: 'e,
+    {
+        let occasion = Occasion::Apply(Options {
+            now,
+            checks_rows_first,
+            has_version_conflict: false,
+        });
+        self.forget_facts();
+        self.snapshot.facts = known;
+        loop {
+            let undecided = match order::decide(&planned.event, occasion, &self.snapshot) {
+                Ok(decision) => return Ok(decision),
+                Err(undecided) => undecided,
+            };
+            for (plan, need) in self.load(conn, undecided).await? {
+                self.read_table(conn, planned, plan, need)
+                    .await
+                    .step("read a row that an effect needs")?;
             }
         }
     }

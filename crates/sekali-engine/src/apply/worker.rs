@@ -8,6 +8,7 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
+use super::awaited::Waiters;
 use super::fetcher::Fetchers;
 use super::fit::Fits;
 use super::forward::groups::AllForwardGroups;
@@ -23,6 +24,7 @@ pub(super) mod filtering;
 mod notices;
 mod rounds;
 mod schedule;
+mod waits;
 pub(super) mod watchdog;
 
 /// The state that all workers of a process share.
@@ -32,6 +34,7 @@ pub(crate) struct Worker {
     pub(crate) sources: Sources,
     pub(crate) owners: Owners,
     pub(crate) fits: Arc<Fits>,
+    pub(crate) waiters: Arc<Waiters>,
     pub(crate) grants: Grants,
     pub(crate) clock: Clock,
     /// Sends events to applications.

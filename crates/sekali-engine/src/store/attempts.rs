@@ -2,7 +2,7 @@
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, Value};
 use sekali_model::reason::{Reason, Status};
 use sekali_order::PastAttempt;
 use serde::Deserialize;
@@ -118,25 +118,4 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
         })
     });
     attempts.await.step("read the attempts of an event")
-}
-
-/// Reads when an event started its current wait for a row, in milliseconds UTC. Only the start of a wait has an attempt
-/// row.
-pub(crate) struct ReadWaitingSince {
-    pub(crate) seq: i64,
-}
-
-impl Transaction for ReadWaitingSince {
-    type Output = Option<i64>;
-    const STEP: &'static str = "read when an event started waiting";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        const SINCE: &str = "select started_at, duration_us from webhook_attempts \
-            where inbox_seq = ? and reason = 'waiting_for_row' order by started_at desc limit 1";
-        conn.query_one(SINCE, &[self.seq.into()], |row| {
-            Ok(row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000)
-        })
-        .await
-        .step(Self::STEP)
-    }
 }

@@ -208,7 +208,7 @@ const WAITING_FOR_TRANSITION_OR_ROW: &str = of_entity!(
 static WAKE: Update = Update::new(
     "webhook_inbox",
     "next_attempt_at = {1}",
-    "seq = {0} and processing_status = 'received' and next_attempt_at > {1}",
+    "seq = {0} and processing_status = 'received' and status_reason is not null and next_attempt_at > {1}",
     &[Kind::Int, Kind::Int],
 );
 

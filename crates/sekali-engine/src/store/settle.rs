@@ -226,8 +226,12 @@ impl AttemptResults<'_> {
     }
 }
 
-/// Records a failed attempt. Changes nothing if the lease was taken over.
-pub(crate) struct RecordFailure {
+/// A wait of at least this many milliseconds ends on a whole second, so that events which came one by one are retried together.
+const ALIGN_WAITS_FROM: i64 = 10_000;
+
+/// A failed attempt, and what becomes of its event.
+#[derive(Clone)]
+pub(crate) struct FailedAttempt {
     pub(crate) settlement: Settlement,
     /// The retry delay, measured on the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
@@ -238,14 +242,39 @@ pub(crate) struct RecordFailure {
     /// Whether later versions may wait for this one.
     pub(crate) has_followers: bool,
     pub(crate) row_keys: Vec<RowKeyEntry>,
-    /// The remainder of the event's chunk.
-    pub(crate) left: Vec<ChunkRemainder>,
-    pub(crate) lease_ms: i64,
+
     /// The outcome of the synchronous delivery, if there is one.
     pub(crate) answer: Option<DeliveryAnswer>,
 }
 
-impl Transaction for RecordFailure {
+impl FailedAttempt {
+    fn settlement_at(&self, now: i64) -> Settlement {
+        let due_at = |delay: i64| {
+            let is_aligned =
+                delay >= ALIGN_WAITS_FROM && self.settlement.reason == Some(Reason::WaitingForRow);
+            let exact = now.saturating_add(delay);
+            if is_aligned {
+                exact - exact % 1000
+            } else {
+                exact
+            }
+        };
+        Settlement {
+            next_attempt_at: self.next_attempt_in_ms.map(due_at),
+            ..self.settlement.clone()
+        }
+    }
+}
+
+/// Records failed attempts. Changes nothing if one of their leases was taken over.
+pub(crate) struct RecordFailures {
+    pub(crate) failed: Vec<FailedAttempt>,
+    /// The remainders of the events' chunks.
+    pub(crate) left: Vec<ChunkRemainder>,
+    pub(crate) lease_ms: i64,
+}
+
+impl Transaction for RecordFailures {
     type Output = ();
     const STEP: &'static str = "record a failed attempt";
 
@@ -255,37 +284,40 @@ impl Transaction for RecordFailure {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let settlement = Settlement {
-            next_attempt_at: self
-                .next_attempt_in_ms
-                .map(|delay| now.saturating_add(delay)),
-            ..self.settlement.clone()
-        };
-        // An event that failed before it reached the gate is not in the position index yet.
-        let entity = self.entity.as_ref();
-        let position = entity.map(|entity| (entity, self.version, self.settlement.seq));
+        let all = || self.failed.iter();
+        let settlements: Vec<_> = all().map(|failed| failed.settlement_at(now)).collect();
         let ended = AttemptResults {
-            settlements: vec![&settlement],
-            attempts: self.attempt.as_slice(),
+            settlements: settlements.iter().collect(),
+            attempts: &Vec::from_iter(all().filter_map(|failed| failed.attempt.clone())),
             entities: None,
             origins: &[],
-            positions: position.into_iter().collect(),
-            row_keys: &self.row_keys,
+            // An event that failed before it reached the gate is not in the position index yet.
+            positions: all()
+                .filter_map(|failed| {
+                    Some((
+                        failed.entity.as_ref()?,
+                        failed.version,
+                        failed.settlement.seq,
+                    ))
+                })
+                .collect(),
+            row_keys: &Vec::from_iter(all().flat_map(|failed| &failed.row_keys).copied()),
             left: &self.left,
             until: now.saturating_add(self.lease_ms),
             kept: &[],
-            answers: self.answer.as_slice(),
+            answers: &Vec::from_iter(all().filter_map(|failed| failed.answer)),
             messages: &[],
             handed: &[],
         };
         ended.write(conn, now).await?;
-        match entity {
-            Some(entity) if self.has_followers && !self.settlement.status.is_pending() => {
-                wake_followers(conn, entity, self.version, now)
-                    .await
-                    .map(drop)
+        for failed in &self.failed {
+            if let Some(entity) = &failed.entity
+                && failed.has_followers
+                && !failed.settlement.status.is_pending()
+            {
+                wake_followers(conn, entity, failed.version, now).await?;
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 }

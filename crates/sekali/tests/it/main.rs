@@ -6,6 +6,7 @@
 #![expect(clippy::unwrap_used, reason = "a failed step of a test may end it")]
 
 mod admission;
+mod awaited;
 mod columns;
 mod console;
 mod duplicates;

@@ -5,7 +5,7 @@ use sekali::{Store, StoreOptions};
 
 use super::leases::claim_by_a_dead_worker;
 use super::operators::conflict;
-use super::support::{Rig, docs, sources, update};
+use super::support::{Rig, docs, source, sources, update};
 
 mod lists;
 
@@ -40,4 +40,31 @@ async fn only_one_process_serves_a_file_but_others_can_write() {
         .await
         .unwrap();
     assert_eq!(rig.event("e").await.status, "erased");
+}
+
+#[tokio::test]
+async fn a_recent_event_is_not_read_back_and_yet_not_applied_if_it_has_changed() {
+    let rig = Rig::start(&(docs("") + &source("more", ""))).await;
+    let meanwhile = "create trigger meanwhile after insert on webhook_parcels begin
+        delete from webhook_payloads;
+        update webhook_inbox set processing_status = 'erased' where event_id = 'erased';
+    end";
+    rig.script(meanwhile).await.unwrap();
+    // A batch of two sources is never handed over.
+    let deliveries = [("docs", "erased"), ("more", "kept")].map(|(source, id)| {
+        rig.delivery(source, rig.sign(source, update(id, id, 1)))
+            .unwrap()
+    });
+    rig.engine
+        .admission()
+        .admit_all(deliveries.into())
+        .await
+        .unwrap();
+    rig.until("the queue is empty", async || {
+        rig.column("select id from webhook_parcels")
+            .await
+            .is_empty()
+    })
+    .await;
+    assert_eq!(rig.column("select entity from docs").await, "kept");
 }

@@ -13,20 +13,20 @@ use crate::sources::source::Sources;
 /// How many waiting events a row remembers. The oldest are forgotten first.
 const MAX_WAITING: usize = 64;
 
-/// Notes one waiting event.
+/// Notes waiting events.
 pub(crate) struct NoteWaiting {
     pub(crate) sources: Sources,
     pub(crate) owners: Owners,
     pub(crate) events: std::sync::Arc<[Prepared]>,
-    pub(crate) index: usize,
+    pub(crate) indexes: Vec<usize>,
 }
 
 impl NoteWaiting {
-    /// Returns whether another event may lack a value that this one has.
+    /// Returns whether another event may lack a value that one of these has.
     pub(crate) fn is_useful(&self) -> bool {
-        self.events[self.index]
-            .plans
+        self.indexes
             .iter()
+            .flat_map(|index| &self.events[*index].plans)
             .any(|(_, plan)| self.has_values(plan.as_ref().ok()))
     }
 
@@ -48,21 +48,40 @@ impl Transaction for NoteWaiting {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let prepared = &self.events[self.index];
         let now = conn.now_ms().await.step(Self::STEP)?;
         let mut loader = Loader::new(&self.sources, &self.owners, now);
-        let mut event = Planned::of(conn, self.sources.tables(), prepared)
-            .await?
-            .event;
-        let mut plans = prepared.plans.iter().map(|(_, plan)| plan.as_ref().ok());
-        event
-            .plans
-            .retain(|_| self.has_values(plans.next().flatten()));
-        loader.lock_batch(conn, &[&event]).await?;
-        let rows: Vec<_> = event.plans.iter().filter_map(|plan| plan.row(0)).collect();
-        for id in rows {
+        let mut events = Vec::with_capacity(self.indexes.len());
+        for index in &self.indexes {
+            let prepared = &self.events[*index];
+            let mut event = Planned::of(conn, self.sources.tables(), prepared)
+                .await?
+                .event;
+            let mut plans = prepared.plans.iter().map(|(_, plan)| plan.as_ref().ok());
+            event
+                .plans
+                .retain(|_| self.has_values(plans.next().flatten()));
+            events.push(event);
+        }
+        let rows: Vec<_> = events
+            .iter()
+            .flat_map(|event| {
+                event
+                    .plans
+                    .iter()
+                    .filter_map(|plan| Some((event.seq, plan.row(0)?)))
+            })
+            .collect();
+        loader.lock_batch(conn, &Vec::from_iter(&events)).await?;
+        loader
+            .lock(
+                conn,
+                &Vec::from_iter(rows.iter().map(|(_, id)| (*id).clone())),
+                &[],
+            )
+            .await?;
+        for (seq, id) in rows {
             let mut row = loader.row(conn, id).await?;
-            row.waiting.insert(prepared.event.seq);
+            row.waiting.insert(seq);
             if row.waiting.len() > MAX_WAITING {
                 row.waiting.pop_first();
             }

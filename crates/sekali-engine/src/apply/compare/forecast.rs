@@ -1,10 +1,8 @@
 //! Asks the order what a worker would do about the rows that differ.
 
-use sekali_db::error::{Result, StepContext as _};
+use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
-use sekali_order::{
-    self as order, Action, Decision, IfAbsent, Occasion, Options, SharedRow, Value, Verdict, Write,
-};
+use sekali_order::{Action, Decision, Facts, IfAbsent, SharedRow, Value, Verdict, Write};
 
 use super::row::{RowState, Slot, rank_of};
 use crate::apply::load::{Loader, Owners, Planned};
@@ -29,7 +27,15 @@ pub(super) async fn judge(
         let lacks_row = group
             .iter()
             .any(|slot| matches!(slot.row.state, RowState::Orphan(_)));
-        let decision = decide(conn, &mut loader, planned, lacks_row).await?;
+        let decision = loader
+            .forecast(
+                conn,
+                planned,
+                Facts::default(),
+                planned.event.received_at,
+                lacks_row,
+            )
+            .await?;
         for slot in group {
             // Any other verdict is the worker's to give, since it may need the event's stored body.
             if decision.verdict == Verdict::Apply {
@@ -61,32 +67,6 @@ pub(super) async fn judge(
         }
     }
     Ok(())
-}
-
-async fn decide<'e, 's: 'e>(
-    conn: &mut Conn<'_>,
-    loader: &mut Loader<'s>,
-    planned: &Planned<'e>,
-    checks_rows_first: bool,
-) -> Result<Decision<'e>> {
-    let occasion = Occasion::Apply(Options {
-        now: planned.event.received_at,
-        checks_rows_first,
-        has_version_conflict: false,
-    });
-    loader.forget_facts();
-    loop {
-        let undecided = match order::decide(&planned.event, occasion, &loader.snapshot) {
-            Ok(decision) => return Ok(decision),
-            Err(undecided) => undecided,
-        };
-        for (plan, need) in loader.load(conn, undecided).await? {
-            loader
-                .read_table(conn, planned, plan, need)
-                .await
-                .step("read the row of an object")?;
-        }
-    }
 }
 
 impl Slot<'_> {

@@ -48,7 +48,11 @@ impl Unresolved {
     }
 
     pub(crate) fn absent(&self) -> Unresolvable {
-        Unresolvable::Absent(format!("there is no {}", self.lookup.describe(&self.value)))
+        Unresolvable::Absent(self.describe_absence())
+    }
+
+    pub(crate) fn describe_absence(&self) -> String {
+        format!("there is no {}", self.lookup.describe(&self.value))
     }
 }
 

@@ -28,7 +28,7 @@ pub(crate) type LookedUp = HashMap<RowId, Unresolved>;
 pub(crate) struct Planned<'e> {
     pub(crate) prepared: &'e Prepared,
     pub(crate) event: Event<'e>,
-    pub(super) looked_up: LookedUp,
+    pub(crate) looked_up: LookedUp,
 }
 
 impl<'e> Planned<'e> {

@@ -1,5 +1,6 @@
 //! Records a failed attempt, and schedules a retry, holds the event or makes it a dead letter.
 
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ use crate::apply::prepare::Prepared;
 use crate::queue::claims::held;
 use crate::store::row_keys::RowKeyEntry;
 use crate::store::{
-    Attempt, LOCK_PREFIX, Leases, ReadWaitingSince, RecordFailure, STALL_PREFIX, Settlement,
+    Attempt, FailedAttempt, LOCK_PREFIX, Leases, ReadWaits, RecordFailures, STALL_PREFIX,
+    Settlement,
 };
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
@@ -40,6 +42,18 @@ pub(super) struct NextState {
     pub(super) refunds_attempt: bool,
 }
 
+/// An event that has failed.
+pub(super) struct Failed<'e> {
+    pub(super) event: &'e ClaimedEvent,
+    pub(super) failure: &'e Failure,
+    /// The keys of its planned rows, so that a search for those finds it.
+    pub(super) row_keys: Vec<RowKeyEntry>,
+    pub(super) took: Duration,
+}
+
+/// An event, what to record about it, and how long its attempt took.
+type Record<'e> = (&'e ClaimedEvent, FailedAttempt, Duration);
+
 impl Worker {
     /// Records a failed attempt and reports it to the observer.
     pub(crate) async fn fail(
@@ -49,29 +63,16 @@ impl Worker {
         failure: &Failure,
         took: Duration,
     ) {
-        self.fail_with_keys(event, Vec::new(), leases, failure, took)
-            .await;
-    }
-
-    /// Records the failed attempt of an event whose effects are planned, so that a search for their rows finds it.
-    pub(crate) async fn fail_planned(
-        &self,
-        prepared: &Prepared,
-        leases: &Mutex<Leases>,
-        failure: &Failure,
-        took: Duration,
-    ) {
-        self.fail_with_keys(
-            &prepared.event,
-            self.row_keys(prepared),
-            leases,
+        let failed = Failed {
+            event,
             failure,
+            row_keys: Vec::new(),
             took,
-        )
-        .await;
+        };
+        self.fail_all(vec![failed], leases).await;
     }
 
-    fn row_keys(&self, prepared: &Prepared) -> Vec<RowKeyEntry> {
+    pub(super) fn row_keys(&self, prepared: &Prepared) -> Vec<RowKeyEntry> {
         if self.grants.row_keys {
             prepared.row_keys()
         } else {
@@ -79,22 +80,35 @@ impl Worker {
         }
     }
 
-    async fn fail_with_keys(
-        &self,
-        event: &ClaimedEvent,
-        row_keys: Vec<RowKeyEntry>,
-        leases: &Mutex<Leases>,
-        failure: &Failure,
-        took: Duration,
-    ) {
-        match self.next_state(event, failure).await {
-            Ok(next) => {
-                let record = self.failure_record(event, leases, &failure.message, took, next);
-                self.record(event, leases, RecordFailure { row_keys, ..record }, took)
-                    .await;
+    /// Records failed attempts in one transaction, and reports them to the observer.
+    pub(super) async fn fail_all(&self, all: Vec<Failed<'_>>, leases: &Mutex<Leases>) {
+        let waiting: Vec<i64> = all
+            .iter()
+            .filter(|failed| failed.event.waited_for == Some(Reason::WaitingForRow))
+            .map(|failed| failed.event.seq)
+            .collect();
+        let waits = if waiting.is_empty() {
+            HashMap::new()
+        } else {
+            match self.claims.store.read(ReadWaits(waiting)).await {
+                Ok(waits) => waits,
+                Err(error) => return self.claims.store_failed("record a failed attempt", &error),
             }
-            Err(error) => self.claims.store_failed("record a failed attempt", &error),
+        };
+        let mut records = Vec::with_capacity(all.len());
+        for Failed {
+            event,
+            failure,
+            row_keys,
+            took,
+        } in all
+        {
+            let next =
+                self.next_state(event, failure, waits.get(&event.seq).map(|wait| wait.since));
+            let record = self.failure_record(event, leases, &failure.message, took, next);
+            records.push((event, FailedAttempt { row_keys, ..record }, took));
         }
+        self.record(&records, leases).await;
     }
 
     /// Makes an event wait for its effect to fit its table again, or for a lock. That uses up no attempt.
@@ -127,8 +141,11 @@ impl Worker {
         };
         let message = format!("{STALL_PREFIX}{prefix}{}", hold.cause);
         let record = self.failure_record(event, leases, &message, took, next);
-        self.record(event, leases, RecordFailure { row_keys, ..record }, took)
-            .await;
+        self.record(
+            &[(event, FailedAttempt { row_keys, ..record }, took)],
+            leases,
+        )
+        .await;
         hold.done();
     }
 
@@ -172,54 +189,74 @@ impl Worker {
         next: NextState,
     ) {
         let record = self.failure_record(event, leases, message, Duration::ZERO, next);
-        self.record(event, leases, record, Duration::ZERO).await;
+        self.record(&[(event, record, Duration::ZERO)], leases)
+            .await;
     }
 
-    async fn record(
-        &self,
-        event: &ClaimedEvent,
-        leases: &Mutex<Leases>,
-        fail: RecordFailure,
-        took: Duration,
-    ) {
-        let (status, reason) = (fail.settlement.status, fail.settlement.reason);
-        let message = fail.settlement.message.clone();
-        match self.claims.store.write(fail).await {
-            Ok(()) => {
-                // It may be due again at once, and so may the events that waited for it.
-                self.claims.wake.announce();
-                held(leases).finish(|seq| seq == event.seq);
-                held(leases).note(event.seq, || Answered {
-                    status,
-                    reason,
-                    answer: None,
-                });
-                self.claims.observer.settled(Settled {
-                    status,
-                    reason,
-                    message: message.as_deref(),
-                    seconds: took.as_secs_f64(),
-                    ..settled(event)
-                });
+    /// Writes records together. If that fails, it writes each alone, so that a lost lease affects only its own event.
+    async fn record(&self, records: &[Record<'_>], leases: &Mutex<Leases>) {
+        if records.len() > 1 && self.try_record(records, leases).await.is_ok() {
+            return;
+        }
+        for record @ (event, ..) in records {
+            // It may have been in the chunk of an earlier one, whose lease was lost.
+            if held(leases).holding([event.seq].into_iter()) == 0 {
+                continue;
             }
-            Err(Error::LostLease { .. }) => self.drop_lost_lease(event, leases).await,
-            Err(error) => self.claims.store_failed("record a failed attempt", &error),
+            match self.try_record(std::slice::from_ref(record), leases).await {
+                Ok(()) => {}
+                Err(Error::LostLease { .. }) => self.drop_lost_lease(event, leases).await,
+                Err(error) => self.claims.store_failed("record a failed attempt", &error),
+            }
         }
     }
 
+    async fn try_record(&self, records: &[Record<'_>], leases: &Mutex<Leases>) -> Result<()> {
+        let done: HashSet<i64> = records.iter().map(|(event, ..)| event.seq).collect();
+        let transaction = RecordFailures {
+            failed: records
+                .iter()
+                .map(|(_, failed, _)| failed.clone())
+                .collect(),
+            left: held(leases).remainders_after(|seq| done.contains(&seq)),
+            lease_ms: self.claims.lease_ms(),
+        };
+        self.claims.store.write(transaction).await?;
+        // They may be due again at once, and so may the events that waited for them.
+        self.claims.wake.announce();
+        held(leases).finish(|seq| done.contains(&seq));
+        for (event, failed, took) in records {
+            let Settlement { status, reason, .. } = failed.settlement;
+            held(leases).note(event.seq, || Answered {
+                status,
+                reason,
+                answer: None,
+            });
+            self.claims.observer.settled(Settled {
+                status,
+                reason,
+                message: failed.settlement.message.as_deref(),
+                seconds: took.as_secs_f64(),
+                ..settled(event)
+            });
+        }
+        Ok(())
+    }
+
     /// Decides whether the event waits, is retried or becomes a dead letter.
-    async fn next_state(&self, event: &ClaimedEvent, failure: &Failure) -> Result<NextState> {
+    fn next_state(
+        &self,
+        event: &ClaimedEvent,
+        failure: &Failure,
+        waits_since: Option<i64>,
+    ) -> NextState {
         let (source, now_ms) = (self.sources.get(&event.source), self.clock.now_ms());
         if let Some(source) = source
             && failure.reason == Reason::WaitingForRow
         {
             // Time in a backlog or as a dead letter does not count as waiting.
             let since = if event.waited_for == Some(Reason::WaitingForRow) {
-                self.claims
-                    .store
-                    .read(ReadWaitingSince { seq: event.seq })
-                    .await?
-                    .unwrap_or(event.received_at)
+                waits_since.unwrap_or(event.received_at)
             } else {
                 now_ms
             };
@@ -230,13 +267,13 @@ impl Worker {
             } else {
                 source.wait_for_row
             };
-            return Ok(wait_for_row(waited, limit));
+            return wait_for_row(waited, limit);
         }
         let retry = source.map(|source| source.retry).unwrap_or_default();
-        Ok(retry_or_give_up(event, failure, retry, now_ms))
+        retry_or_give_up(event, failure, retry, now_ms)
     }
 
-    /// Builds the transaction that records a failed attempt.
+    /// Builds the record of a failed attempt.
     fn failure_record(
         &self,
         event: &ClaimedEvent,
@@ -244,7 +281,7 @@ impl Worker {
         message: &str,
         took: Duration,
         next_state: NextState,
-    ) -> RecordFailure {
+    ) -> FailedAttempt {
         let now_ms = self.clock.now_ms();
         let source = self.sources.get(&event.source);
         let NextState {
@@ -272,7 +309,7 @@ impl Worker {
             attempts: event.attempt - i64::from(refunds_attempt),
         };
         let waits = source.zip(held(leases).waited_for(event.seq));
-        RecordFailure {
+        FailedAttempt {
             answer: waits.map(|(source, at)| delivery_answer(source, &settlement, at)),
             settlement,
             next_attempt_in_ms: next_attempt_in.map(ms),
@@ -290,8 +327,6 @@ impl Worker {
             entity: event.entity(),
             version: event.position.version,
             has_followers: source.is_some_and(|source| source.ordering.contiguous),
-            left: held(leases).remainders_after(|seq| seq == event.seq),
-            lease_ms: self.claims.lease_ms(),
         }
     }
 }

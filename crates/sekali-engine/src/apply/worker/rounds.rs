@@ -14,10 +14,11 @@ use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason};
 
+use super::fail::Failed;
 use super::schedule::{Round, Schedule};
 use super::{Worker, settled};
 use crate::apply::batch::BatchOptions;
-use crate::apply::batch::outcome::EventOutcome;
+use crate::apply::batch::outcome::{EventOutcome, RolledBack};
 use crate::apply::batch::transaction::{Applied, Apply};
 use crate::apply::batch::waiting::NoteWaiting;
 use crate::apply::fit::RefreshTables;
@@ -76,6 +77,7 @@ impl Worker {
     /// Applies events in short transactions. If effects take much longer than they did recently, the remaining events
     /// wait for a later claim.
     pub(crate) async fn apply(&self, events: &Arc<[Prepared]>, leases: &Mutex<Leases>) {
+        let events = &self.postpone_awaiting(events, leases).await;
         let mut schedule = Schedule::new(events);
         while let Some(round) = schedule.next(&self.claims, leases) {
             let batch = &events[round.range.clone()];
@@ -101,8 +103,17 @@ impl Worker {
                 }
                 RoundOutcome::FailedAlone(failure) => {
                     self.record_cost(batch, took);
-                    self.effects_failed(events, round.range.start, leases, &failure, took)
-                        .await;
+                    let index = round.range.start;
+                    self.effects_failed(
+                        events,
+                        &[RolledBack {
+                            index,
+                            failure,
+                            took,
+                        }],
+                        leases,
+                    )
+                    .await;
                     schedule.advance(1, took);
                 }
                 // A retry might run while an operator is halfway through the repair.
@@ -196,43 +207,72 @@ impl Worker {
             .record_cost(events.iter().map(source_of), took);
     }
 
-    /// Records an event whose effects failed. For a while, its source shares no transaction with other sources.
+    /// Records events whose effects failed. For a while, their sources share no transaction with other sources.
     async fn effects_failed(
         &self,
         events: &Arc<[Prepared]>,
-        index: usize,
+        failed: &[RolledBack],
         leases: &Mutex<Leases>,
-        failure: &Failure,
-        took: Duration,
     ) {
-        let prepared = &events[index];
+        for one in failed {
+            self.claims
+                .scheduler
+                .record_failure(source_of(&events[one.index]));
+        }
+        self.fail_or_hold(events, failed, leases).await;
+    }
+
+    /// Records the failures of events, or holds those whose effects no longer fit their tables.
+    pub(super) async fn fail_or_hold(
+        &self,
+        events: &Arc<[Prepared]>,
+        failed: &[RolledBack],
+        leases: &Mutex<Leases>,
+    ) {
+        let waiting = failed
+            .iter()
+            .filter(|one| one.failure.reason == Reason::WaitingForRow);
         let note = NoteWaiting {
             sources: self.sources.clone(),
             owners: self.owners.clone(),
             events: events.clone(),
-            index,
+            indexes: waiting.map(|one| one.index).collect(),
         };
-        if failure.reason == Reason::WaitingForRow
-            && note.is_useful()
+        if note.is_useful()
             && let Err(error) = self.claims.store.write(note).await
         {
-            // The next attempt notes it.
+            // The next attempt notes them.
             self.claims.store_failed(NoteWaiting::STEP, &error);
         }
-        self.claims.scheduler.record_failure(source_of(prepared));
-        match self
-            .fits
-            .after_failure(&self.claims.store, prepared, failure.reason)
-            .await
+        let mut all = Vec::with_capacity(failed.len());
+        for RolledBack {
+            index,
+            failure,
+            took,
+        } in failed
         {
-            Ok(None) => self.fail_planned(prepared, leases, failure, took).await,
-            Ok(Some(hold)) => self.hold(prepared, leases, hold, took).await,
-            // Its lease is released, so it runs again without having used up an attempt.
-            Err(error) => {
-                self.claims.store_failed("check a failed effect", &error);
-                tokio::time::sleep(ERROR_BACKOFF).await;
+            let prepared = &events[*index];
+            match self
+                .fits
+                .after_failure(&self.claims.store, prepared, failure.reason)
+                .await
+            {
+                Ok(None) => all.push(Failed {
+                    event: &prepared.event,
+                    failure,
+                    row_keys: self.row_keys(prepared),
+                    took: *took,
+                }),
+                Ok(Some(hold)) => self.hold(prepared, leases, hold, *took).await,
+                // The leases of the rest are released, so they run again without having used up an attempt.
+                Err(error) => {
+                    self.claims.store_failed("check a failed effect", &error);
+                    tokio::time::sleep(ERROR_BACKOFF).await;
+                    break;
+                }
             }
         }
+        self.fail_all(all, leases).await;
     }
 
     /// Drops an event that another worker took over. A chunk is taken over as a whole, so this checks all other leases
@@ -364,16 +404,14 @@ impl Worker {
             self.delivery_wakes.iter().for_each(Wake::announce);
         }
         self.report(events, &applied.done);
-        for rolled_back in &applied.rolled_back {
-            self.effects_failed(
-                all,
-                range.start + rolled_back.index,
-                leases,
-                &rolled_back.failure,
-                rolled_back.took,
-            )
+        let failed = applied.rolled_back.iter().map(|one| RolledBack {
+            index: range.start + one.index,
+            failure: one.failure.clone(),
+            took: one.took,
+        });
+        self.effects_failed(all, &Vec::from_iter(failed), leases)
             .await;
-        }
+        self.wake_awaiting(events, &applied.done).await;
     }
 
     async fn back_off(&self, batch: &[Prepared], leases: &Mutex<Leases>, error: &Error) {

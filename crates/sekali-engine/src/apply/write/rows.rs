@@ -100,12 +100,10 @@ async fn resolve(
             None => absent = absent.or(Some(one)),
         }
     }
-    let may_be_absent = write.kind().deletes()
-        || (step.row.must_exist
-            && matches!(step.if_absent, IfAbsent::Skip | IfAbsent::SkipDeleted));
+
     match absent {
         None => Ok(Resolved::Row),
-        Some(one) if may_be_absent && one.index < write.key_len() => Ok(Resolved::NoRow),
+        Some(one) if step.is_skipped_without(one) => Ok(Resolved::NoRow),
         Some(one) if one.lookup.table() == write.table() => {
             Ok(Resolved::AbsentInOwnTable(one.absent()))
         }
@@ -187,12 +185,23 @@ fn missed(
 ) -> Result<EffectResult, Unresolvable> {
     match if_absent {
         IfAbsent::Skip | IfAbsent::SkipDeleted => Ok(EffectResult::absent(owner, if_absent)),
-        IfAbsent::Wait | IfAbsent::Refill => Err(Unresolvable::Absent(format!(
-            "there is no row in {} with {}",
-            write.table(),
-            row.describe_key()
-        ))),
+        IfAbsent::Wait | IfAbsent::Refill => {
+            Err(Unresolvable::Absent(describe_absence(write, row)))
+        }
     }
+}
+
+pub(crate) fn describe_absence(write: &Write, row: &ConvertedRow<'_>) -> String {
+    format!(
+        "there is no row in {} with {}",
+        write.table(),
+        row.describe_key()
+    )
+}
+
+pub(crate) fn describe_lack(row: &ConvertedRow<'_>) -> String {
+    let lacking = row.lacking().collect::<Vec<_>>().join(", ");
+    format!("the row does not exist, and a new one needs a value for {lacking}")
 }
 
 /// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.
@@ -202,10 +211,7 @@ fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) ->
     if error.violates_not_null()
         && let Some(row) = rows.iter().find(lacks)
     {
-        let lacking = row.lacking().collect::<Vec<_>>().join(", ");
-        return GroupError::Waits(format!(
-            "the row does not exist, and a new one needs a value for {lacking}"
-        ));
+        return GroupError::Waits(describe_lack(row));
     } else if error.violates_unique()
         && owner
             .effect

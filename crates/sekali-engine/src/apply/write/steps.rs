@@ -45,6 +45,20 @@ pub(crate) struct RowWrite<'e> {
     pub(crate) unlocked: Option<UnlockedPlan<'e>>,
 }
 
+impl RowWrite<'_> {
+    /// Returns whether it has nothing to do if a lookup finds no row, instead of having to wait.
+    pub(crate) fn is_skipped_without(&self, lookup: &Unresolved) -> bool {
+        self.may_miss_row() && lookup.index < self.write.key_len()
+    }
+
+    /// Returns whether it has nothing to do if its own row is absent.
+    pub(crate) fn may_miss_row(&self) -> bool {
+        self.write.kind().deletes()
+            || (self.row.must_exist
+                && matches!(self.if_absent, IfAbsent::Skip | IfAbsent::SkipDeleted))
+    }
+}
+
 /// One run of an effect's statements.
 pub(crate) struct StatementsRun<'e> {
     pub(crate) statements: &'e Statements,

@@ -398,7 +398,7 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
     let text = |text: &str| Cell::Text(text.to_owned());
     let position = &event.position;
     match field {
-        EventField::Id => text(&position.event_id),
+        EventField::Id => text(event.id_for_effects()),
         EventField::Type => text(&event.event_type),
         EventField::Scope => text(&event.scope),
         EventField::Source => text(&event.source),

@@ -110,6 +110,10 @@ fn a_webhook_replaces_a_listed_body_that_could_not_be_applied() {
     assert_eq!(missing(&server, &["--fill"]), "");
     assert_eq!(applied(&server), ["evt_1"]);
     assert_eq!(server.column("select event_id from latest", &[]), ["1"]);
+    assert_eq!(
+        server.column("select last_event_id from webhook_entities", &[]),
+        ["evt_1#webhook"]
+    );
 }
 
 #[test]

@@ -227,6 +227,17 @@ fn handovers_of_quick_events_keep_an_interval() {
 }
 
 #[test]
+fn claims_of_a_stream_keep_an_interval_unless_there_is_a_backlog() {
+    let (mut policy, now) = setup();
+    assert_eq!(policy.claim_delay(now), None);
+    policy.record_stream(now);
+    assert_eq!(policy.claim_delay(now + ms(10)), Some(ms(15)));
+    assert_eq!(policy.claim_delay(now + ms(25)), None);
+    policy.record_backlog("a", true);
+    assert_eq!(policy.claim_delay(now + ms(10)), None);
+}
+
+#[test]
 fn a_slow_forward_shortens_claims_but_not_transactions() {
     let (mut policy, now) = setup();
     source(&mut policy, "a").effects_cost = 0.002;

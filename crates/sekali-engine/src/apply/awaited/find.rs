@@ -1,0 +1,205 @@
+//! Forecasts the writes of waiting events, and looks for the rows that they need. That usually takes a fixed number of statements.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use foldhash::HashMap;
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::{Conn, Transaction};
+use sekali_order::{Action, Facts, RowId, Verdict};
+
+use super::needs::{ForeignKeys, NeededRow, Retry};
+use super::waiters::RowName;
+use crate::apply::fit::Fits;
+use crate::apply::load::lookups::Found;
+use crate::apply::load::{Loader, Owners, Planned, readable_ahead};
+use crate::apply::prepare::Prepared;
+use crate::apply::write::steps;
+use crate::sources::source::Sources;
+use crate::store::{ReadWaits, Wait};
+
+/// Finds those of one source's waiting events whose row is still absent.
+pub(crate) struct FindAwaited {
+    pub(crate) sources: Sources,
+    pub(crate) owners: Owners,
+    pub(crate) fits: Arc<Fits>,
+    pub(crate) events: Arc<[Prepared]>,
+    /// The events to check. There is at least one.
+    pub(crate) indexes: Vec<usize>,
+    pub(crate) timeout: Duration,
+}
+
+/// An event whose row is still absent.
+pub(crate) struct Awaited {
+    pub(crate) index: usize,
+    pub(crate) row: RowName,
+    pub(crate) wait: Wait,
+    /// See [`NeededRow::is_certain`].
+    pub(crate) is_certain: bool,
+}
+
+impl Transaction for FindAwaited {
+    type Output = Vec<Awaited>;
+    const STEP: &'static str = "look for the rows that events wait for";
+
+    fn within(&self) -> Duration {
+        self.timeout
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Awaited>> {
+        let tables = self.fits.tables_of(&self.events);
+        self.fits
+            .tables
+            .refresh(conn, &tables)
+            .await
+            .step(Self::STEP)?;
+        let mut events = Vec::with_capacity(self.indexes.len());
+        for index in &self.indexes {
+            events.push(Planned::of(conn, self.sources.tables(), &self.events[*index]).await?);
+        }
+        let seqs = events.iter().map(|planned| planned.event.seq).collect();
+        let waits = ReadWaits(seqs).run(conn).await?;
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        let mut loader = Loader::new(&self.sources, &self.owners, now);
+        loader.is_read_only = true;
+        let found = read_ahead(conn, &mut loader, &events).await?;
+
+        let (mut retries, mut keys) = (Vec::new(), ForeignKeys::default());
+        for (planned, index) in events.iter().zip(&self.indexes) {
+            // A transition waits without having failed, and so without a message. Its try is as cheap as a forecast.
+            let Some(wait) = waits
+                .get(&planned.event.seq)
+                .filter(|wait| !wait.message.is_empty())
+            else {
+                continue;
+            };
+            let known = known_facts(&mut loader, planned, &found);
+            let decision = loader.forecast(conn, planned, known, now, true).await?;
+            if decision.verdict == Verdict::Apply
+                && let Ok(steps) = steps(conn, &loader, planned, decision.writes).await?
+            {
+                let retry = Retry {
+                    prepared: planned.prepared,
+                    steps,
+                    message: &wait.message,
+                };
+                retry.read_keys(conn, &mut keys).await.step(Self::STEP)?;
+                retries.push((*index, retry));
+            }
+        }
+        let mut needs = Vec::new();
+        for (index, retry) in &retries {
+            needs.extend(retry.needs(&keys).into_iter().map(|row| (*index, row)));
+        }
+        let offset = events[0].prepared.source.time_offset();
+        let absent = absent_among(conn, needs, offset).await.step(Self::STEP)?;
+        let awaited = absent.into_iter().map(|(index, row)| Awaited {
+            index,
+            row: RowName::new(row.finder, &row.key),
+            wait: waits[&self.events[index].event.seq].clone(),
+            is_certain: row.is_certain,
+        });
+        Ok(awaited.collect())
+    }
+}
+
+/// Reads for all events what each decision would ask for alone. Returns whether each row that they look up exists.
+async fn read_ahead(
+    conn: &mut Conn<'_>,
+    loader: &mut Loader<'_>,
+    events: &[Planned<'_>],
+) -> Result<HashMap<RowId, bool>> {
+    const STEP: &str = FindAwaited::STEP;
+    loader
+        .lock_batch(
+            conn,
+            &Vec::from_iter(events.iter().map(|planned| &planned.event)),
+        )
+        .await?;
+    for plans in readable_ahead(events) {
+        loader
+            .read_guarded_ahead(conn, events, &plans)
+            .await
+            .step(STEP)?;
+    }
+    let mut lookups = Vec::new();
+    for planned in events {
+        let is_written = |id: &RowId| {
+            planned
+                .event
+                .plans
+                .iter()
+                .any(|plan| plan.rows().any(|own| own == id))
+        };
+        lookups.extend(planned.looked_up.iter().filter(|(id, _)| !is_written(id)));
+    }
+    let values = lookups.iter().map(|(_, value)| *value).collect();
+    let Ok(found) = Found::of(conn, values, events[0].prepared.source.time_offset())
+        .await
+        .step(STEP)?
+    else {
+        return Ok(HashMap::default());
+    };
+    let found: HashMap<_, _> = lookups
+        .iter()
+        .map(|(id, value)| ((*id).clone(), found.get(value).is_some()))
+        .collect();
+    // The order of an absent row says whether Sekali has deleted it.
+    let absent: Vec<_> = found.keys().filter(|id| !found[id]).cloned().collect();
+    loader.lock(conn, &absent, &[]).await?;
+    Ok(found)
+}
+
+/// Returns an event's part of what was read ahead.
+fn known_facts<'s>(
+    loader: &mut Loader<'s>,
+    planned: &Planned<'_>,
+    found: &HashMap<RowId, bool>,
+) -> Facts<'s> {
+    let lists = planned
+        .event
+        .plans
+        .iter()
+        .filter_map(|plan| match &plan.action {
+            Action::List(list) => list.values.as_ref(),
+            _ => None,
+        });
+    Facts {
+        found: planned
+            .looked_up
+            .keys()
+            .filter_map(|id| Some((id.clone(), Ok(*found.get(id)?))))
+            .collect(),
+        guarded: loader
+            .guarded_ahead
+            .remove(&planned.event.seq)
+            .unwrap_or_default(),
+        // Unknown children would only add deletes, which end no wait.
+        children: lists.map(|list| (list.id.clone(), Vec::new())).collect(),
+        ..Facts::default()
+    }
+}
+
+/// Returns one absent row for each event that needs any. Rows with the same finder share a query.
+async fn absent_among<'a>(
+    conn: &mut Conn<'_>,
+    mut needs: Vec<(usize, NeededRow<'a>)>,
+    offset: Option<&str>,
+) -> Result<BTreeMap<usize, NeededRow<'a>>, DbError> {
+    let mut absent = BTreeMap::new();
+    while let Some(finder) = needs.first().map(|(_, row)| row.finder) {
+        let same: Vec<_> = needs
+            .extract_if(.., |(_, row)| std::ptr::eq(row.finder, finder))
+            .collect();
+        let keys: Vec<_> = same.iter().map(|(_, row)| &row.key[..]).collect();
+        // If a key does not fit its column, only a try can say so.
+        let found = finder.find(conn, &keys, offset).await?.unwrap_or_default();
+        for ((index, row), found) in same.into_iter().zip(found) {
+            if found.is_none() {
+                absent.entry(index).or_insert(row);
+            }
+        }
+    }
+    Ok(absent)
+}

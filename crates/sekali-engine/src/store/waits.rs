@@ -1,0 +1,65 @@
+//! Reads and wakes events that wait for a row.
+
+use std::collections::HashMap;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::Select;
+use sekali_db::{Conn, Kind, Transaction};
+
+use super::positions::wake_seqs;
+
+/// An event's latest wait for a row.
+#[derive(Clone)]
+pub(crate) struct Wait {
+    /// When it began, in milliseconds UTC.
+    pub(crate) since: i64,
+    /// Why the event's last try failed.
+    pub(crate) message: String,
+}
+
+/// Reads the waits of the events with these numbers.
+pub(crate) struct ReadWaits(pub(crate) Vec<i64>);
+
+/// Only the start of a wait has an attempt row.
+static WAITS: Select = Select::new(
+    "a.started_at, a.duration_us, i.error_message",
+    "webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq",
+    "i.seq = {0} and a.reason = 'waiting_for_row'",
+    &[Kind::Int],
+);
+
+impl Transaction for ReadWaits {
+    type Output = HashMap<i64, Wait>;
+    const STEP: &'static str = "read when an event started waiting";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let seqs = self.0.iter().copied().collect();
+        let waits = conn.select_all(&WAITS, &seqs, |index, row| {
+            let since = row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000;
+            let message = row
+                .get::<Option<String>>("error_message")?
+                .unwrap_or_default();
+            Ok((self.0[index], Wait { since, message }))
+        });
+        let mut waits = waits.await.step(Self::STEP)?;
+        // A redriven event has waited more than once, and the last entry wins.
+        waits.sort_by_key(|(_, wait)| wait.since);
+        Ok(waits.into_iter().collect())
+    }
+}
+
+/// Makes the events with these numbers due, if they still wait.
+pub(crate) struct WakeEvents(pub(crate) Vec<i64>);
+
+impl Transaction for WakeEvents {
+    type Output = ();
+    const STEP: &'static str = "wake waiting events";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        let now = conn.now_ms().await.step(Self::STEP)?;
+        wake_seqs(conn, &self.0, now)
+            .await
+            .step(Self::STEP)
+            .map(drop)
+    }
+}
