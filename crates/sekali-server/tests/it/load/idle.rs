@@ -3,7 +3,6 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use sekali_testkit::mysql::{self, Flavor, MySql};
 use sekali_testkit::postgres::Postgres;
 
 use crate::support::{ORDERS, Server, Start, eventually, hook, order};
@@ -79,42 +78,6 @@ fn messages_need_no_claim_and_share_their_results_on_postgres() {
     assert_eq!(server.start.read("out").lines().count(), sent as usize);
 }
 
-/// Counts the statements of an event, from its request to its row.
-fn assert_few_statements(flavor: Flavor, most: usize) {
-    let database = MySql::start(flavor, &[]);
-    let url = database.database();
-    let sql = |sql: &str| mysql::query(&url, sql).trim().to_owned();
-    let server = Start::new(ORDERS)
-        .store(&format!("url = {url:?}"))
-        .file("schema.sql", TABLES)
-        .serve();
-    let statements = || -> usize {
-        let status = sql("show global status like 'Questions'");
-        status.split('\t').nth(1).unwrap().parse().unwrap()
-    };
-    let mut sent = 0;
-    // A poll may fall into a round.
-    eventually("an event takes few statements", || {
-        let (first, second) = (statements(), statements());
-        sent += 1;
-        send(&server, &format!("e-{sent}"), sent);
-        // Asking for the row would count too.
-        sleep(Duration::from_millis(200));
-        let taken = (statements() - second).saturating_sub(second - first);
-        taken <= most && sql("select version from orders") == sent.to_string()
-    });
-}
-
-#[test]
-fn an_event_takes_few_statements_on_mariadb() {
-    assert_few_statements(Flavor::MariaDb, 20);
-}
-
-#[test]
-fn an_event_takes_few_statements_on_mysql() {
-    assert_few_statements(Flavor::MySql, 24);
-}
-
 #[test]
 fn sqlite_checkpoints_only_after_its_log_has_grown() {
     let server = Server::start(ORDERS);
@@ -127,4 +90,22 @@ fn sqlite_checkpoints_only_after_its_log_has_grown() {
         send(&server, &format!("e-{version}"), version);
     }
     eventually("the log is copied", || file() != before);
+}
+
+#[test]
+fn an_event_takes_two_commits_on_sqlite() {
+    let server = Server::start(ORDERS);
+    // The index of the log counts commits. Closing it here would drop this process's locks, so no connection is open meanwhile.
+    let commits = || {
+        let index = std::fs::read(server.folder().join("sekali.db-shm")).unwrap();
+        u32::from_ne_bytes(index[8..12].try_into().unwrap())
+    };
+    let mut sent = 0;
+    eventually("a round has no other commit", || {
+        let before = commits();
+        sent += 1;
+        send(&server, &format!("e-{sent}"), sent);
+        server.wait_applied();
+        commits() - before == 2
+    });
 }
