@@ -16,7 +16,7 @@ pub enum Protocol {
 pub struct Transcript {
     /// The text of each statement that ran. A block of MariaDB's is one, as in that server's `Questions`.
     pub statements: Vec<String>,
-    /// How often a client waited for an answer. That includes pings and the preparing of statements.
+    /// How often a client waited for an answer. Pings are left out, since they depend on how long a connection was idle.
     pub round_trips: usize,
     /// The committed transactions, including writes outside of any.
     pub commits: usize,
@@ -82,9 +82,9 @@ impl Reader {
         const QUERY: u8 = b'Q';
         const PARSE: u8 = b'P';
         const BIND: u8 = b'B';
-        const SYNC: u8 = b'S';
+
         let field = |index| body.split(|byte| *byte == 0).nth(index).unwrap();
-        transcript.round_trips += usize::from(matches!(kind, QUERY | SYNC));
+        transcript.round_trips += usize::from(matches!(kind, QUERY | PARSE | BIND));
         match kind {
             QUERY => self.run(&text(field(0)), transcript),
             PARSE => _ = self.prepared.insert(field(0).to_vec(), text(field(1))),
@@ -95,10 +95,10 @@ impl Reader {
 
     fn mysql(&mut self, command: u8, body: &[u8], transcript: &mut Transcript) {
         const QUERY: u8 = 0x03;
-        const PING: u8 = 0x0e;
+
         const PREPARE: u8 = 0x16;
         const EXECUTE: u8 = 0x17;
-        transcript.round_trips += usize::from(matches!(command, QUERY | PING | PREPARE | EXECUTE));
+        transcript.round_trips += usize::from(matches!(command, QUERY | PREPARE | EXECUTE));
         match command {
             QUERY => self.run(&text(body), transcript),
             PREPARE => self.preparing = Some(text(body)),

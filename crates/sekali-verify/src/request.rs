@@ -66,12 +66,13 @@ impl<'a> Request<'a> {
     /// text in it could pass for a field. Real forms never start like JSON or XML, because encoders escape those
     /// characters.
     pub(crate) fn is_form(&self) -> bool {
-        let has_form_type = self
-            .content_type()
-            .is_some_and(|kind| kind == "application/x-www-form-urlencoded");
+        let has_form_type = || {
+            self.content_type()
+                .is_some_and(|kind| kind == "application/x-www-form-urlencoded")
+        };
         let first = self.body.trim_ascii_start().first();
-        (has_form_type || *self.method == Method::GET)
-            && !matches!(first, Some(b'{' | b'[' | b'"' | b'<'))
+        !matches!(first, Some(b'{' | b'[' | b'"' | b'<'))
+            && (has_form_type() || *self.method == Method::GET)
             && self.body.iter().filter(|byte| **byte == b'&').count() < MAX_FIELDS
     }
 

@@ -1,11 +1,13 @@
 //! Expands the placeholders `{0}`, `{1}`, … and builds the table of input rows for each database.
 
+use std::fmt::Write as _;
+
 use super::Kind;
 
 /// Replaces each `{n}` with `value(n)`.
 pub(crate) fn fill_placeholders(text: &str, value: impl Fn(usize) -> String) -> String {
     let mut parts = text.split('{');
-    let mut out = parts.next().unwrap_or_default().to_owned();
+    let mut out = String::with_capacity(2 * text.len()) + parts.next().unwrap_or_default();
     for part in parts {
         match part.split_once('}') {
             Some((index, rest)) if let Ok(index) = index.parse() => {
@@ -24,11 +26,12 @@ pub(crate) fn fill_placeholders(text: &str, value: impl Fn(usize) -> String) -> 
 /// Adds `by` to the number of each `$n` placeholder, so that the statement can follow others.
 pub(super) fn renumbered(text: &str, by: usize) -> String {
     let mut parts = text.split('$');
-    let mut out = parts.next().unwrap_or_default().to_owned();
+    let mut out = String::with_capacity(2 * text.len()) + parts.next().unwrap_or_default();
     for part in parts {
         let digits = part.bytes().take_while(u8::is_ascii_digit).count();
         let number: usize = part[..digits].parse().unwrap_or(0);
-        out.push_str(&format!("${}{}", number + by, &part[digits..]));
+        // Writing to a `String` cannot fail.
+        let _ = write!(out, "${}{}", number + by, &part[digits..]);
     }
     out
 }

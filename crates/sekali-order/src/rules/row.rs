@@ -78,7 +78,7 @@ pub struct WriteExtent<'c> {
     /// Whether these are all of its columns.
     pub is_whole: bool,
     /// Whether it becomes the origin of the columns that are not listed.
-    takes_rest: bool,
+    pub(crate) takes_rest: bool,
 }
 
 impl WriteExtent<'_> {

@@ -397,7 +397,26 @@ impl Origins {
         extent: &WriteExtent<'_>,
     ) -> bool {
         let mut row = self.row(table);
-        row.record(&event.origin(), |origin| event.overwrites(origin), extent);
+        let overwrites = |origin: &usize| event.overwrites(origin);
+        if !extent.takes_rest
+            && mapped
+                .iter()
+                .all(|name| extent.columns.contains(&name.as_str()))
+        {
+            // Usually it has written every column, and none has to be listed.
+            row.record(
+                &event.origin(),
+                overwrites,
+                &WriteExtent {
+                    columns: Vec::new(),
+                    ..*extent
+                },
+            );
+            row.rest = Some(event.origin());
+            row.columns.clear();
+        } else {
+            row.record(&event.origin(), overwrites, extent);
+        }
         let wiped = self.wiped(table);
         let wipes = extent.change == RowChange::Delete
             && wiped.is_none_or(|origin| event.overwrites(&origin));

@@ -1,6 +1,6 @@
 //! Metric labels, with a limit on the number of values of the `type` label.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -11,22 +11,23 @@ const MAX_TYPES: usize = 200;
 /// The event types that have a label, by source.
 #[derive(Default)]
 pub(super) struct TypeLabels {
-    seen: Mutex<HashSet<(Arc<str>, Arc<str>)>>,
+    seen: Mutex<HashMap<Arc<str>, HashSet<Arc<str>>>>,
 }
 
 impl TypeLabels {
     /// Returns the label value for an event type.
     pub(super) fn name(&self, source: &Arc<str>, event_type: &str) -> Arc<str> {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let key = (source.clone(), Arc::from(event_type));
-        if seen.contains(&key) {
-            return key.1;
+        let types = seen.entry(source.clone()).or_default();
+        if let Some(known) = types.get(event_type) {
+            return known.clone();
         }
-        if seen.iter().filter(|(of, _)| of == source).count() >= MAX_TYPES {
+        if types.len() >= MAX_TYPES {
             return "other".into();
         }
-        seen.insert(key.clone());
-        key.1
+        let name: Arc<str> = event_type.into();
+        types.insert(name.clone());
+        name
     }
 }
 

@@ -237,6 +237,7 @@ async fn an_event_that_a_trigger_would_save_does_not_become_a_dead_letter() {
     let trigger = match store_name().as_str() {
         "sqlite" => "create trigger saves before insert on orders begin insert or ignore into people values (new.buyer, new.buyer); end",
         "mariadb" | "mysql" => "create trigger saves before insert on orders for each row set new.buyer = 2",
+        // The rig splits a script at each semicolon.
         _ => "create function saves() returns trigger language plpgsql as E'begin new.buyer := 2\\073 return new\\073 end';
               create trigger saves before insert on orders for each row execute function saves()",
     };

@@ -159,7 +159,10 @@ impl Mapping {
 
 /// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
 /// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
-fn read_again<'a>(lookup: &Lookup<'a>, places: &'a [ValueSource], stored: &'a str) -> Cow<'a, str> {
+fn read_again<'a>(lookup: &Lookup<'a>, places: &[ValueSource], stored: &'a str) -> Cow<'a, str> {
+    if matches!(places, [ValueSource::Literal(only)] if only == stored) {
+        return stored.into();
+    }
     let readable = places.iter().take_while(|source| !is_lost(source)).count();
     lookup
         .borrow_text(&places[..readable], MAX_KEY_BYTES)
