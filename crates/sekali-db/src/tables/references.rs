@@ -16,6 +16,25 @@ pub struct ForeignKey {
     pub cascades: bool,
 }
 
+impl ForeignKey {
+    /// Returns whether row-level security may hide a parent from this role. The key itself sees all of them.
+    #[doc(hidden)]
+    pub async fn may_hide_parents(&self, conn: &mut Conn<'_>) -> Result<bool, DbError> {
+        let Conn::Postgres { .. } = conn else {
+            return Ok(false);
+        };
+        let parent = super::quoted(&self.parent, '"');
+        Ok(conn
+            .fetch_one(
+                "select 1 where row_security_active(?::text)",
+                &[parent.as_str().into()],
+                |_| Ok(()),
+            )
+            .await?
+            .is_some())
+    }
+}
+
 // Each list has the query for SQLite, for PostgreSQL and for MySQL.
 const FOREIGN_KEYS: [&str; 3] = [
     // A key that names no column refers to the primary key.

@@ -266,3 +266,33 @@ async fn events_that_came_one_by_one_are_retried_together() {
     }
     assert_eq!(rig.query(due_times).await.len(), 1);
 }
+
+#[tokio::test]
+async fn events_that_wait_for_each_other_end_in_one_retry() {
+    // Sekali does not know which row this statement writes, so nothing wakes the next event.
+    let chain = r#"
+[[source.effect]]
+kind = "sql"
+when = ["link"]
+order = "none"
+statements = ["insert into folders (id, parent) values (:id, :parent)"]
+parameters.id = { from = "/id", type = "integer" }
+parameters.parent = { from = "/parent", type = "integer", lookup = { table = "folders", by = "id" } }
+"#;
+    let rig = start()
+        .await
+        .restart(sources(&format!("{SHOP}{chain}")), &[])
+        .await
+        .unwrap();
+    for id in 2..6 {
+        send(&rig, "link", id, 1, json!({"parent": id - 1})).await;
+    }
+    rig.rest().await;
+    retry(&rig).await;
+    assert_eq!(waiting(&rig).await, 4);
+    rig.script("insert into folders (id) values (1)")
+        .await
+        .unwrap();
+    retry(&rig).await;
+    assert_eq!(rig.column("select count(*) from folders").await, "5");
+}

@@ -9,13 +9,14 @@ use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_order::{Action, Facts, RowId, Verdict};
 
-use super::needs::{ForeignKeys, NeededRow, Retry};
+use super::needs::{ForeignKeys, NeededRow, Retry, keyed};
 use super::waiters::RowName;
 use crate::apply::fit::Fits;
 use crate::apply::load::lookups::Found;
 use crate::apply::load::{Loader, Owners, Planned, readable_ahead};
 use crate::apply::prepare::Prepared;
 use crate::apply::write::steps;
+use crate::sources::effect::Plan;
 use crate::sources::source::Sources;
 use crate::store::{ReadWaits, Wait};
 
@@ -64,6 +65,10 @@ impl Transaction for FindAwaited {
         let mut loader = Loader::new(&self.sources, &self.owners, now);
         loader.is_read_only = true;
         let found = read_ahead(conn, &mut loader, &events).await?;
+        let offset = events[0].prepared.source.time_offset();
+        let mut own_rows = look_for(conn, contested_rows(&loader, &events), offset)
+            .await
+            .step(Self::STEP)?;
 
         let (mut retries, mut keys) = (Vec::new(), ForeignKeys::default());
         for (planned, index) in events.iter().zip(&self.indexes) {
@@ -74,7 +79,11 @@ impl Transaction for FindAwaited {
             else {
                 continue;
             };
-            let known = known_facts(&mut loader, planned, &found);
+            let mut known = known_facts(&mut loader, planned, &found);
+            let own = own_rows.extract_if(.., |((seq, _), ..)| *seq == planned.event.seq);
+            known
+                .exists
+                .extend(own.map(|((_, plan), _, exists)| ((plan, 0), exists)));
             let decision = loader.forecast(conn, planned, known, now, true).await?;
             if decision.verdict == Verdict::Apply
                 && let Ok(steps) = steps(conn, &loader, planned, decision.writes).await?
@@ -92,8 +101,11 @@ impl Transaction for FindAwaited {
         for (index, retry) in &retries {
             needs.extend(retry.needs(&keys).into_iter().map(|row| (*index, row)));
         }
-        let offset = events[0].prepared.source.time_offset();
-        let absent = absent_among(conn, needs, offset).await.step(Self::STEP)?;
+        let needs = look_for(conn, needs, offset).await.step(Self::STEP)?;
+        let absent: BTreeMap<_, _> = needs
+            .into_iter()
+            .filter_map(|(index, row, exists)| (!exists).then_some((index, row)))
+            .collect();
         let awaited = absent.into_iter().map(|(index, row)| Awaited {
             index,
             row: RowName::new(row.finder, &row.key),
@@ -181,25 +193,45 @@ fn known_facts<'s>(
     }
 }
 
-/// Returns one absent row for each event that needs any. Rows with the same finder share a query.
-async fn absent_among<'a>(
+/// Lists the rows that several events wait to write, each with the number of its event and the index of its plan.
+fn contested_rows<'e>(
+    loader: &Loader<'_>,
+    events: &[Planned<'e>],
+) -> Vec<((i64, usize), NeededRow<'e>)> {
+    let mut rows = Vec::new();
+    for planned in events {
+        for (index, plan) in planned.event.plans.iter().enumerate() {
+            if let Some(shared) = plan.row(0).and_then(|id| loader.snapshot.entries.row(id))
+                && shared.waiting.len() > 1
+                && let Some(Plan::Row(own)) = planned.prepared.plan(index)
+                && let Some(row) = keyed(&own.effect.key, &own.effect.finder, &own.cells, false)
+            {
+                rows.push(((planned.event.seq, index), row));
+            }
+        }
+    }
+    rows
+}
+
+/// Returns each row with whether it exists. Rows with the same finder share a query.
+async fn look_for<'a, K>(
     conn: &mut Conn<'_>,
-    mut needs: Vec<(usize, NeededRow<'a>)>,
+    mut rows: Vec<(K, NeededRow<'a>)>,
     offset: Option<&str>,
-) -> Result<BTreeMap<usize, NeededRow<'a>>, DbError> {
-    let mut absent = BTreeMap::new();
-    while let Some(finder) = needs.first().map(|(_, row)| row.finder) {
-        let same: Vec<_> = needs
+) -> Result<Vec<(K, NeededRow<'a>, bool)>, DbError> {
+    let mut all = Vec::with_capacity(rows.len());
+    while let Some(finder) = rows.first().map(|(_, row)| row.finder) {
+        let same: Vec<_> = rows
             .extract_if(.., |(_, row)| std::ptr::eq(row.finder, finder))
             .collect();
         let keys: Vec<_> = same.iter().map(|(_, row)| &row.key[..]).collect();
         // If a key does not fit its column, only a try can say so.
         let found = finder.find(conn, &keys, offset).await?.unwrap_or_default();
-        for ((index, row), found) in same.into_iter().zip(found) {
-            if found.is_none() {
-                absent.entry(index).or_insert(row);
-            }
-        }
+        all.extend(
+            same.into_iter()
+                .zip(found)
+                .map(|((owner, row), found)| (owner, row, found.is_some())),
+        );
     }
-    Ok(absent)
+    Ok(all)
 }

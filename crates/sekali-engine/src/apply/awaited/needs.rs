@@ -16,7 +16,7 @@ use crate::sources::effect::{Plan, RowKey};
 pub(super) struct NeededRow<'a> {
     pub(super) finder: &'a RowFinder,
     pub(super) key: Vec<Cell>,
-    /// Whether nothing but the row can end the wait. Otherwise a trigger or a user's statement might, or the role may not see the row.
+    /// Whether nothing but the row can end the wait. Otherwise a trigger or a user's statement might.
     pub(super) is_certain: bool,
 }
 
@@ -46,11 +46,13 @@ impl Retry<'_> {
                 && let table = row.write.table()
                 && !known.0.contains_key(table)
             {
-                let keys = read_foreign_keys(conn, table).await?;
-                known.0.insert(
-                    table.to_owned(),
-                    keys.into_iter().map(with_finder).collect(),
-                );
+                let mut keys = Vec::new();
+                for key in read_foreign_keys(conn, table).await? {
+                    if !key.may_hide_parents(conn).await? {
+                        keys.push(with_finder(key));
+                    }
+                }
+                known.0.insert(table.to_owned(), keys);
             }
         }
         Ok(())
@@ -149,7 +151,7 @@ impl Retry<'_> {
 }
 
 /// Returns the row whose key starts `cells`, unless a part of that key has to be looked up.
-fn keyed<'a>(
+pub(super) fn keyed<'a>(
     key: &RowKey,
     finder: &'a RowFinder,
     cells: &[Cell],

@@ -21,9 +21,15 @@ type Search = (String, Vec<String>);
 type Values = Vec<Option<String>>;
 
 /// Names a row that events wait for.
+#[derive(Clone)]
 pub(crate) struct RowName(Search, Values);
 
 impl RowName {
+    pub(crate) fn table(&self) -> &str {
+        let Self((table, _), _) = self;
+        table
+    }
+
     pub(super) fn new(finder: &RowFinder, key: &[Cell]) -> Self {
         let write = finder.key();
         Self(

@@ -1,11 +1,11 @@
 //! Lets events go on waiting without a try while their row is absent, and wakes them when a worker has written it.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::iter::repeat_n;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use sekali_db::Transaction as _;
+use sekali_db::{Transaction as _, is_same_table};
 use sekali_model::error::{Failure, chain};
 use sekali_model::reason::{Reason, Status};
 
@@ -13,11 +13,12 @@ use super::Worker;
 use crate::apply::awaited::{Awaited, FindAwaited};
 use crate::apply::batch::outcome::{EventOutcome, RolledBack};
 use crate::apply::prepare::{Prepared, source_of};
+use crate::sources::effect::Effect;
 use crate::store::{Leases, WakeEvents};
 
 /// Below this many waiting events, a try is cheap enough whenever its result is not certain.
 const CROWD: usize = 16;
-/// In a crowd, such an event is still tried at one of this many retries.
+/// A crowd is still tried at one of this many retries. It is tried as a whole, so that its events keep their order.
 const TRY_ONE_IN: u32 = 32;
 /// This long before its wait runs out, an event is always tried. So only a try makes a dead letter.
 const LAST_TRIES: Duration = Duration::from_secs(10);
@@ -34,25 +35,48 @@ impl Worker {
         let has_waited =
             |index: &usize| events[*index].event.waited_for == Some(Reason::WaitingForRow);
         let waiting: Vec<usize> = (0..events.len()).filter(has_waited).collect();
-        let mut postponed = Vec::new();
+        let mut absent = HashMap::new();
         for of_source in Vec::from_iter(
             waiting.chunk_by(|one, other| source_of(&events[*one]) == source_of(&events[*other])),
         ) {
-            postponed.extend(self.still_waiting(events, of_source).await);
+            absent.extend(
+                self.still_waiting(events, of_source)
+                    .await
+                    .into_iter()
+                    .map(|awaited| (awaited.index, awaited)),
+            );
         }
-        if postponed.is_empty() {
+        if absent.is_empty() {
             return events.clone();
         }
+        let (mut postponed, mut tried) = (Vec::new(), Vec::new());
+        for (index, prepared) in events.iter().enumerate() {
+            match absent.remove(&index) {
+                // An earlier event of this batch may yet create the row.
+                Some(Awaited { row, wait, .. })
+                    if !tried.iter().any(|earlier| may_write(earlier, row.table())) =>
+                {
+                    let failure = Failure {
+                        reason: Reason::WaitingForRow,
+                        message: wait.message,
+                        is_permanent: false,
+                        retry_after: None,
+                    };
+                    postponed.push(RolledBack {
+                        index,
+                        failure,
+                        took: Duration::ZERO,
+                    });
+                }
+                _ => tried.push(prepared.clone()),
+            }
+        }
         self.fail_or_hold(events, &postponed, leases).await;
-        let postponed: HashSet<usize> = postponed.iter().map(|one| one.index).collect();
-        (0..events.len())
-            .filter(|index| !postponed.contains(index))
-            .map(|index| events[index].clone())
-            .collect()
+        tried.into()
     }
 
-    /// Returns the failure that a try would have, for those of one source's events that need none.
-    async fn still_waiting(&self, events: &Arc<[Prepared]>, indexes: &[usize]) -> Vec<RolledBack> {
+    /// Returns those of one source's events whose try would fail as things are now.
+    async fn still_waiting(&self, events: &Arc<[Prepared]>, indexes: &[usize]) -> Vec<Awaited> {
         let (source, began) = (&events[indexes[0]].source, Instant::now());
         let find = FindAwaited {
             sources: self.sources.clone(),
@@ -62,7 +86,7 @@ impl Worker {
             indexes: indexes.to_vec(),
             timeout: self.claims.limits.effect_timeout,
         };
-        let all = self.claims.store.read(find).await.unwrap_or_else(|error| {
+        let mut all = self.claims.store.read(find).await.unwrap_or_else(|error| {
             // The tries show whether anything is wrong. The role need not be allowed to read a foreign key's parent.
             tracing::debug!(
                 target: "sekali::worker", event = "event.wait_check_failed", error = chain(&error),
@@ -70,39 +94,27 @@ impl Worker {
             );
             Vec::new()
         });
-        let (is_crowd, now_ms) = (all.len() >= CROWD, self.clock.now_ms());
-        let took = began.elapsed().div_f64(indexes.len() as f64);
-        let mut postponed = Vec::with_capacity(all.len());
-        for Awaited {
-            index,
-            row,
-            wait,
-            is_certain,
-        } in all
-        {
-            self.waiters.add(row, events[index].event.seq, began);
-            let waited = Duration::from_millis(u64::try_from(now_ms - wait.since).unwrap_or(0));
-            let is_trusted = is_certain || (is_crowd && fastrand::u32(..TRY_ONE_IN) > 0);
-            if is_trusted && waited + LAST_TRIES < source.wait_for_row {
-                let failure = Failure {
-                    reason: Reason::WaitingForRow,
-                    message: wait.message,
-                    is_permanent: false,
-                    retry_after: None,
-                };
-                postponed.push(RolledBack {
-                    index,
-                    failure,
-                    took,
-                });
-            }
+        for awaited in &all {
+            self.waiters
+                .add(awaited.row.clone(), events[awaited.index].event.seq, began);
         }
+        let (spares_all, now_ms) = (
+            all.len() >= CROWD && fastrand::u32(..TRY_ONE_IN) > 0,
+            self.clock.now_ms(),
+        );
+        all.retain(|awaited| {
+            let waited =
+                Duration::from_millis(u64::try_from(now_ms - awaited.wait.since).unwrap_or(0));
+            (awaited.is_certain || spares_all) && waited + LAST_TRIES < source.wait_for_row
+        });
         // A new process takes small claims until it has measured a source.
         self.claims.scheduler.record_cost(
-            repeat_n(&*source.id, postponed.len()),
-            took.mul_f64(postponed.len() as f64),
+            repeat_n(&*source.id, all.len()),
+            began
+                .elapsed()
+                .mul_f64(all.len() as f64 / indexes.len() as f64),
         );
-        postponed
+        all
     }
 
     /// Wakes the events that wait for a row that a transaction has written.
@@ -121,4 +133,14 @@ impl Worker {
             }
         }
     }
+}
+
+fn may_write(prepared: &Prepared, table: &str) -> bool {
+    let writes = |effect: &Effect| {
+        effect.runs_user_code()
+            || effect
+                .key()
+                .is_some_and(|key| is_same_table(key.table(), table))
+    };
+    (0..prepared.plans.len()).any(|index| writes(prepared.effect(index)))
 }

@@ -94,11 +94,11 @@ impl<'a, 's> Decider<'a, 's> {
         has_value: impl Fn(&str) -> bool,
         draft: &mut Draft<'a, 's>,
     ) -> Result<()> {
-        let waiting = for_all(&row.waiting, |seq| self.facts.past(*seq))?;
         let required = known(&self.facts.required, &self.index, || {
             self.need(TableNeed::Required)
         })?;
         for &column in required.iter().filter(|column| !has_value(column)) {
+            let waiting = for_all(&row.waiting, |seq| self.facts.past(*seq))?;
             // A delete is the origin of every column that no later event has given.
             let deleted_by = row.origins.of_column(column);
             let givers = waiting

@@ -101,11 +101,16 @@ fn waiting_events_share_their_statements(kind: Kind) {
     let lookup = format!("{UPSERT}{CUSTOMER_AND_ITEMS}");
     let update = UPSERT.replace("upsert", "update") + "columns.customer_id = '/customer'";
     let foreign_key = format!("{UPSERT}columns.customer_id = '/customer'");
+    // Partial events for one row take values from each other.
+    let one_row = UPSERT.replace("/code", "/customer").replace(
+        "version_column = \"version\"",
+        "columns.version = { from = '/absent', missing = 'keep' }",
+    ) + "columns.customer_id = { from = '/customer', lookup = { table = 'customers', by = 'id' } }";
     for (effects, most) in [
         (lookup, budget([35, 33, 38], 3)),
         (update, budget([31, 28, 32], 3)),
-        // A few of these are tried anyway.
-        (foreign_key, budget([100, 125, 160], 5)),
+        (foreign_key, budget([35, 29, 34], 3)),
+        (one_row, budget([41, 41, 47], 4)),
     ] {
         let counted = Counted::start(kind, &effects);
         counted.send(BATCH_LEN, 0);
