@@ -74,7 +74,7 @@ impl Conn<'_> {
         ))
     }
 
-    /// Runs inserts as a transaction of their own in one round trip, and returns the id of each one whose table generates ids.
+    /// Runs inserts as a transaction of their own in one round trip, and returns the ids that the first and the last one generated.
     ///
     /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB. On a member of a
     /// cluster it runs nothing, and returns no ids.

@@ -138,7 +138,21 @@ pub(super) async fn change_all(
         .map(|change| literal_change(change))
         .collect();
     if block::suits(wire, &statements) {
-        return block::run(db, statements, "row_count()").await;
+        // An insert adds or matches each of its rows, so the server need not be asked.
+        let mut counts: Vec<u64> = changes
+            .iter()
+            .map(|change| change.rows.len() as u64)
+            .collect();
+        let wanted: Vec<usize> = (0..changes.len())
+            .filter(|index| !changes[*index].is_literal())
+            .collect();
+        for (index, count) in wanted
+            .iter()
+            .zip(block::run(db, statements, "row_count()", &wanted).await?)
+        {
+            counts[*index] = count;
+        }
+        return Ok(counts);
     }
     let ended = run_several(db, statements).await?;
     Ok(ended.into_iter().map(|ended| ended.changed).collect())
@@ -251,7 +265,7 @@ pub(crate) async fn run_several(
     Ok(all)
 }
 
-/// Runs inserts as a transaction of one packet, and returns the id that each one generated.
+/// Runs inserts as a transaction of one packet, and returns the ids that the first and the last one generated.
 pub(super) async fn commit_at_once(
     db: &mut MySqlConnection,
     wire: ConnectionState<'_>,
@@ -268,12 +282,18 @@ pub(super) async fn commit_at_once(
             .map(|(sql, values)| literal::rendered(sql, values)),
     );
     statements.push(closing(session, CommitMode::Plain, "COMMIT"));
+    let wanted = [before, before + inserts.len() - 1];
     let ids = if block::suits(wire, &statements) {
-        block::run(db, statements, "last_insert_id()").await
+        block::run(db, statements, "last_insert_id()", &wanted).await
     } else {
         run_several(db, vec![statements.join(";")])
             .await
-            .map(|all| all.iter().map(|ended| ended.first_id).collect())
+            .map(|all| {
+                wanted
+                    .iter()
+                    .filter_map(|index| Some(all.get(*index)?.first_id))
+                    .collect()
+            })
     };
     let ids = match ids {
         Ok(ids) => ids,
@@ -285,12 +305,7 @@ pub(super) async fn commit_at_once(
         }
     };
     let id = |id: &u64| i64::try_from(*id).unwrap_or_default();
-    Ok(ids
-        .iter()
-        .skip(before)
-        .take(inserts.len())
-        .map(id)
-        .collect())
+    Ok(ids.iter().map(id).collect())
 }
 
 /// Returns whether the error reports a missing savepoint.

@@ -24,23 +24,33 @@ pub(crate) fn of(statements: &[String]) -> String {
     format!("begin not atomic {}; end", statements.join(";"))
 }
 
-/// Runs statements, and returns the value that `function` has after each of them.
+/// Runs statements, and returns the value that `function` has after each one whose index is `wanted`.
 pub(super) async fn run(
     db: &mut MySqlConnection,
-    statements: Vec<String>,
+    mut statements: Vec<String>,
     function: &str,
+    wanted: &[usize],
 ) -> Result<Vec<u64>, DbError> {
-    let names: Vec<String> = (0..statements.len())
+    let names: Vec<String> = wanted
+        .iter()
         .map(|index| format!("sekali_{index}"))
         .collect();
-    let mut all = vec![format!("declare {} bigint", names.join(", "))];
-    for (statement, name) in statements.into_iter().zip(&names) {
-        all.extend([statement, format!("set {name} = {function}")]);
+    for (index, name) in wanted.iter().zip(&names) {
+        statements[*index].extend(["; set ", name, " = ", function]);
     }
-    all.push(format!("select {}", names.join(", ")));
-    let rows = sqlx::raw_sql(AssertSqlSafe(of(&all))).fetch_all(db).await?;
-    let row = rows.first().ok_or(DbError::Gone)?;
+    if !names.is_empty() {
+        statements.insert(0, format!("declare {} bigint", names.join(", ")));
+        statements.push(format!("select {}", names.join(", ")));
+    }
+    let rows = sqlx::raw_sql(AssertSqlSafe(of(&statements)))
+        .fetch_all(db)
+        .await?;
     (0..names.len())
-        .map(|index| Ok(row.try_get_unchecked(index)?))
+        .map(|index| {
+            Ok(rows
+                .first()
+                .ok_or(DbError::Gone)?
+                .try_get_unchecked(index)?)
+        })
         .collect()
 }

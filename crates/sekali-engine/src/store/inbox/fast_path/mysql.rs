@@ -147,7 +147,9 @@ pub(super) async fn admit(
             ids.first()
                 .map(|seq| receipt(delivery, Outcome::Accepted, *seq)),
         ],
-        leased: worker.and(ids.get(3).copied()),
+        leased: worker
+            .and(ids.last().copied())
+            .filter(|_| lease_ms(delivery).is_none()),
         has_renamed: false,
     })
 }
