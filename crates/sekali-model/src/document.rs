@@ -7,45 +7,54 @@ use sekali_verify::{Json, JsonError};
 use self_cell::self_cell;
 
 self_cell!(
-    /// JSON, together with the bytes that it borrows from.
-    pub struct Document {
+    struct Parsed {
         owner: Bytes,
         #[covariant]
         dependent: Json,
     }
 );
 
+/// JSON, together with the bytes that it borrows from.
+pub struct Document {
+    parsed: Parsed,
+    tree_bytes: usize,
+}
+
 impl Document {
     /// Parses one document.
     pub fn parse(bytes: Bytes) -> Result<Self, JsonError> {
-        Self::try_new(bytes, |bytes| Json::parse(bytes))
+        let parsed = Parsed::try_new(bytes, |bytes| Json::parse(bytes))?;
+        Ok(Self {
+            tree_bytes: tree_bytes(parsed.borrow_dependent()),
+            parsed,
+        })
     }
 
     /// Returns the bytes that were parsed.
     pub fn bytes(&self) -> &[u8] {
-        self.borrow_owner()
+        self.parsed.borrow_owner()
     }
 
     /// Returns its value.
     pub fn json(&self) -> &Json<'_> {
-        self.borrow_dependent()
+        self.parsed.borrow_dependent()
     }
 
     /// Returns the memory that its arrays and objects take. For a usual webhook, that is three times its length.
     pub fn tree_bytes(&self) -> usize {
-        tree_bytes(self.json())
+        self.tree_bytes
     }
 }
 
 fn tree_bytes(json: &Json<'_>) -> usize {
+    let is_tree = |json: &&Json<'_>| matches!(json, Json::Array(_) | Json::Object(_));
     match json {
-        Json::Array(items) => size_of_val(&items[..]) + items.iter().map(tree_bytes).sum::<usize>(),
+        Json::Array(items) => {
+            size_of_val(&items[..]) + items.iter().filter(is_tree).map(tree_bytes).sum::<usize>()
+        }
         Json::Object(members) => {
-            size_of_val(&members[..])
-                + members
-                    .iter()
-                    .map(|(_, value)| tree_bytes(value))
-                    .sum::<usize>()
+            let values = members.iter().map(|(_, value)| value);
+            size_of_val(&members[..]) + values.filter(is_tree).map(tree_bytes).sum::<usize>()
         }
         _ => 0,
     }

@@ -151,6 +151,11 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
         if !share.take(data.len()) {
             return Err((Outcome::Unavailable, Reason::MemoryFull));
         }
+        if bytes.is_empty() {
+            // Like growing, this takes at most twice the memory that is accounted for.
+            let rest = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
+            bytes.reserve_exact(data.len() + rest.min(data.len()));
+        }
         bytes.extend_from_slice(&data);
     }
     Ok(ReceivedBody {

@@ -1,5 +1,7 @@
 //! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature, then identifies and
 //! admits the events.
+//!
+//! The futures of rare branches are boxed. Every request would otherwise allocate and copy their kilobytes.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -179,7 +181,7 @@ impl HookRequest<'_> {
         };
         let answer = match self.handshake(&request).await {
             Some(Ok(response)) => return response,
-            Some(Err(rejection)) => self.rejected(rejection, &request).await,
+            Some(Err(rejection)) => Box::pin(self.rejected(rejection, &request)).await,
             None if !self.source.takes(&parts.method) => {
                 return wrong_method(self.state, self.source);
             }
@@ -221,7 +223,7 @@ impl HookRequest<'_> {
     async fn verify_and_admit(&self, request: &sekali_verify::Request<'_>) -> HttpAnswer {
         match self.verify(request).await {
             Ok(verified) => self.admit_verified(&verified, request).await,
-            Err(rejection) => self.rejected(rejection, request).await,
+            Err(rejection) => Box::pin(self.rejected(rejection, request)).await,
         }
     }
 
@@ -241,7 +243,7 @@ impl HookRequest<'_> {
                 let throttle = &self.state.throttle;
                 throttle.fetch(&self.source.id, self.remote, self.received_at)
             };
-            let fetched = documents.fetch(document, may_fetch).await;
+            let fetched = Box::pin(documents.fetch(document, may_fetch)).await;
             if let Err(FetchError::Throttled) = fetched {
                 tracing::debug!(
                     target: "sekali::receiver::hooks",

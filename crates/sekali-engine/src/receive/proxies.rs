@@ -81,7 +81,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
         .port
         .filter(|port| *port != proto.port() && !has_port(&host))
         .map_or_else(String::new, |port| format!(":{port}"));
-    format!("{}://{host}{port}{target}", proto.name())
+    [proto.name(), "://", &host, &port, target].concat()
 }
 
 /// Returns the sender's address and the outermost trusted hop. For the URL, `Forwarded` takes precedence over

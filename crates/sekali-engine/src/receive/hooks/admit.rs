@@ -93,7 +93,7 @@ impl HookRequest<'_> {
                 if let Some(event) = sync_event
                     && let (Some(receipt), Some(labels)) = (receipts.pop(), labels.pop())
                 {
-                    return self.answer_applied(receipt, event, labels, drift_ms).await;
+                    return Box::pin(self.answer_applied(receipt, event, labels, drift_ms)).await;
                 }
                 self.admitted(&receipts, labels, drift_ms)
             }

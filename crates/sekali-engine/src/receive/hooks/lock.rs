@@ -23,7 +23,7 @@ impl RequestLock {
     pub(super) async fn release(self) {
         #[cfg(feature = "redis-lock")]
         if let Some(guard) = self.guard {
-            guard.release().await;
+            Box::pin(guard.release()).await;
         }
     }
 }
@@ -45,7 +45,7 @@ impl HookRequest<'_> {
             scope: &event.scope,
             event_id: &event.event_id,
         };
-        match lock.acquire(key).await {
+        match Box::pin(lock.acquire(key)).await {
             Acquired::Held(guard) => Some(RequestLock { guard: Some(guard) }),
             Acquired::Busy => None,
             Acquired::Unavailable => Some(RequestLock::default()),

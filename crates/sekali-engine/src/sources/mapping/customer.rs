@@ -27,7 +27,8 @@ impl Mapping {
     /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}` give `7`.
     pub(crate) fn customer_id(&self, lookup: &Lookup<'_>) -> Option<String> {
         let customers = &self.customers;
-        let text = |places: &[ValueSource]| lookup.text(places, MAX_KEY_BYTES).ok().flatten();
+        let text =
+            |places: &[ValueSource]| lookup.borrow_text(places, MAX_KEY_BYTES).ok().flatten();
         let is_among = |patterns: &[String], text: &str| {
             patterns
                 .iter()
