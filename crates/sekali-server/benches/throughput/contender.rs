@@ -152,7 +152,7 @@ impl Contender {
         }
     }
 
-    async fn wait_until_done(&self) -> Result<()> {
+    pub(crate) async fn wait_until_done(&self) -> Result<()> {
         match self {
             Self::Product(product) | Self::Handlers(product, _) => product.wait_until_done().await,
             Self::Peer(peer) => peer.wait_until_done().await,

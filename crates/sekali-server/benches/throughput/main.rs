@@ -23,10 +23,12 @@ mod backlog;
 mod baseline;
 mod calm;
 mod ceiling;
+mod chart;
 mod check;
 mod compare;
 mod contender;
 mod counts;
+mod curves;
 mod deliver;
 mod disk;
 mod error;
@@ -178,6 +180,7 @@ async fn compare(names: &str, page: Option<&Path>, settings: &Settings) -> Resul
         let section = match parts.iter().find(|part| part.name == name) {
             Some(part) => comparison.run(part).await?,
             None if name == "counts" => counts::measure(&mut comparison.harness).await?,
+            None if name == "curves" => curves::measure(&mut comparison.harness, page).await?,
             None if name == "real" => real::measure(&mut comparison.harness).await?,
             None if name == "calm" => calm::measure(&mut comparison.harness).await?,
             None if name == "testing" => {

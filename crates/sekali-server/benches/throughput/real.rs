@@ -11,6 +11,7 @@ use crate::event::{ENTITIES, Event, Ids, Shape};
 use crate::harness::Harness;
 use crate::latencies::Latencies;
 use crate::load::Load;
+use crate::part::APPLY;
 use crate::peer::Kind;
 use crate::product::Mode;
 use crate::quiet;
@@ -44,6 +45,7 @@ const fn case(name: &'static str, who: ContenderKind, shape: Shape, peer: Option
 }
 
 const EXPRESS: ContenderKind = ContenderKind::Peer(Kind::ExpressApply);
+const PHP: ContenderKind = ContenderKind::Peer(Kind::Php);
 const QUEUE: ContenderKind = ContenderKind::Peer(Kind::ExpressQueue);
 const UPSERT: ContenderKind = ContenderKind::Product(Mode::Presets);
 const UNCOMPRESSED: ContenderKind = ContenderKind::Product(Mode::PresetsUncompressed);
@@ -51,7 +53,7 @@ const HANDLERS: ContenderKind = ContenderKind::Handlers;
 const FORWARD: ContenderKind = ContenderKind::Forward;
 
 #[rustfmt::skip]
-const CASES: [Case; 14] = [
+const CASES: [Case; 16] = [
     case("Express + Redis, 1 KB", EXPRESS, Shape::Document, None),
     case("Express + pg-boss, 1 KB", QUEUE, Shape::Document, Some(0)),
     case("upsert, 1 KB", UPSERT, Shape::Document, Some(0)),
@@ -66,6 +68,8 @@ const CASES: [Case; 14] = [
     Case { store: Store::Sqlite, ..case("upsert, GitHub, on SQLite", UPSERT, Shape::GitHub, None) },
     Case { store: Store::MariaDb, ..case("upsert, GitHub, on MariaDB", UPSERT, Shape::GitHub, None) },
     Case { store: Store::MySql, ..case("upsert, GitHub, on MySQL", UPSERT, Shape::GitHub, None) },
+    Case { store: Store::MariaDb, ..case("PHP + MariaDB, 1 KB", PHP, Shape::Document, None) },
+    Case { store: Store::MariaDb, ..case("upsert on MariaDB, 1 KB", APPLY, Shape::Document, Some(14)) },
 ];
 
 /// What one round measures beside its [`Figures`].
@@ -178,7 +182,7 @@ fn row_of(case: &Case, number: usize) -> String {
         (Shape::GitHub, _) => {
             return format!("pull_requests where id = 2794{entity:06} and revision");
         }
-        (_, ContenderKind::Product(_)) => "research_documents",
+        (_, ContenderKind::Product(_) | PHP) => "research_documents",
         _ => "documents",
     };
     format!("{table} where entity_id = 'doc_{entity:06}' and current_source_version")
@@ -188,7 +192,7 @@ type Measured<'c> = (&'c Case, Row, Vec<Footprint>);
 
 fn tables(results: &[Measured<'_>]) -> String {
     let mut text = heading("Rate and latency", "real")
-        + "| what | a second | ÷ Express | processor µs | of it the receiver | answered, p99 ms | applied, p50 ms | applied, p95 ms |\n\
+        + "| what | a second | ÷ the peer | processor µs | of it the receiver | answered, p99 ms | applied, p50 ms | applied, p95 ms |\n\
         | --- | --- | --- | --- | --- | --- | --- | --- |\n";
     text.extend(results.iter().map(|result| speed(result, results)));
     text += "\n### Disk and memory\n\n\

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::cost::{Cost, Count};
 use crate::error::Result;
 use crate::servers::BenchDatabase;
+use crate::session::Session;
 
 /// Prepares a database whose tables exist.
 pub(super) fn prepare(db: &BenchDatabase) {
@@ -13,6 +14,16 @@ pub(super) fn prepare(db: &BenchDatabase) {
         BenchDatabase::MySql(_) => add_counting_triggers(db),
         BenchDatabase::File => {}
     }
+}
+
+/// Keeps InnoDB from purging old versions while the session lives. It would log that in a later round.
+pub(super) fn prevent_purge(db: &BenchDatabase) -> Result<Option<Session>> {
+    let BenchDatabase::MySql(_) = db else {
+        return Ok(None);
+    };
+    let mut session = db.session()?;
+    session.run("start transaction with consistent snapshot")?;
+    Ok(Some(session))
 }
 
 /// InnoDB does not count index entries. These triggers do, in a table that is not logged.

@@ -69,11 +69,12 @@ pub(super) struct Subject<'c> {
     db: &'c BenchDatabase,
     product: Product,
     session: Session,
+    _snapshot: Option<Session>,
     /// `None` on SQLite.
     proxy: Option<Proxy>,
     callgrind: Option<Callgrind>,
     connections: Vec<Connection>,
-    plugs: Vec<usize>,
+    plugs: usize,
     rounds: usize,
     sent: usize,
 }
@@ -102,9 +103,10 @@ impl<'c> Subject<'c> {
             case,
             db,
             session: product.session()?,
+            _snapshot: database::prevent_purge(db)?,
             product,
             // SQLite commits one batch at a time.
-            plugs: if proxy.is_some() { vec![0, 1] } else { vec![0] },
+            plugs: if proxy.is_some() { 2 } else { 1 },
             proxy,
             callgrind,
             connections: Vec::new(),
@@ -120,7 +122,13 @@ impl<'c> Subject<'c> {
         if self.case.work == Work::Retry {
             self.session.run("delete from customers")?;
         }
-        self.connect(1).await?;
+        self.connect(self.plugs).await?;
+        if self.case.work != Work::Retry {
+            for plug in 0..self.plugs {
+                self.send_plug(plug, 0).await?;
+            }
+            self.read_answers(self.plugs).await?;
+        }
         // One by one, so that each run has the same rows in the same places.
         for number in self.next_events(len) {
             self.send(0, number).await?;
@@ -150,7 +158,7 @@ impl<'c> Subject<'c> {
     /// Checks that every event was applied once, or still waits.
     pub(super) fn end(mut self) -> Result<()> {
         if self.case.work != Work::Retry {
-            return self.product.count(self.sent, None);
+            return self.product.count(self.sent + self.plugs, None);
         }
         let others = "select count(*) from webhook_inbox where coalesce(status_reason, '') <> 'waiting_for_row'";
         match self.session.number(others)? {
@@ -160,7 +168,7 @@ impl<'c> Subject<'c> {
     }
 
     async fn cheapest_round(&mut self, len: usize) -> Result<Cost> {
-        self.connect(len + self.plugs.len()).await?;
+        self.connect(len + self.plugs).await?;
         for _ in 0..WARM_UP_ROUNDS {
             self.round(len).await?;
         }
@@ -255,18 +263,19 @@ impl<'c> Subject<'c> {
             Some(proxy) => proxy.spoil(Fault::Stall),
             None => self.session.run("begin immediate")?,
         }
-        let all = [self.plugs.clone(), events].concat();
-        for (place, number) in all.iter().enumerate() {
-            self.send(place, *number).await?;
-            if place < self.plugs.len() || place + 1 == all.len() {
-                wait_until_idle(self.product.pid()).await;
-            }
+        for plug in 0..self.plugs {
+            self.send_plug(plug, 3_600_000).await?;
+            wait_until_idle(self.product.pid()).await;
         }
+        for (connection, number) in (self.plugs..).zip(events) {
+            self.send(connection, number).await?;
+        }
+        wait_until_idle(self.product.pid()).await;
         match &self.proxy {
             Some(proxy) => proxy.resume(),
             None => self.session.run("rollback")?,
         }
-        self.read_answers(all.len()).await?;
+        self.read_answers(self.plugs + len).await?;
         self.product.wait_until_done().await
     }
 
@@ -287,11 +296,28 @@ impl<'c> Subject<'c> {
     }
 
     async fn send(&mut self, connection: usize, number: usize) -> Result<()> {
-        let (shape, mut request) = (self.case.shape, Vec::new());
+        self.send_signed(connection, number, self.case.shape, 0)
+            .await
+    }
+
+    /// A plug whose signature has expired takes one transaction on every database.
+    async fn send_plug(&mut self, plug: usize, age_ms: i64) -> Result<()> {
+        self.send_signed(plug, ENTITIES - 1 - plug, Shape::Order, age_ms)
+            .await
+    }
+
+    async fn send_signed(
+        &mut self,
+        connection: usize,
+        number: usize,
+        shape: Shape,
+        age_ms: i64,
+    ) -> Result<()> {
+        let mut request = Vec::new();
         Signer::new(shape)?.write(
             &mut request,
             &Event::new(number, Ids::Rising, shape),
-            Clock::System.now_ms(),
+            Clock::System.now_ms() - age_ms,
         );
         self.connections[connection].send(&request).await
     }
