@@ -159,8 +159,8 @@ impl CanonicalHasher {
                 }
             }
             Json::Object(members) => {
-                let (first, key_of) =
-                    (self.order.len(), |index: usize| members[index].0.as_bytes());
+                let first = self.order.len();
+                let key_of = |index: usize| members[index].0.as_bytes();
                 self.order
                     .extend((0..members.len()).map(|index| (prefix(key_of(index)), index)));
                 self.order[first..].sort_by(|(one, a), (other, b)| {

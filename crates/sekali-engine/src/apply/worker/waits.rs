@@ -98,10 +98,8 @@ impl Worker {
             self.waiters
                 .add(awaited.row.clone(), events[awaited.index].event.seq, began);
         }
-        let (spares_all, now_ms) = (
-            all.len() >= CROWD && fastrand::u32(..TRY_ONE_IN) > 0,
-            self.clock.now_ms(),
-        );
+        let spares_all = all.len() >= CROWD && fastrand::u32(..TRY_ONE_IN) > 0;
+        let now_ms = self.clock.now_ms();
         all.retain(|awaited| {
             let waited =
                 Duration::from_millis(u64::try_from(now_ms - awaited.wait.since).unwrap_or(0));

@@ -20,6 +20,7 @@ on_each_server! {
 }
 
 const BATCH_LEN: usize = 200;
+const POLL: &str = "select (select min(coalesce(lease_until";
 
 const SOURCE: &str = r#"
 [worker]
@@ -71,6 +72,13 @@ struct Budget {
     /// On PostgreSQL, MariaDB and MySQL. The last one also holds those that MariaDB gets within a block.
     statements: [usize; 3],
     commits: usize,
+}
+
+impl Budget {
+    /// On a busy machine, a batch lasts long enough for polls and other timers. A statement for each event still exceeds this by far.
+    fn with_timers(self) -> Self {
+        budget(self.statements.map(|most| most + 30), self.commits + 2)
+    }
 }
 
 const fn budget(statements: [usize; 3], commits: usize) -> Budget {
@@ -126,7 +134,7 @@ fn waiting_events_share_their_statements(kind: Kind) {
             ));
         };
         retried();
-        counted.assert_within(most, |_| {
+        counted.assert_within(most.with_timers(), |_| {
             counted.store.run(&format!(
                 "update webhook_inbox set next_attempt_at = {}",
                 now_ms()
@@ -171,7 +179,7 @@ impl Counted {
     }
 
     fn assert_applied_within(&self, alone: Budget, batch: Budget) {
-        for (len, most) in [(1, alone), (BATCH_LEN, batch)] {
+        for (len, most) in [(1, alone), (BATCH_LEN, batch.with_timers())] {
             self.assert_within(most, |round| {
                 self.send(len, len * 1000 + round);
                 self.wait_for_none("webhook_inbox where processing_status <> 'processed'");
@@ -187,7 +195,8 @@ impl Counted {
             self.proxy.take_transcript();
             round(number);
             sleep(Duration::from_millis(100));
-            let took = self.proxy.take_transcript();
+            let mut took = self.proxy.take_transcript();
+            took.statements.retain(|sql| !sql.starts_with(POLL));
             if took.statements.len() <= most.statements[self.place] && took.commits <= most.commits
             {
                 return assert!(took.commits > 0, "nothing was recorded");
