@@ -9,8 +9,8 @@ use super::cost::{Cost, Count};
 use crate::disk::scratch_file;
 use crate::error::Result;
 
-/// A page of SQLite's log, with its header.
-const FRAME_BYTES: i64 = 4096 + 24;
+/// What SQLite's log adds to each page.
+const FRAME_HEADER_BYTES: i64 = 24;
 
 /// The profile of one process.
 pub(super) struct Callgrind {
@@ -42,15 +42,15 @@ impl Callgrind {
         command(pid, "zero");
     }
 
-    /// Returns the counts since the last reset.
-    pub(super) fn read(&mut self, pid: u32) -> Result<Cost> {
+    /// Returns the counts since the last reset. `page_bytes` is SQLite's page size.
+    pub(super) fn read(&mut self, pid: u32, page_bytes: i64) -> Result<Cost> {
         command(pid, "dump");
         self.dumps += 1;
         std::fs::rename(
             format!("{}.{}", self.file.display(), self.dumps),
             &self.file,
         )?;
-        parse(&std::fs::read_to_string(&self.file)?)
+        parse(&std::fs::read_to_string(&self.file)?, page_bytes)
     }
 }
 
@@ -62,7 +62,7 @@ fn command(pid: u32, name: &str) {
     ]));
 }
 
-fn parse(profile: &str) -> Result<Cost> {
+fn parse(profile: &str, page_bytes: i64) -> Result<Cost> {
     let (mut cost, mut lines) = (Cost::default(), profile.lines());
     let (mut function, mut callee) = ("", "");
     while let Some(line) = lines.next() {
@@ -72,7 +72,7 @@ fn parse(profile: &str) -> Result<Cost> {
             callee = name;
         } else if let Some(rest) = line.strip_prefix("calls=") {
             let calls: i64 = rest.split(' ').next().unwrap_or_default().parse()?;
-            if let Some((count, amount)) = meaning_of(callee) {
+            if let Some((count, amount)) = meaning_of(callee, page_bytes) {
                 cost.add(count, calls * amount);
             }
             // The next line repeats the callee's instructions.
@@ -89,14 +89,14 @@ fn parse(profile: &str) -> Result<Cost> {
 }
 
 /// Returns what one call of a function counts as.
-fn meaning_of(function: &str) -> Option<(Count, i64)> {
+fn meaning_of(function: &str, page_bytes: i64) -> Option<(Count, i64)> {
     // The compiler marks its copies with a dot, and Callgrind marks recursion with a quote.
     Some(match function.split(['.', '\'']).next()? {
         "mi_malloc_aligned" | "mi_zalloc_aligned" | "mi_realloc_aligned" => (Count::Allocations, 1),
         "sqlite3VdbeHalt" => (Count::Statements, 1),
         "pagerWalFrames" => (Count::Commits, 1),
         "sqlite3BtreeInsert" | "sqlite3BtreeDelete" => (Count::Entries, 1),
-        "walWriteOneFrame" => (Count::BytesLogged, FRAME_BYTES),
+        "walWriteOneFrame" => (Count::BytesLogged, page_bytes + FRAME_HEADER_BYTES),
         _ => return None,
     })
 }

@@ -215,7 +215,11 @@ impl<'c> Subject<'c> {
         wait_until_idle(pid).await;
 
         if let Some(callgrind) = &mut self.callgrind {
-            return callgrind.read(pid);
+            let page_bytes = match self.db {
+                BenchDatabase::File => self.session.number("pragma page_size")?,
+                _ => 0,
+            };
+            return callgrind.read(pid, page_bytes);
         }
         let (proxy, mark) = self
             .proxy
