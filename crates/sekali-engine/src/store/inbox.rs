@@ -119,12 +119,16 @@ impl Transaction for Admit {
             .filter_map(|(seq, index)| Some((seq?, index)))
             .collect();
         name_problems(conn, all, &new).await?;
-        let receipts = receipts(conn, all, order, &new, now).await?;
-        let has_renamed = new.iter().any(|(_, index)| {
-            let event = &all[*index].event;
-            event.initial_state == InitialState::Due
-                && event.event_id != self.deliveries[*index].event.event_id
-        });
+        let mut receipts = receipts(conn, all, order, &new, now).await?;
+        // An event that is stored under another id than its delivery has must be read back.
+        let (mut has_renamed, mut renamed) = (false, Vec::new());
+        for &(_, index) in &new {
+            let event = &all[index].event;
+            if event.event_id != self.deliveries[index].event.event_id {
+                has_renamed |= event.initial_state == InitialState::Due;
+                renamed.push(index);
+            }
+        }
         let lease = self
             .lease
             .as_ref()
@@ -133,6 +137,11 @@ impl Transaction for Admit {
         let leased = write(conn, all, &new, &receipts, lease, now)
             .await
             .step(Self::STEP)?;
+        for index in renamed {
+            if let Some(lease) = &mut receipts[index].lease {
+                lease.is_new = false;
+            }
+        }
         Ok(Admitted {
             receipts,
             leased,

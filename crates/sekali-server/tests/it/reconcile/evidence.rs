@@ -117,6 +117,23 @@ fn a_webhook_replaces_a_listed_body_that_could_not_be_applied() {
 }
 
 #[test]
+fn a_synchronous_webhook_that_replaces_a_listed_body_runs_under_its_stored_id() {
+    let (api, server) = serve(
+        &STRIPE,
+        &format!("mode = 'sync'\n{BALANCES}columns.event_id = '/data/object/balance'\n{RECORD}"),
+    );
+    api.account().record(outdated(api.event(1)));
+    assert_eq!(missing(&server, &["--fill"]), "evt_1 reconciled");
+    assert_eq!(applied(&server), [""; 0]);
+    assert_eq!(api.send(&api.event(1)).outcome(), "processed");
+    assert_eq!(applied(&server), ["evt_1"]);
+    assert_eq!(
+        server.column("select last_event_id from webhook_entities", &[]),
+        ["evt_1#webhook"]
+    );
+}
+
+#[test]
 fn types_match_as_when_does() {
     for (types, found) in [("issues", "evt_1 missing"), ("push", "")] {
         let (api, server) = serve(&GITHUB, &format!("reconcile.types = ['{types}']"));
