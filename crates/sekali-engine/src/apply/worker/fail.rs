@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use sekali_db::error::{Error, Result};
+use sekali_db::error::{DbErrorKind, Error, Result};
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
@@ -206,7 +206,14 @@ impl Worker {
             match self.try_record(std::slice::from_ref(record), leases).await {
                 Ok(()) => {}
                 Err(Error::LostLease { .. }) => self.drop_lost_lease(event, leases).await,
-                Err(error) => self.claims.store_failed("record a failed attempt", &error),
+                Err(error) => {
+                    self.claims.store_failed("record a failed attempt", &error);
+                    // Each further record would wait for its own timeout.
+                    if matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Unavailable | DbErrorKind::Interrupted))
+                    {
+                        return;
+                    }
+                }
             }
         }
     }
