@@ -177,7 +177,7 @@ impl Worker {
 
     /// Reads the leased events and applies those that are visible.
     async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
-        // Nothing undoes a request or a handler if its event has been erased meanwhile.
+        // An event in memory may have been erased since. A rollback undoes its writes, but not an HTTP request.
         let can_be_undone = |id: &str| {
             self.sources
                 .get(id)

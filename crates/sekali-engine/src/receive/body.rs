@@ -138,7 +138,7 @@ pub(crate) async fn receive(
 
 async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBody, BodyError> {
     let mut share = limits.budget.hold();
-    // A frame would keep the connection's whole buffer alive for as long as its event.
+    // Frames are copied. Otherwise a queued event would keep the connection's whole buffer alive.
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|_| (Outcome::Malformed, Reason::BodyIncomplete))?;
@@ -152,7 +152,7 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
             return Err((Outcome::Unavailable, Reason::MemoryFull));
         }
         if bytes.is_empty() {
-            // Like growing, this takes at most twice the memory that is accounted for.
+            // The announced length is not trusted beyond twice what has arrived.
             let rest = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
             bytes.reserve_exact(data.len() + rest.min(data.len()));
         }
