@@ -47,6 +47,8 @@ pub struct Mapping {
     pub(crate) times: TimeFormats,
     /// The currencies in which the provider's minor units differ from ISO 4217.
     pub(crate) currency_exponents: BTreeMap<String, u8>,
+    /// Whether a webhook may have replaced an event from the provider's API. Removing the API's key does not change that.
+    pub(crate) may_have_replacements: bool,
     /// The field that marks test events.
     pub environment_mark: Option<EnvironmentMark>,
     /// Whether its preset allows bodies of any media type. `None` if it has no preset.
@@ -295,6 +297,7 @@ impl Mapping {
             view: view.with_json(lineage, inner.as_ref()),
             times: &self.times,
             currency_exponents: &self.currency_exponents,
+            may_have_replacements: self.may_have_replacements,
         })
     }
 

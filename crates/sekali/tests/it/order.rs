@@ -317,3 +317,10 @@ async fn a_stale_event_still_runs_unordered_effects() {
         "b"
     );
 }
+
+#[tokio::test]
+async fn a_senders_own_id_keeps_the_suffix_that_marks_replacements() {
+    let rig = Rig::start(&docs("")).await;
+    in_order(&rig, &[update("a#webhook", "d", 1)]).await;
+    assert_eq!(rig.column("select event from docs").await, "a#webhook");
+}

@@ -241,6 +241,11 @@ impl<'r, 'a> Reader<'r, 'a> {
     fn at<T>(&self, path: &ValuePath, take: impl Take<T>) -> Result<Found<T>, Problem> {
         let cell = match (path, self.item) {
             (ValuePath::Field(FieldRef::Place(place)), _) => return self.at_place(place, take),
+            (ValuePath::Field(FieldRef::Event(EventField::Id)), _)
+                if self.lookup.may_have_replacements =>
+            {
+                Cell::Text(self.event.id_for_effects().to_owned())
+            }
             (ValuePath::Field(FieldRef::Event(field)), _) => event_field(self.event, *field),
             (ValuePath::Item(path), Some(item)) => return in_document(item.json, path, take),
             (ValuePath::ItemIndex, Some(item)) => {
@@ -398,7 +403,7 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
     let text = |text: &str| Cell::Text(text.to_owned());
     let position = &event.position;
     match field {
-        EventField::Id => text(event.id_for_effects()),
+        EventField::Id => text(&position.event_id),
         EventField::Type => text(&event.event_type),
         EventField::Scope => text(&event.scope),
         EventField::Source => text(&event.source),

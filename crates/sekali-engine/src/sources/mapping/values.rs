@@ -17,6 +17,7 @@ pub struct Lookup<'a> {
     pub(crate) view: View<'a>,
     pub(crate) times: &'a TimeFormats,
     pub(crate) currency_exponents: &'a BTreeMap<String, u8>,
+    pub(crate) may_have_replacements: bool,
 }
 
 /// The formats of a source's times and versions.

@@ -63,6 +63,7 @@ impl<E> SourceDefinition<E> {
             currency_exponents: preset
                 .map(|preset| preset.payloads().currency_exponents)
                 .unwrap_or_default(),
+            may_have_replacements: self.api.is_some() || self.log_api().is_some(),
             environment_mark: self.environment_mark.clone(),
             any_body: preset.map(|preset| preset.rules().any_body),
             batch: self.batch.clone().unwrap_or_default(),
