@@ -48,7 +48,8 @@ pub(super) fn slow_effects() -> Part {
 pub(super) fn sustained(name: &'static str, stores: &'static [Store]) -> Part {
     let title = match stores {
         [Store::MariaDb] => "Applied for minutes at the full rate on MariaDB",
-        _ => "Applied for minutes at the full rate",
+        [Store::Sqlite] => "Applied for minutes at the full rate on SQLite",
+        _ => "Applied for minutes at the full rate on PostgreSQL",
     };
     let ratios = (0..stores.len()).flat_map(aged);
     scenario_only(name, title, Scenario::Sustained(stores), ratios.collect())
