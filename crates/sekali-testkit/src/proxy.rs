@@ -17,6 +17,8 @@ use crate::wire::{Protocol, Reader, Transcript};
 pub enum Fault {
     /// Delays each chunk of data.
     Delay(Duration),
+    /// Collects an answer for this long, and forwards it in one piece.
+    Gather(Duration),
     /// Holds all data until the fault is cleared, then forwards it.
     Stall,
     /// Forwards nothing. Connections that were open during the fault stay silent after it is cleared.
@@ -227,6 +229,9 @@ impl Shared {
         to.set_nodelay(true)?;
         let mut chunk = vec![0; 64 * 1024];
         loop {
+            if direction == Direction::ToClient {
+                self.gather(from)?;
+            }
             let len = from.read(&mut chunk)?;
             let Some(len) = (len > 0)
                 .then(|| self.pass(connection, direction, &chunk[..len]))
@@ -248,6 +253,16 @@ impl Shared {
                 return Ok(());
             }
         }
+    }
+
+    /// Waits for an answer to begin, and with [`Fault::Gather`] for the rest of it.
+    fn gather(&self, server: &TcpStream) -> std::io::Result<()> {
+        server.peek(&mut [0])?;
+        let fault = self.lock().fault;
+        if let Some(Fault::Gather(time)) = fault {
+            thread::sleep(time);
+        }
+        Ok(())
     }
 
     /// Waits until a chunk may pass, and returns how many bytes to forward. `None` closes the connection.

@@ -27,6 +27,10 @@ use crate::session::Session;
 
 /// No limit on time may split a batch, however slow Callgrind is.
 const WORKER: &str = "count = 1\nlease = \"20m\"\neffect_timeout = \"2m\"\napply_budget = \"1m\"";
+/// Connections are idle while a batch is applied.
+const SERVER: &str = "[server]\nheader_timeout = \"5m\"";
+/// Each piece of an answer wakes the receiver, which shows in the instructions of a single event.
+const WHOLE_ANSWERS: Fault = Fault::Gather(Duration::from_millis(5));
 /// A new process starts with small batches, and has to prepare its statements.
 const WARM_UP_ROUNDS: usize = 2;
 
@@ -87,7 +91,10 @@ impl<'c> Subject<'c> {
             BenchDatabase::File => None,
         };
         let proxy = server.map(|(port, protocol)| Proxy::recording(port, protocol));
-        let mut edits = vec![(format!("count = {WORKERS}"), WORKER.to_owned())];
+        let mut edits = vec![
+            (format!("count = {WORKERS}"), WORKER.to_owned()),
+            ("[server]".to_owned(), SERVER.to_owned()),
+        ];
         if let Some(((port, _), proxy)) = server.zip(proxy.as_ref()) {
             edits.push((format!(":{port}/"), format!(":{}/", proxy.port())));
         }
@@ -169,13 +176,19 @@ impl<'c> Subject<'c> {
 
     async fn cheapest_round(&mut self, len: usize) -> Result<Cost> {
         self.connect(len + self.plugs).await?;
+        match &self.proxy {
+            Some(proxy) if len == 1 && self.callgrind.is_some() => proxy.spoil(WHOLE_ANSWERS),
+            Some(proxy) => proxy.resume(),
+            None => {}
+        }
         for _ in 0..WARM_UP_ROUNDS {
             self.round(len).await?;
         }
-        let rounds = if self.callgrind.is_some() && len != 1 {
-            3
-        } else {
-            9
+        // At least one round must be free of periodic work. In a single event's instructions, even a timer shows.
+        let rounds = match (&self.callgrind, len) {
+            (None, _) => 9,
+            (Some(_), 1) => 15,
+            (Some(_), _) => 5,
         };
         let mut least = Cost::default();
         for _ in 0..rounds {
