@@ -1,7 +1,7 @@
 //! Draws latency against rate as SVG. Both axes are logarithmic.
 
 /// Colours that colour-blind readers can tell apart.
-const COLOURS: [&str; 5] = ["#555555", "#0072b2", "#009e73", "#cc79a7", "#d55e00"];
+const COLOURS: [&str; 4] = ["#555555", "#0072b2", "#cc79a7", "#d55e00"];
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 600.0;
 const TOP: f64 = 20.0;
