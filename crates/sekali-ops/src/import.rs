@@ -57,7 +57,7 @@ pub struct Importer {
     api: Option<ProviderApi>,
     settings: ImportSettings,
     reconcile: ReconcileSettings,
-    /// Is asked for the events of payments that were never handled.
+    /// Finds the events of payments that were never handled.
     reconciler: Option<Reconciler>,
 }
 

@@ -140,7 +140,9 @@ impl Health {
         };
         let id = shell_word(&source.id);
         let remedy = if source.has_log {
-            format!("run `sekali reconcile {id} --fill` with a --since before the payment")
+            format!(
+                "unless an earlier handler has applied its event, run `sekali reconcile {id} --fill` with a --since before the payment"
+            )
         } else if built.objects.own_events.is_some() {
             "set reconcile.start to when Sekali took over, and import again; if it is set, have the provider send the webhook again".to_owned()
         } else {

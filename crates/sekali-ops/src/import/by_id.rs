@@ -288,7 +288,7 @@ impl Run<'_> {
         /// A read may be dated two seconds early, since a `Date` header has whole ones.
         const ROUNDING: Duration = Duration::from_millis(2100);
         self.state.round = Round::SecondLook;
-        self.ask_log_for_payments().await;
+        self.look_for_missing_events().await;
         let doubts = std::mem::take(&mut self.state.doubts);
         if !doubts.is_empty() {
             (self.progress)(Progress::SecondLook(doubts.len()));

@@ -279,27 +279,29 @@ impl Run<'_> {
         .await
     }
 
-    /// Fills in the events of unhandled payments from the provider's log, if it has one and the run writes.
-    pub(super) async fn ask_log_for_payments(&mut self) {
+    /// Counts the events that the provider's log has and the inbox lacks, from the earliest unhandled payment on.
+    ///
+    /// It never fills them in. That would run ledgers and handlers, also for the events that an earlier handler has applied.
+    pub(super) async fn look_for_missing_events(&mut self) {
         const MARGIN_MS: i64 = 60_000;
-        let importer = self.importer;
-        if let Some((reconciler, earliest)) = importer
-            .reconciler
-            .as_ref()
-            .zip(self.payments.earliest_unhandled)
-            && self.options.write
-            && importer.reconcile.fill
-        {
-            let options = RunOptions {
-                since_ms: earliest - MARGIN_MS,
-                fill: true,
-                ..RunOptions::default()
-            };
-            match Box::pin(reconciler.run(self.store, &options, &|_| {})).await {
-                Ok(report) => self.state.report.reconciled += report.filled() as u64,
-                Err(error) => self.state.report.skip("the provider's log", &chain(&error)),
+        let (Some(reconciler), Some(earliest)) =
+            (&self.importer.reconciler, self.payments.earliest_unhandled)
+        else {
+            return;
+        };
+
+        let options = RunOptions {
+            since_ms: earliest - MARGIN_MS,
+            ..RunOptions::default()
+        };
+        let report = &mut self.state.report;
+        match Box::pin(reconciler.run(self.store, &options, &|_| {})).await {
+            Ok(log) => {
+                let missing = log.missing.iter().filter(|event| event.is_open());
+                report.missing_events = missing.clone().count() as u64;
+                report.missing_since = missing.map(|event| event.listed_at).min();
             }
-            self.doubted_at = Instant::now();
+            Err(error) => report.skip("the provider's log", &chain(&error)),
         }
     }
 }

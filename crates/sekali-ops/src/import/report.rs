@@ -178,8 +178,14 @@ pub struct Report {
     pub for_handlers: u64,
     /// How many events were stored.
     pub stored: u64,
-    /// How many events were filled in from the provider's log, because a payment was never handled.
+    /// Always 0, since an import never fills in a log. Scripts may still read it.
     pub reconciled: u64,
+    /// How many events of the provider's log never arrived. The log is read only if a payment was never handled.
+    #[serde(default)]
+    pub missing_events: u64,
+    /// The time of the oldest of them, in milliseconds UTC.
+    #[serde(default)]
+    pub missing_since: Option<i64>,
     /// How many requests the provider got.
     pub requests: u64,
     /// Why there may be further differences.

@@ -89,7 +89,7 @@ pub struct MissingEvent {
 
 impl MissingEvent {
     /// Returns whether it counts for the metric. An older event was another handler's to receive.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.recovery.is_none() && self.obstacle != Some(Obstacle::Older)
     }
 }

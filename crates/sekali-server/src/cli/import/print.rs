@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use sekali_ops::display::format::counted;
+use sekali_ops::display::format::{counted, shell_word};
 use sekali_ops::import::{Difference, DifferenceKind, Progress, Report};
 use serde_json::json;
 
@@ -14,6 +14,9 @@ use crate::cli::output::{self, Spinner, time};
 const MAX_SHOWN: u64 = 10;
 /// How many characters of a value are shown.
 const MAX_VALUE_LEN: usize = 60;
+
+const EARLIER_HANDLER: &str = "warning: that runs their ledgers and handlers. If an earlier handler has applied some of them, \
+    they would count twice, so look without --fill first";
 
 pub(super) struct Printer<'a> {
     args: &'a ImportArgs,
@@ -197,11 +200,14 @@ fn notes(args: &ImportArgs, report: &Report) -> Vec<String> {
             ));
         }
     }
-    if report.reconciled > 0 {
+    if let Some(since_ms) = report.missing_since {
         notes.push(format!(
-            "{} filled in from the provider's log, for the server to apply",
-            counted(report.reconciled, "event")
+            "{} in the provider's log never arrived; `sekali reconcile {} --fill --since {}` fills them in",
+            counted(report.missing_events, "event"),
+            shell_word(&report.source),
+            time(since_ms / 1000 * 1000 - 1000)
         ));
+        notes.push(EARLIER_HANDLER.to_owned());
     }
     if report.was_continued {
         notes.push(format!(

@@ -17,17 +17,7 @@ pub(super) fn paid(age: i64) -> Value {
 }
 
 fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
-    let shop = Shop::start(
-        store,
-        3,
-        &[
-            START,
-            "reconcile.fill = false\n",
-            INVOICES,
-            LEDGER,
-            ONLY_PAID,
-        ],
-    );
+    let shop = Shop::start(store, 3, &[START, INVOICES, LEDGER, ONLY_PAID]);
     let [late, _lost] =
         ["in_1", "in_3"].map(|id| shop.stripe.change("invoice.paid", id, &paid(60), 60));
     shop.import(
@@ -52,17 +42,21 @@ fn it_is_a_problem_until_its_event_comes_or_it_is_dismissed(store: &TestStore) {
 }
 
 #[test]
-fn the_log_is_asked_for_it_even_if_its_row_is_right() {
+fn its_event_is_reported_and_never_filled_in_even_if_its_row_is_right() {
     let store = TestStore::sqlite();
     let shop = Shop::start(&store, 1, &[START, INVOICES, LEDGER, ONLY_PAID]);
     shop.stripe.change("invoice.paid", "in_1", &paid(60), 60);
     shop.announce("invoice.updated", "in_1", json!({}));
-    shop.import("", &["never handled"]);
-    assert_eq!(shop.count("ledger"), 0);
-    assert_has(
-        &shop.run("import shop --yes"),
-        "1 event filled in from the provider's log",
-    );
+    let printed = shop.run("import shop --yes");
+    assert_has(&printed, "1 event in the provider's log never arrived");
+    assert_has(&printed, "If an earlier handler has applied some of them");
+    assert_eq!(shop.count("webhook_inbox where origin = 'reconciled'"), 0);
+
+    let mut commands = printed.split('`');
+    let fill = commands
+        .find(|part| part.starts_with("sekali reconcile"))
+        .unwrap();
+    shop.run(fill.trim_start_matches("sekali "));
     store.wait_applied();
     assert_eq!(shop.count("ledger"), 1);
     shop.assert_nothing_to_write();
