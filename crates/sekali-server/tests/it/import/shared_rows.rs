@@ -258,3 +258,35 @@ fn a_payment_follows_its_declined_charge_unless_the_row_says_otherwise() {
     store.run("update invoices set status = 'failed'");
     shop.import("--yes", &["pi_1: undecided", "0 written"]);
 }
+
+#[test]
+fn an_open_invoice_is_a_failed_payment_only_if_it_shows_a_retry() {
+    let store = TestStore::sqlite();
+    store.run("create table users (id text primary key, billing text)");
+    let billing = |when: &str, value: &str| {
+        let keys = format!("key.id = '@customer'; columns.billing = 'literal:{value}'");
+        effect("update", when, "users", &keys)
+    };
+    let effects = [
+        billing("invoice.paid", "ok"),
+        billing("invoice.payment_failed", "locked"),
+    ];
+    let shop = Shop::start(&store, 0, &[&effects.concat()]);
+    for (user, status, attempts, next_attempt) in [
+        ("debit", "open", 1, None),
+        ("given-up", "uncollectible", 1, None),
+        ("not-tried", "open", 0, Some(LONG_AGO)),
+        ("retried", "open", 2, None),
+        ("retry-scheduled", "open", 1, Some(LONG_AGO)),
+    ] {
+        store.run(&format!("insert into users values ('{user}', 'ok')"));
+        let invoice = json!({ "customer": user, "status": status, "attempt_count": attempts, "next_payment_attempt": next_attempt });
+        add(&shop, "invoice", &format!("in_{user}"), 0, invoice);
+    }
+
+    shop.import("--yes", &["3 written"]);
+    assert_eq!(
+        store.query("select id from users where billing = 'locked' order by id"),
+        "given-up\nretried\nretry-scheduled"
+    );
+}
