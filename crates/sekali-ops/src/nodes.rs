@@ -506,9 +506,7 @@ impl Transaction for Probe {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
         for table in ["webhook_inbox", "webhook_deliveries", "webhook_parcels"] {
-            let nothing =
-                format!("insert into {table} (source) select source from {table} where 1 = 0");
-            conn.execute(&nothing, &[]).await.step(Self::STEP)?;
+            conn.insert_nothing(table).await.step(Self::STEP)?;
         }
         let values = [self.1.as_deref().into(), Value::Text(&self.0)];
         conn.execute("update webhook_nodes set probe = ? where id = ?", &values)

@@ -56,6 +56,19 @@ impl Conn<'_> {
         }
     }
 
+    /// Inserts no rows into one of Sekali's tables that has a column `source`. That fails if the role may not insert there.
+    #[doc(hidden)]
+    pub async fn insert_nothing(&mut self, table: &str) -> Result<(), DbError> {
+        // MariaDB wants a value for each column without a default, even for no rows. PostgreSQL takes none for an identity column.
+        let sql = match self {
+            Self::MySql { .. } => format!("insert into {table} select * from {table} where 1 = 0"),
+            Self::Sqlite { .. } | Self::Postgres { .. } => {
+                format!("insert into {table} (source) select source from {table} where 1 = 0")
+            }
+        };
+        self.execute(&sql, &[]).await.map(drop)
+    }
+
     /// Returns whether a failed statement ends the transaction, so that it cannot be tried to see whether it works.
     pub fn aborts_on_errors(&self) -> bool {
         matches!(self, Self::Postgres { .. })

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crate::outages::disk::SmallDisk;
 use crate::reconcile::{READ_KEY, STRIPE, StandIn};
 use crate::support::{
-    Application, Database, Kind, Start, TestStore, asked, assert_has, hook, on_each_server, order,
+    Application, Database, Kind, Start, TestStore, asked, assert_has, break_writes, eventually,
+    hook, mend_writes, on_each_server, on_each_store, order,
 };
 
 mod causes;
@@ -143,7 +144,7 @@ fn the_database_restarts_on_postgres() {
     watched.expect_alert("store_unavailable", "got 503");
     // Its sender is not known to retry, so the problem outlasts the outage.
     watched.expect("deliveries_lost", "orders", "its sender does not retry");
-    crate::support::eventually("each 503 is recorded", || {
+    eventually("each 503 is recorded", || {
         let recorded = "select (select coalesce(sum(count), 0) from webhook_rejections where outcome = 'unavailable') \
             + (select count(*) from webhook_deliveries where outcome = 'unavailable')";
         database.count(recorded) == watched.load.refusals()
@@ -167,6 +168,30 @@ fn the_database_restarts_on_postgres() {
             <= 20,
         "errors are rate-limited"
     );
+}
+
+on_each_store! {
+    one_failed_write_is_no_problem_once_the_database_works;
+}
+
+fn one_failed_write_is_no_problem_once_the_database_works(store: &TestStore) {
+    const WITHOUT_EFFECTS: &str = "[[source]]\nid = 'orders'\nscheme = 'timestamped'\nsecrets = ['env:ORDERS_SECRET']\nmap.event_id = 'header:X-Webhook-Id'\n";
+    let server = store
+        .receiver(WITHOUT_EFFECTS, "")
+        .with_short_timings()
+        .serve();
+    let status = || String::from_utf8(server.run(&["status"]).stdout).unwrap();
+    let delivery = hook("e-1", order("o-1", 1, "paid"));
+
+    store.run(&break_writes(store.kind, "webhook_inbox"));
+    eventually("the failure is reported", || {
+        assert_eq!(delivery.send(&server).status, 503);
+        status().contains("cannot store")
+    });
+
+    store.run(&mend_writes(store.kind, "webhook_inbox"));
+    assert_eq!(delivery.send(&server).status, 202);
+    eventually("the problem ends", || !status().contains("cannot store"));
 }
 
 #[test]
