@@ -184,7 +184,12 @@ impl Health {
                 "source {id} fetches for thin events, and got {}, which ran nothing",
                 counted(count, "full event")
             );
-            let detail = "thin and full events are twins with different ids; send only thin ones to this source, then run `sekali events dismiss ID --because twin` for each that `sekali events list --status dead_letter` shows";
+            let detail = format!(
+                "a full event may be the only copy of a payment, so send only thin ones to this source, and run `sekali import {}`, \
+                 which shows the payments that are unhandled. `sekali events list --status dead_letter` lists the full events; \
+                 once one is handled, run `sekali events dismiss ID --because handled`",
+                shell_word(id)
+            );
             self.problems.push(
                 HealthProblem::new(ProblemKind::FetchFailed, id, *count, *at, text)
                     .with_detail(detail),
