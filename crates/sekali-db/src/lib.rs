@@ -60,6 +60,7 @@ pub use direct::DirectConnection;
 pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
+pub use migrations::Migration;
 pub use namespace::Survey;
 use network::CommitMode;
 pub use network::ListenerEvent;
@@ -439,6 +440,17 @@ impl Store {
             Backend::Sqlite(_) | Backend::Sandbox(_) => &[],
             Backend::Postgres(store) => &store.warnings,
             Backend::MySql(store) => &store.warnings,
+        }
+    }
+
+    /// Returns the migration that opening the store has run, if any.
+    #[doc(hidden)]
+    pub fn migration(&self) -> Option<Migration> {
+        match &self.inner.backend {
+            Backend::Sqlite(store) => store.migration,
+            Backend::Postgres(store) => store.migration,
+            Backend::MySql(store) => store.migration,
+            Backend::Sandbox(_) => None,
         }
     }
 

@@ -5,6 +5,26 @@
 
 include!(concat!(env!("OUT_DIR"), "/migrations.rs"));
 
+/// A change of the schema's version, after which earlier releases cannot start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Migration {
+    /// The version before.
+    pub from: usize,
+    /// The version of this program.
+    pub to: usize,
+}
+
+impl Migration {
+    /// Returns the migration that a schema of this version needs. Creating the tables, from version 0, is none.
+    pub(crate) fn from_version(from: usize) -> Option<Self> {
+        let is_older = (1..SCHEMA_VERSION).contains(&from);
+        is_older.then_some(Self {
+            from,
+            to: SCHEMA_VERSION,
+        })
+    }
+}
+
 /// Returns the names of Sekali's tables and views, which are the same on every database.
 pub(crate) fn relations() -> impl Iterator<Item = &'static str> {
     created("table")

@@ -61,6 +61,8 @@ pub(crate) struct NetworkStore<DB: Driver> {
     shared: DB::Shared,
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
+    /// The migration that opening it has run.
+    pub(crate) migration: Option<crate::Migration>,
     /// The configured compression, if every node can read it.
     pub(crate) compression: Compression,
     pub(crate) max_packet: Option<usize>,

@@ -20,7 +20,7 @@ use crate::boxed::{BoxedOutput, BoxedTransaction};
 use crate::conn::Conn;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::guard::StatementGuard;
-use crate::migrations::{SCHEMA_VERSION, SQLITE};
+use crate::migrations::{Migration, SCHEMA_VERSION, SQLITE};
 use crate::{Priority, StoreSettings};
 
 pub(crate) mod backup;
@@ -58,6 +58,7 @@ pub(crate) struct SqliteStore {
     writer: WriterThread,
     path: PathBuf,
     clock: Clock,
+    pub(crate) migration: Option<Migration>,
     // Held as long as the store: the operating system frees it when the process ends, however it ends.
     _lock: Option<ServeLock>,
 }
@@ -79,8 +80,11 @@ impl SqliteStore {
             .then(|| lock(path).map(ServeLock))
             .transpose()?;
         refuse_other_link(path, options.exclusive)?;
+        let mut db = open_writer(path).step("open the database")?;
+        let migration = Migration::from_version(migrate(&mut db)?);
         Ok(Self {
-            writer: WriterThread::start(path, options)?,
+            migration,
+            writer: WriterThread::start(db, path, options)?,
             readers: Arc::default(),
             free_readers: Arc::new(Semaphore::new(MAX_READERS)),
             path: path.to_owned(),
@@ -143,9 +147,7 @@ struct QueuedJobs {
 }
 
 impl WriterThread {
-    fn start(path: &Path, options: &StoreSettings) -> Result<Self> {
-        let mut db = open_writer(path).step("open the database")?;
-        migrate(&mut db)?;
+    fn start(mut db: Connection, path: &Path, options: &StoreSettings) -> Result<Self> {
         let queues = Arc::new(JobQueues::default());
         guard_with(&db, queues.guard.clone())?;
         let no_thread = |error: std::io::Error| Error::Conflict {
@@ -385,8 +387,8 @@ fn open_reader(path: &Path) -> Result<Connection, DbError> {
     Ok(db)
 }
 
-/// Migrates the schema. Fails if the schema is newer than this program.
-pub(crate) fn migrate(db: &mut Connection) -> Result<()> {
+/// Migrates the schema, and returns the version that it had. Fails if the schema is newer than this program.
+pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
     const STEP: &str = "bring the schema up to date";
     let transaction = db
         .transaction_with_behavior(rusqlite::TransactionBehavior::Immediate)
@@ -418,5 +420,6 @@ pub(crate) fn migrate(db: &mut Connection) -> Result<()> {
             .map_err(DbError::from)
             .step(STEP)?;
     }
-    transaction.commit().map_err(DbError::from).step(STEP)
+    transaction.commit().map_err(DbError::from).step(STEP)?;
+    Ok(version)
 }

@@ -9,12 +9,13 @@ use std::time::Duration;
 use anyhow::Context as _;
 use sekali_db::error::DbErrorKind;
 use sekali_db::error::Error;
-use sekali_db::{Database, Schema, Setup, Store, StoreSettings};
+use sekali_db::{Database, Migration, Schema, Setup, Store, StoreSettings};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::cli::output;
 use crate::config::Config;
 use crate::http::{ConnectionLimits, Listener, Routes};
 use crate::node::Node;
@@ -119,14 +120,14 @@ pub(crate) async fn open_store(config: &Config) -> anyhow::Result<Store> {
             missing.context("run `sekali serve` or `sekali migrate` to create the database")
         );
     }
-    Ok(Store::open(settings).await?)
+    open(settings).await
 }
 
 /// Opens the store without requiring or changing its schema, to check a configuration.
 pub(crate) async fn open_store_unmigrated(config: &Config) -> anyhow::Result<Store> {
     let mut settings = config.store_settings(StoreSettings::beside)?;
     settings.schema = Schema::Any;
-    Ok(Store::open(settings).await?)
+    open(settings).await
 }
 
 /// Opens the store, creates or migrates its schema, and runs the setup statements.
@@ -145,7 +146,7 @@ pub(crate) async fn migrate_store_with(
     if let Some(within) = config.store.connect_within {
         settings.connect_within = within.into();
     }
-    let store = Store::open(settings).await?;
+    let store = open(settings).await?;
     if let Some(sql) = config.setup()? {
         let ran = if exclusive {
             setup::run_before_serving(&store, config, sql).await
@@ -153,6 +154,24 @@ pub(crate) async fn migrate_store_with(
             store.write(Setup { sql }).await
         };
         ran.map_err(|error| config.setup_failed(error))?;
+    }
+    Ok(store)
+}
+
+/// Opens the store, and says so if that has migrated it. A rollback to an earlier release would otherwise be undone in silence.
+async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
+    let is_serving = settings.exclusive;
+    let store = Store::open(settings).await?;
+    if let Some(Migration { from, to }) = store.migration() {
+        let note = format!(
+            "migrated {} from schema {from} to {to}, so the version of Sekali that wrote it can no longer open it; see docs/run/upgrade.md#roll-back",
+            store.database()
+        );
+        if is_serving {
+            tracing::info!(event = "store.migrated", from, to, "{note}");
+        } else {
+            output::note(&format!("note: {note}"));
+        }
     }
     Ok(store)
 }

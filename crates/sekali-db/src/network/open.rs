@@ -14,6 +14,7 @@ use super::durability::Durability;
 use super::pool::ConnectionPool;
 use super::reach::{Connected, reach};
 use super::{NetworkStore, migrate, pooler};
+use crate::Migration;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{Compression, Database, OtherTables, Pooler, Schema, StoreSettings};
 
@@ -81,7 +82,11 @@ impl<DB: Driver> NetworkStore<DB> {
         let mut location = DB::locate_tables(&mut db, &normal, settings).await?;
         let namespace = settings.postgres_schema.as_deref();
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
+        let mut migration = None;
         if migrate::is_needed::<DB>(&mut db, namespace, settings.schema).await? || is_move {
+            let version = DB::schema_version(&mut db, namespace).await.step(STEP)?;
+            migration =
+                version.and_then(|version| Migration::from_version(version.try_into().ok()?));
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
             location = DB::locate_tables(&mut db, &normal, settings).await?;
         }
@@ -100,6 +105,7 @@ impl<DB: Driver> NetworkStore<DB> {
             shared: DB::Shared::default(),
             clock: settings.clock.clone(),
             warnings,
+            migration,
             compression,
             is_cluster: !server.traits().is_alone,
             max_packet: server.get("max_allowed_packet").parse().ok(),

@@ -12,7 +12,7 @@ use rusqlite::backup::{Backup, StepResult};
 use super::file::{LOG, beside, lock};
 use super::inspect::{RESTORING, find_damage, inspect, is_open_elsewhere, open_unchanged};
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::migrations::SCHEMA_VERSION;
+use crate::migrations::{Migration, SCHEMA_VERSION};
 
 /// The suffixes of a database's files, with the database itself last.
 const FILES: [&str; 4] = [LOG, "-shm", "-journal", ""];
@@ -24,6 +24,8 @@ pub struct BackupSummary {
     pub bytes: u64,
     /// When its newest event arrived, in milliseconds UTC.
     pub last_event_at: Option<i64>,
+    /// The migration that opening it with this program would run.
+    pub migration: Option<Migration>,
 }
 
 /// Copies a consistent snapshot of a database, which may be in use, into one file. The file appears only once it is complete.
@@ -132,6 +134,7 @@ impl Snapshot {
             summary: BackupSummary {
                 bytes: 0,
                 last_event_at: None,
+                migration: None,
             },
         };
         let copied = copy_pages(database, &copy.path).step("copy the database");
@@ -148,6 +151,9 @@ impl Snapshot {
         copy.summary = BackupSummary {
             bytes: file.map_err(failed_at(&copy.path))?.len(),
             last_event_at,
+            migration: usize::try_from(version)
+                .ok()
+                .and_then(Migration::from_version),
         };
         Ok(copy)
     }

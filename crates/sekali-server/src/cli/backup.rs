@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::bail;
 use clap::Args;
-use sekali_db::{BackupSummary, Database};
+use sekali_db::{BackupSummary, Database, Migration};
 
 use super::output::{self, time};
 use super::{ConfigArgs, DONE};
@@ -56,6 +56,12 @@ impl RestoreArgs {
         ));
         if let Some(kept) = kept {
             output::line(&format!("the replaced files are in {}", kept.display()));
+        }
+        if let Some(Migration { from, to }) = backup.migration {
+            output::note(&format!(
+                "warning: the backup has schema {from}, and the next command of this version will migrate it to {to}, even `sekali status`. \
+                 To roll back, use only the earlier version from now on"
+            ));
         }
         let since = backup.last_event_at.map_or_else(
             || "TIME".to_owned(),

@@ -18,6 +18,7 @@ on_each_store! {
     a_database_of_0_1_0_keeps_working;
     a_database_of_0_1_1_keeps_working;
     a_database_of_0_1_2_keeps_working;
+    a_command_that_migrates_says_so_once;
 }
 
 fn a_database_of_0_1_0_keeps_working(store: &TestStore) {
@@ -88,6 +89,36 @@ fn a_database_of_0_1_2_keeps_working(store: &TestStore) {
     assert_eq!(mailer.asked()[0]["body"], large);
 
     rows::assert_order_continues(store, &server, &handlers);
+}
+
+fn a_command_that_migrates_says_so_once(store: &TestStore) {
+    load("0.1.2", store);
+    let start = store.receiver("", "");
+    // On a server, only `migrate` and `serve` migrate.
+    let command: &[&str] = if store.kind.is_none() {
+        &["token", "list"]
+    } else {
+        &["migrate"]
+    };
+    let notes = || String::from_utf8(start.command(command).output().unwrap().stderr).unwrap();
+    assert_has(&notes(), "from schema 19 to ");
+    assert!(!notes().contains("migrated"));
+}
+
+#[test]
+fn a_restore_warns_of_the_next_migration_and_a_new_database_has_none() {
+    let old = TestStore::sqlite();
+    load("0.1.2", &old);
+    let start = Start::new("");
+    assert!(!start.succeeds(&["migrate"]).contains("migrated"));
+
+    let restored = start.succeeds(&["restore", old.url.trim_start_matches("sqlite:")]);
+    assert_has(
+        &restored,
+        "the next command of this version will migrate it",
+    );
+    // It refuses to serve without the backup's sources, but only after it has migrated.
+    assert_has(&start.refusal(), "from schema 19 to ");
 }
 
 /// Returns a release's configuration with other forms of keys, so that only the stored events know theirs.
