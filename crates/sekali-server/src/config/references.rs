@@ -15,6 +15,9 @@ use super::{environment, files};
 /// The files in which people expect a variable to be found.
 const USUAL_FILES: [&str; 2] = [".env", ".env.local"];
 
+const PASTED_SECRET: &str = "the variable after `env:` is not set. Its name is not shown, because it looks like a secret; \
+    put the secret into a variable, and write that variable's name, such as \"env:API_KEY\"";
+
 /// Resolves the references of one config file. The default resolves those of the command line.
 #[derive(Clone, Default)]
 pub(crate) struct Resolver {
@@ -76,6 +79,9 @@ impl Resolver {
                 Err(error) => format!(", and {path} could not be read: {error}"),
             };
         }
+        if looks_like_secret(name) {
+            return Err(PASTED_SECRET.to_owned());
+        }
         Err(problem + &self.hint(name).unwrap_or_default())
     }
 
@@ -136,6 +142,20 @@ impl Resolver {
             .unwrap_or(Path::new(""))
             .join(written)
     }
+}
+
+/// Returns whether someone has probably pasted a secret in place of its variable's name. Errors end up in logs and tickets.
+fn looks_like_secret(name: &str) -> bool {
+    const KEY_PREFIXES: [&str; 4] = ["whsec_", "k_live_", "k_test_", "Mid-server-"];
+    let has_key_prefix = KEY_PREFIXES.iter().any(|prefix| name.contains(prefix));
+    let is_url_or_base64 = name.contains([':', '/', '+', '=']);
+
+    // A name is made of words, and a key has a long run of random characters.
+    let is_random =
+        |word: &str| word.len() >= 20 || (word.len() >= 12 && word.contains(char::is_numeric));
+    let has_random_part = name.split(['_', '-', '.']).any(is_random);
+
+    has_key_prefix || is_url_or_base64 || has_random_part
 }
 
 fn read_missing(path: &Path, document: &Value) -> io::Result<Entries> {

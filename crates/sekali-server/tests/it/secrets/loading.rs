@@ -113,3 +113,26 @@ fn a_reference_is_never_the_secret_itself() {
     let literal = hook("e", order("o-1", 1, "paid")).secret("env:ORDERS_SECRET");
     assert_eq!(literal.send(&server).status, 401);
 }
+
+#[test]
+fn a_secret_in_place_of_its_variable_s_name_is_not_printed() {
+    let error = |name: &str| Start::new(&ORDERS.replace("ORDERS_SECRET", name)).fails(&["check"]);
+    for secret in [
+        "rk_live_fake",
+        "whsec_fake",
+        "SB-Mid-server-fake",
+        "xnd_development_fake0fake0fake0",
+        "FAKEFAKEFAKEFAKEFAKE",
+        "postgres://me:fake@localhost/shop",
+    ] {
+        let error = error(secret);
+        assert!(
+            error.contains("secrets") && !error.contains(secret),
+            "{error}"
+        );
+    }
+    for name in ["STRIPE_LIVE_KEY_2", "SK_LIVE_KEY", "my_webhook_secret"] {
+        let error = error(name);
+        assert!(error.contains(&format!("{name} is not set")), "{error}");
+    }
+}
