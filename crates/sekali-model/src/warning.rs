@@ -200,6 +200,8 @@ pub enum WarningCode {
     MissingStates,
     /// A statement adds to a column for several types that report one payment.
     CountedTwice,
+    /// A source has several secrets and takes its tenant from the URL, so any tenant can sign for another.
+    TenantFromUrl,
 }
 
 impl WarningCode {
@@ -278,7 +280,8 @@ impl WarningCode {
             | Self::EventIdAsKey
             | Self::WrongUnits
             | Self::MissingStates
-            | Self::CountedTwice => false,
+            | Self::CountedTwice
+            | Self::TenantFromUrl => false,
         }
     }
 }

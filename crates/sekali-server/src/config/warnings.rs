@@ -9,7 +9,7 @@ use sekali_model::machine::Machine;
 
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_ops::health::ALERTS;
-use sekali_verify::Preset;
+use sekali_verify::{Preset, ValueSource};
 
 use super::Config;
 use super::explain::pasted;
@@ -23,6 +23,7 @@ impl Config {
             .missing_event_ids()
             .chain(self.implicit_finals())
             .chain(self.shared_keys())
+            .chain(self.tenants_from_urls())
             .chain(self.implicit_header_encodings())
             .chain(self.implicit_missing())
             .chain(self.old_revisions())
@@ -146,6 +147,21 @@ impl Config {
                 source.id
             );
             Some(Warning::new(WarningCode::SharedIdempotencyKey, message))
+        })
+    }
+
+    /// Warns of sources that seem to have a secret for each tenant, although nothing ties a secret to its tenant.
+    fn tenants_from_urls(&self) -> impl Iterator<Item = Warning> {
+        let is_in_url =
+            |place: &&ValueSource| matches!(place, ValueSource::Tail(_) | ValueSource::Query(_));
+        let with_several = self.source.iter().filter(|source| source.secrets.len() > 1);
+        with_several.filter_map(move |source| {
+            let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
+            let message = format!(
+                "each of its secrets is valid for every tenant, because the tenant comes from the URL ({place}). So any tenant can \
+                 sign for another; give each tenant a source of its own, or accept this if one sender holds all secrets"
+            );
+            Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
         })
     }
 

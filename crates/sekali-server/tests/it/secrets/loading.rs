@@ -136,3 +136,20 @@ fn a_secret_in_place_of_its_variable_s_name_is_not_printed() {
         assert!(error.contains(&format!("{name} is not set")), "{error}");
     }
 }
+
+#[test]
+fn check_warns_if_any_secret_can_sign_for_the_tenant_in_the_url() {
+    for (secrets, scope, warns) in [
+        (2, "tail:0", true),
+        (2, "query:shop", true),
+        (2, "/shop", false),
+        (1, "tail:0", false),
+    ] {
+        let secrets = &["env:ORDERS_SECRET", "env:RESEARCH_WEBHOOK_SECRET"][..secrets];
+        let config = format!(
+            "[[source]]\nid = 'shops'\nscheme = 'timestamped'\nsecrets = {secrets:?}\nmap = {{ event_id = '/id', scope = '{scope}' }}\n"
+        );
+        let printed = Start::new(&config).succeeds(&["check", "--strict"]);
+        assert_eq!(printed.contains("[tenant_from_url]"), warns, "{printed}");
+    }
+}
