@@ -170,14 +170,18 @@ def arm(syntax: Syntax, item: Item, path: str) -> str:
         case _:
             return f"{path} => {path}" if item.is_exhaustive else f"{path} {{ .. }} => any()"
 
+    fields = item.children(number for number in numbers if number is not None)
+    # A field of that name would hide the helper.
+    same = "self::same" if any(field.name == "same" for field in fields) else "same"
+
     names, patterns, bindings, values = [], [], [], []
-    for field in item.children(number for number in numbers if number is not None):
+    for field in fields:
         name = f"r#{field.name}" if field.name in KEYWORDS else field.name
         binding = f"f{name}" if is_tuple else name
         names.append(name)
         bindings.append(binding)
         patterns.append(f"{name}: {binding}" if is_tuple else name)
-        values.append(f"same::<{syntax.type(field.inner)}>({binding})")
+        values.append(f"{same}::<{syntax.type(field.inner)}>({binding})")
     if not (is_whole and item.is_exhaustive):
         checked = f"{{ {'; '.join(values)}; any() }}" if values else "any()"
         return f"{path} {{ {', '.join([*patterns, '..'])} }} => {checked}"

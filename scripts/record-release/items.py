@@ -4,7 +4,8 @@
 The program is only type-checked. It stops compiling when a later version breaks one of those items, wherever that
 version defines them. cargo-semver-checks cannot do this, because it does not follow re-exports into other crates.
 
-Lines that the program of an earlier release has are left out, since all programs are checked.
+Lines that the program of an earlier release has are left out, since all programs are checked. Items that are
+`#[doc(hidden)]` are left out too. They are promised only if 0.1.2 or an earlier release had them.
 """
 
 import json
@@ -32,7 +33,7 @@ def document() -> Workspace:
     with tempfile.TemporaryDirectory() as folder:
         # Only rustdoc gets RUSTC_BOOTSTRAP. Build scripts watch that variable, so Cargo would build everything again.
         rustdoc = Path(folder, "rustdoc")
-        flags = "-Zunstable-options --output-format json --document-hidden-items --cap-lints allow"
+        flags = "-Zunstable-options --output-format json --cap-lints allow"
         rustdoc.write_text(f'#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" {flags}\n')
         rustdoc.chmod(0o755)
         command = ["cargo", "doc", "--workspace", "--all-features", "--lib", "--no-deps"]
