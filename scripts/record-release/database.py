@@ -205,6 +205,15 @@ def write_order_of_rows(release: Release) -> None:
     execute(release.url, "delete from users where id = 'forgotten'")
 
 
+def write_imported_rows(release: Release) -> None:
+    """Imports one column of a row whose event has a customer."""
+    bob = {"entity": "bob", "customer": "c-1", "name": "Bob", "plan": "free"}
+    release.apply("club", "bob-1", type="member", at=at(1), **bob)
+    changed = {**bob, "id": "bob-2", "type": "member", "at": at(2), "name": "left alone", "plan": "imported"}
+    (release.folder / "members.jsonl").write_text(json.dumps(changed))
+    release.run("import", "club", "member", "--file", "members.jsonl", "--as-of", at(5), "--columns", "plan", "--yes")
+
+
 def write_unfinished_rows(release: Release) -> None:
     release.send("books", "waiting", id="waiting", type="book", entity="b-1", author="a-2", pages=1)
     release.wait_for("books", 1, "--reason", "waiting_for_row")
@@ -225,6 +234,7 @@ def write_rows(release: Release) -> None:
     with release.serving(workers=2):
         write_finished_rows(release)
         write_order_of_rows(release)
+        write_imported_rows(release)
         write_unfinished_rows(release)
     with release.serving(workers=0):
         for number in (3, 4):

@@ -597,6 +597,9 @@ mod tests {
         assert_every_key_is_read(include_str!(
             "../../../fixtures/released/0.1.2/every-key.toml"
         ));
+        assert_every_key_is_read(include_str!(
+            "../../../fixtures/released/0.1.3/every-key.toml"
+        ));
     }
 
     fn assert_every_key_is_read(template: &str) {

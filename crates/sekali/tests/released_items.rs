@@ -13,3 +13,7 @@ mod of_0_1_1;
 #[rustfmt::skip]
 #[path = "../../../fixtures/released/0.1.2/items.rs"]
 mod of_0_1_2;
+
+#[rustfmt::skip]
+#[path = "../../../fixtures/released/0.1.3/items.rs"]
+mod of_0_1_3;

@@ -17,7 +17,7 @@ pub(crate) mod databases;
 mod rows;
 
 /// The folders of `fixtures/released`.
-const RELEASES: [&str; 3] = ["0.1.0", "0.1.1", "0.1.2"];
+const RELEASES: [&str; 4] = ["0.1.0", "0.1.1", "0.1.2", "0.1.3"];
 
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fixtures/released");
 
@@ -276,7 +276,23 @@ fn answers_and_commands_have_their_json_fields() {
         "events redrive --all --dry-run --json",
         "messages redrive --to log --all --dry-run --json",
         "messages discard --to log --all --dry-run --json",
+        "sources types --json",
         "entities erase orders o-1 --yes --json",
+    ] {
+        let output = server.run(&command.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{command}: {output:?}");
+        add(command, &output.stdout);
+    }
+    server.mend_table("orders");
+    server.edit("insert into orders (entity_id, last_event_id) values ('o-5', 'old')");
+    std::fs::write(
+        server.folder().join("objects.jsonl"),
+        order("o-5", 9, "imported"),
+    )
+    .unwrap();
+    for command in [
+        "rebuild orders --dry-run --json",
+        "import orders order.updated --file objects.jsonl --json",
     ] {
         let output = server.run(&command.split(' ').collect::<Vec<_>>());
         assert!(output.status.success(), "{command}: {output:?}");

@@ -18,6 +18,7 @@ on_each_store! {
     a_database_of_0_1_0_keeps_working;
     a_database_of_0_1_1_keeps_working;
     a_database_of_0_1_2_keeps_working;
+    a_database_of_0_1_3_keeps_working;
     a_command_that_migrates_says_so_once;
 }
 
@@ -54,11 +55,44 @@ fn a_database_of_0_1_1_keeps_working(store: &TestStore) {
 }
 
 fn a_database_of_0_1_2_keeps_working(store: &TestStore) {
-    load("0.1.2", store);
+    assert_every_kind_of_row_continues("0.1.2", store);
+}
+
+fn a_database_of_0_1_3_keeps_working(store: &TestStore) {
+    let server = assert_every_kind_of_row_continues("0.1.3", store);
+    assert_has(&show(&server, "timed-out").to_string(), "wait_timed_out");
+
+    // The import stored that its event may only write the column `plan`.
+    let imported = store.query("select event_id from webhook_inbox where origin = 'file'");
+    assert_eq!(
+        store.query("select id, name, plan from members"),
+        "bob|Bob|imported"
+    );
+    server.start.succeeds(&[
+        "events",
+        "replay",
+        &imported,
+        "--force",
+        "--because",
+        "test",
+    ]);
+    store.wait_applied();
+    assert_eq!(
+        store.query("select id, name, plan from members"),
+        "bob|Bob|imported"
+    );
+
+    let of_customer =
+        "select event_id from webhook_inbox where customer_id = 'c-1' and origin is null";
+    assert_eq!(store.query(of_customer), "bob-1");
+}
+
+fn assert_every_kind_of_row_continues(release: &str, store: &TestStore) -> Server {
+    load(release, store);
     let application = Application::start(Duration::ZERO);
     let mailer = Application::start(Duration::ZERO);
     let handlers = Model::start();
-    let config = config("0.1.2", &application)
+    let config = config(release, &application)
         .replace(":8001", &format!(":{}", mailer.port()))
         .replace(":8002", &format!(":{}", handlers.port()));
 
@@ -89,6 +123,7 @@ fn a_database_of_0_1_2_keeps_working(store: &TestStore) {
     assert_eq!(mailer.asked()[0]["body"], large);
 
     rows::assert_order_continues(store, &server, &handlers);
+    server
 }
 
 fn a_command_that_migrates_says_so_once(store: &TestStore) {
