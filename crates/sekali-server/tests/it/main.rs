@@ -58,6 +58,7 @@ mod secrets;
 mod setups;
 mod shutdown;
 mod signatures;
+mod snapshots;
 mod storm;
 mod support;
 mod switch;

@@ -1,0 +1,15 @@
+create table orders (id text primary key, code text unique, status text, total integer);
+create table carts (id text primary key, status text, total integer);
+create table tickets (id text primary key, status text);
+create table items (sku text primary key, order_id text);
+create table shared_items (tenant text, sku text, order_id text, primary key (tenant, sku));
+create table notes (id text primary key, author text not null, size integer);
+create table variants (id text primary key, product_id text, place integer, unique (product_id, place));
+create table customers (id text primary key, email text);
+create table subscriptions (id text primary key, status text);
+create table invoices (id text primary key, total decimal(12, 2));
+create table users (customer text primary key, status text, credits integer);
+create table payments (id text primary key, status text);
+create table bills (id text primary key, status text);
+create table ledger (id text);
+create table clients (id text primary key);

@@ -1,0 +1,2 @@
+create table orders (id text, status text);
+alter table orders enable row level security;

@@ -1,0 +1,169 @@
+//! Every warning, and which of `check`, `doctor`, `serve` and `reload` show it.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
+
+use serde_json::json;
+
+use super::Transcript;
+use super::transcript::run;
+use crate::support::{Database, Kind, TestStore};
+
+fn check_and_doctor(transcript: &mut Transcript<'_>) {
+    transcript.run_both("check");
+    transcript.run_both("doctor");
+}
+
+/// Records only the verdict of the strict checks, since they print the same warnings.
+fn strict_checks(transcript: &mut Transcript<'_>) {
+    transcript.run_filtered("check --strict", &["stderr: ", "can be used"]);
+    transcript.run_filtered("check --strict=all", &["stderr: ", "can be used"]);
+}
+
+#[test]
+fn of_settings() {
+    let store = TestStore::sqlite();
+    let mut transcript = Transcript::of("settings", &store);
+    let secret = transcript.start().folder.path().join("secret.txt");
+    std::fs::set_permissions(secret, Permissions::from_mode(0o666)).unwrap();
+    transcript.serve(|server| run(&server.start, "reload"));
+    check_and_doctor(&mut transcript);
+    strict_checks(&mut transcript);
+
+    transcript.edit_config("# sekali-guess:", "#");
+    strict_checks(&mut transcript);
+    transcript.assert();
+}
+
+#[test]
+fn of_effects() {
+    let store = TestStore::sqlite();
+    let mut transcript = Transcript::of("effects", &store);
+    transcript.serve(|server| run(&server.start, "reload"));
+    check_and_doctor(&mut transcript);
+    strict_checks(&mut transcript);
+    transcript.assert();
+}
+
+#[test]
+fn of_stored_events() {
+    let store = TestStore::sqlite();
+    let mut transcript = Transcript::of("stored-events", &store);
+    let person = |number| json!({ "id": format!("e{number}"), "entity": format!("p{number}"), "at": 1, "email": "a@example.com" });
+    let people: String = (1..=100)
+        .map(|number| format!("{}\n", person(number)))
+        .collect();
+    transcript.write("people.jsonl", &people);
+    transcript.receive(&["people", "carts", "users", "stripe"]);
+
+    store.run("alter table users rename to accounts");
+    transcript.edit_config("table = \"users\"", "table = \"accounts\"");
+    transcript.serve(|server| run(&server.start, "reload"));
+    check_and_doctor(&mut transcript);
+    transcript.run_both("status");
+
+    transcript.run("sources dismiss users order_lost");
+    transcript.edit_config(
+        "accept = []",
+        "accept = ['always_null', 'list_cut_short', 'unknown_rows']",
+    );
+    transcript.run("check");
+    transcript.run("doctor");
+    transcript.assert();
+}
+
+#[test]
+fn of_a_file_without_sources_or_a_database() {
+    let store = TestStore::sqlite();
+    let mut transcript = Transcript::of("empty", &store);
+    check_and_doctor(&mut transcript);
+    transcript.run_both("status");
+    transcript.assert();
+}
+
+#[test]
+fn of_tables_and_grants_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let mut transcript = Transcript::of("postgres", &store);
+    transcript.start().succeeds(&["migrate"]);
+    transcript.run_sql("restrict.sql");
+    let as_receiver = store.url.replace("//postgres@", "//snapshot_receiver@");
+    let separator = if as_receiver.contains('?') { '&' } else { '?' };
+    transcript.edit_config(
+        &store.url,
+        &format!("{as_receiver}{separator}sslrootcert=system"),
+    );
+    transcript.run_both("check");
+    strict_checks(&mut transcript);
+    // Its other lines are about the settings of the shared server.
+    transcript.run_filtered("doctor", &["]"]);
+    transcript.run_both("status");
+    transcript.assert();
+}
+
+#[test]
+fn of_schemas_and_upgrades_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    let mut transcript = Transcript::of("postgres-schemas", &store);
+    transcript.run("migrate");
+    transcript.edit_config("[store]", "[store]\nschema = 'sekali'");
+    transcript.run("migrate --second-set");
+    transcript.run_both("check");
+
+    store.run("insert into public.webhook_nodes (id, seen_at, report) values ('older', 0, '{}')");
+    transcript.edit_config("schema = 'sekali'", "compression = 'zstd'");
+    transcript.run_both("check");
+    // Its other lines are about the settings of the shared server.
+    transcript.run_filtered("doctor", &["]"]);
+    transcript.assert();
+}
+
+#[test]
+fn of_a_merge_on_postgres() {
+    let store = TestStore::on(Kind::Postgres);
+    if store.query("select current_setting('server_version_num')::int >= 150000") == "t" {
+        let mut transcript = Transcript::of("postgres-merge", &store);
+        transcript.run_both("check");
+        transcript.assert();
+    }
+}
+
+#[test]
+fn of_tables_on_mariadb() {
+    let store = TestStore::on(Kind::MARIADB);
+    let mut transcript = Transcript::of("mariadb", &store);
+    transcript.run_both("check");
+    transcript.assert();
+}
+
+#[test]
+fn of_the_server_s_settings_on_mysql() {
+    let settings = [
+        "--innodb-doublewrite=DETECT_ONLY",
+        "--log-bin",
+        "--binlog-format=STATEMENT",
+    ];
+    let database = Database::start(Kind::MYSQL, &["receiver"], &settings);
+    let mut store = TestStore::sqlite();
+    store.settings = format!("url = {:?}", database.url("receiver"));
+    let mut transcript = Transcript::of("mysql", &store);
+    transcript.run_both("check");
+    transcript.assert();
+}
+
+mod poolers {
+    use sekali_testkit::pgbouncer::PgBouncer;
+    use sekali_testkit::postgres;
+
+    use super::{Kind, TestStore, Transcript};
+
+    #[test]
+    fn of_an_undeclared_one() {
+        let store = TestStore::on(Kind::Postgres);
+        let pooler = PgBouncer::start(postgres::server(), &["pool_mode = transaction"]);
+        let mut transcript = Transcript::of("pooler", &store);
+        transcript.edit_config(&store.url, &pooler.url(&store.url));
+        transcript.run_both("check");
+        transcript.assert();
+    }
+}
