@@ -27,5 +27,6 @@ pub mod reason;
 pub mod retry;
 pub mod retry_after;
 pub mod supervisor;
+pub mod text;
 pub mod timings;
 pub mod warning;

@@ -12,9 +12,9 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::store::{EventFilter, WithoutOvertaken};
 use sekali_model::reason::{Reason, Status};
+use sekali_model::text::counted;
 
 use crate::actor::Actor;
-use crate::display::format::counted;
 use crate::messages::{ChangeMessages, ListMessages, MessageAction, RetryMessages};
 use crate::reports::{
     EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable,

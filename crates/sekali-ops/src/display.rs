@@ -3,4 +3,3 @@
 pub mod body;
 pub mod format;
 pub mod redact;
-pub mod unsafe_text;

@@ -374,7 +374,7 @@ fn log_unrecorded(lost: &Outage) {
         event = "delivery.lost",
         source = lost.subject,
         deliveries = lost.refused,
-        since = sekali_ops::display::format::time(lost.first_at),
+        since = sekali_model::text::time(lost.first_at),
         "these deliveries were answered 503, their sender does not retry, and the database has no record; reconcile or resend them"
     );
 }

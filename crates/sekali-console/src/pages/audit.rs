@@ -10,8 +10,9 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_db::Store;
 use sekali_db::error::Result;
+use sekali_model::text::{or_dash, time};
 use sekali_ops::access::{AuditRow, ListAudit};
-use sekali_ops::display::format::{or_dash, parse_time, time};
+use sekali_ops::display::format::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 use maud::{Markup, html};
-use sekali_ops::display::format::time;
+use sekali_model::text::time;
 use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 

@@ -1,24 +1,11 @@
 //! The HTML components that pages share.
 
 use maud::{Markup, html};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::clock::Clock;
 use sekali_model::reason::{Reason, Status};
-use sekali_ops::display::format::{duration, time};
+use sekali_model::text::{duration, time, url_encode};
 
 use crate::auth::Visitor;
-
-/// All characters except the unreserved ones of RFC 3986.
-const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'_')
-    .remove(b'.')
-    .remove(b'~');
-
-/// Percent-encodes a path segment or query value.
-pub(super) fn url_encode(text: &str) -> String {
-    utf8_percent_encode(text, URL_ENCODED).to_string()
-}
 
 /// Renders the hidden fields of every form: the session's key and an idempotency key.
 pub(super) fn form_key(visitor: &Visitor) -> Markup {

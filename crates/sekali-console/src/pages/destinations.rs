@@ -8,7 +8,7 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_engine::store::PausedRow;
 use sekali_model::reason::Status;
-use sekali_ops::display::format::{duration, or_dash};
+use sekali_model::text::{duration, or_dash, url_encode};
 use sekali_ops::display::redact::redact_errors;
 use sekali_ops::handlers::ApplicationId;
 use sekali_ops::health::{Health, unreachable_since};
@@ -19,7 +19,7 @@ use sekali_ops::traffic::Series;
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};
-use super::components::{at, at_or_dash, button, facts, status, table, text, url_encode};
+use super::components::{at, at_or_dash, button, facts, status, table, text};
 use super::handler::{
     PageResult, query, render_with_health, submit_and_redirect, submit_and_render,
 };

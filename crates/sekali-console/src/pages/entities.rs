@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_ops::display::format::or_dash;
+use sekali_model::text::or_dash;
 use sekali_ops::reports::{EntityRow, ListGaps, WaitingEntity};
 
 use super::components::{at, at_or_dash, entity_page, status, table, text, url};

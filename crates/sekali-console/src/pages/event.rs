@@ -9,8 +9,9 @@ use maud::{Markup, html};
 use sekali_engine::store::VariantRow;
 use sekali_model::event::CustomerKey;
 use sekali_model::reason::Status;
+use sekali_model::text::or_dash;
 use sekali_ops::display::body;
-use sekali_ops::display::format::{or_dash, signature};
+use sekali_ops::display::format::signature;
 use sekali_ops::reports::{EventHistory, EventRow, ResultKind};
 
 use super::components::{

@@ -8,8 +8,8 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
+use sekali_model::text::{counted, url_encode};
 use sekali_ops::bulk::overtaken_note;
-use sekali_ops::display::format::counted;
 use sekali_ops::display::redact::redact_errors;
 use sekali_ops::health::Cause;
 use sekali_ops::reports::results::{REFUSALS_AMONG, ReadResults};
@@ -18,7 +18,7 @@ use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};
-use super::components::{at, table, url, url_encode};
+use super::components::{at, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge};
 use super::handler::{PageResult, query, render_with_health};
 use super::retry::form_for_listed;

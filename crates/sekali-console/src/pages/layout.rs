@@ -2,7 +2,7 @@
 
 use maud::{DOCTYPE, Markup, html};
 use sekali_model::clock::Clock;
-use sekali_ops::display::format::time;
+use sekali_model::text::time;
 use sekali_ops::health::Health;
 
 use super::remedies::Remedy;

@@ -1,8 +1,9 @@
 //! Where each problem leads: to the button that mends it, or else to the page that explains it.
 
+use sekali_model::text::url_encode;
 use sekali_ops::health::{Health, HealthProblem, ProblemKind};
 
-use super::components::{url, url_encode};
+use super::components::url;
 use super::sources::source_section;
 
 /// The place to deal with a problem.

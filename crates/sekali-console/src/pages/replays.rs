@@ -9,15 +9,13 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
+use sekali_model::text::{counted, or_dash, time, url_encode};
 use sekali_ops::actions;
-use sekali_ops::display::format::{counted, or_dash, time};
 use sekali_ops::replays::ShowReplay;
 use sekali_ops::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 
-use super::components::{
-    at, at_or_dash, button, facts, form_key, status, table, text, url, url_encode, why,
-};
+use super::components::{at, at_or_dash, button, facts, form_key, status, table, text, url, why};
 use super::handler::{PageError, query, render_page, submit_and_redirect};
 use super::retry::{hidden_fields, progress, refresh_seconds};
 use crate::auth::Visitor;

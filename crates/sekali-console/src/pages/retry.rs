@@ -9,14 +9,14 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
+use sekali_model::text::{counted, time, url_encode};
 use sekali_ops::bulk::{expect_unfinished, overtaken_note};
-use sekali_ops::display::format::{counted, time};
 use sekali_ops::reports::{
     BulkOutcome, CountRetryable, EventRow, RetryBounds, RetryReceipt, Retryable,
 };
 use sekali_ops::retry::FindRetryable;
 
-use super::components::{at, form_key, url, url_encode, why};
+use super::components::{at, form_key, url, why};
 use super::handler::{query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};

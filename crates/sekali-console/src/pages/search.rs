@@ -6,9 +6,10 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_model::text::url_encode;
 use sekali_ops::reports::{IdMatches, SearchIds};
 
-use super::components::{entity_page, table, text, url, url_encode};
+use super::components::{entity_page, table, text, url};
 use super::customer;
 use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};

@@ -6,12 +6,12 @@ use axum::extract::{Path, Request, State};
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_model::text::{or_dash, url_encode};
 use sekali_ops::actions;
-use sekali_ops::display::format::or_dash;
 use sekali_ops::event_types::{EventTypeRow, SourceTypes, read_event_types};
 use sekali_ops::health::{Health, SourceProblem};
 
-use super::components::{advice, at, form_key, table, text, url, url_encode, why};
+use super::components::{advice, at, form_key, table, text, url, why};
 use super::event_rows::result_badge;
 use super::handler::{render_with_health, submit_and_redirect};
 use crate::auth::Visitor;

@@ -1,4 +1,4 @@
-//! Parses and formats values for both the command line and the console.
+//! Parses times, and describes events and decisions, for both the command line and the console.
 
 use sekali_engine::sources::source::Span;
 use sekali_model::clock::Clock;
@@ -17,17 +17,6 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     })?;
     let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
     Ok(Clock::System.now_ms().saturating_sub(back_ms))
-}
-
-/// Formats Unix milliseconds as a UTC timestamp.
-pub fn time(at_ms: i64) -> String {
-    jiff::Timestamp::from_millisecond(at_ms).map_or_else(|_| at_ms.to_string(), |at| at.to_string())
-}
-
-/// Formats Unix nanoseconds as a UTC timestamp.
-pub fn time_ns(at_ns: i64) -> String {
-    jiff::Timestamp::from_nanosecond(i128::from(at_ns))
-        .map_or_else(|_| at_ns.to_string(), |at| at.to_string())
 }
 
 /// Returns a mark to put after the status of an event that was not delivered.
@@ -57,39 +46,6 @@ pub fn signature(event: &EventRow) -> &'static str {
         (_, Some(_)) => "valid",
         (_, None) => "unsigned source",
     }
-}
-
-/// Formats milliseconds in the largest unit that is precise enough to read at a glance.
-pub fn duration(ms: i64) -> String {
-    match ms.max(0) / 1000 {
-        0 => format!("{} ms", ms.max(0)),
-        seconds @ ..60 => format!("{seconds} s"),
-        seconds @ ..7200 => format!("{} min", seconds / 60),
-        seconds @ ..172_800 => format!("{} h", seconds / 3600),
-        seconds => format!("{} days", seconds / 86_400),
-    }
-}
-
-/// Quotes a word for a command that people paste into a shell, if it needs that.
-pub fn shell_word(word: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.:/@".contains(&byte);
-    if !word.is_empty() && word.bytes().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
-/// Formats a count with its noun, which gets an "s" unless there is one.
-pub fn counted(count: impl ToString, noun: &str) -> String {
-    let count = count.to_string();
-    let plural = if count == "1" { "" } else { "s" };
-    format!("{count} {noun}{plural}")
-}
-
-/// Formats a value, or returns a dash for `None`.
-pub fn or_dash(value: Option<impl ToString>) -> String {
-    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
 /// Says what became of an effect, from its decision: `applied`, `applied, changed 2 rows` or `changed no row`.

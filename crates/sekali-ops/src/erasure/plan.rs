@@ -10,10 +10,10 @@ use sekali_engine::store::entities::{columns, read_entity};
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_model::text::counted;
 
 use super::SCAN_TIMEOUT;
 use super::kept::find_kept;
-use crate::display::format::counted;
 use crate::matching::{Hits, Matching};
 
 const STEP: &str = "find what to erase";

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
+use sekali_model::text::time;
 use serde::Serialize;
 
 use super::{Account, Accounts, MAX_NEWEST, MAX_TYPES, TypeCount};
-use crate::display::format::time;
 use crate::reports::results::ReadResults;
 use crate::reports::{EventRow, ResultKind};
 

@@ -1,9 +1,9 @@
 //! Explains correctly signed deliveries that were refused for their time.
 
 use sekali_model::reason::Reason;
+use sekali_model::text::duration;
 
 use super::{Health, HealthProblem};
-use crate::display::format::duration;
 
 /// Up to this many seconds, an offset is given exactly, so that it can be compared with a tolerance.
 const MAX_EXACT_SECONDS: i64 = 7200;

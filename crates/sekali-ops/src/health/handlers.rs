@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use sekali_model::text::{shell_word, time};
+
 use super::{Health, HealthProblem, HealthSettings, ProblemKind};
-use crate::display::format::{shell_word, time};
 use crate::handlers::{Application, ApplicationId, HandlerOverview, Memory};
 use crate::traffic::HOUR_MS;
 

@@ -11,9 +11,9 @@ use sekali_db::error::Result;
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_model::pattern::matches_pattern;
+use sekali_model::text::{counted, shell_word};
 
 use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
-use crate::display::format::{counted, shell_word};
 use crate::event_types::{Account, Accounts, Dismissal, Dismissed, IdleCause, TypeCount};
 use crate::reports::ResultKind;
 use crate::reports::results::ReadResults;

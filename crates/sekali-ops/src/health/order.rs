@@ -18,10 +18,10 @@ use sekali_db::Store;
 use sekali_db::error::{Result, if_granted};
 use sekali_engine::apply::find_table_lock;
 use sekali_engine::sources::source::Sources;
+use sekali_model::text::shell_word;
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
-use crate::display::format::shell_word;
 use crate::event_types::{Dismissal, Dismissed, ReadDismissed};
 
 mod new_names;

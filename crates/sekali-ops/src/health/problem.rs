@@ -1,9 +1,9 @@
 //! Problems, and the verdict that lists them.
 
+use sekali_model::text::counted;
 use serde::{Deserialize, Serialize};
 
 use super::{ALERTS, Cause};
-use crate::display::format::counted;
 
 /// The kinds of problems, most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

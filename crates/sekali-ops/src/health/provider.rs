@@ -6,9 +6,9 @@ use sekali_db::Store;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::sources::objects::Fetch;
+use sekali_model::text::{counted, shell_word};
 
 use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem, WatchedSource};
-use crate::display::format::{counted, shell_word};
 use crate::event_types::{Dismissal, Dismissed, ReadDismissed};
 use crate::findings::unhandled::ReadUnhandled;
 use crate::findings::{Findings, Job, ReadFindings};

@@ -8,12 +8,12 @@ use sekali_engine::store::Stall;
 use sekali_model::clock::millis;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::reason::Reason;
+use sekali_model::text::{counted, duration};
 use sekali_model::timings;
 
 use super::{
     Cause, Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, unreachable_since,
 };
-use crate::display::format::{counted, duration};
 use crate::handlers::ApplicationId;
 use crate::reports::{
     AlertCondition, AlertConditions, Failing, LastFailure, LastFailures, QueueDepth,

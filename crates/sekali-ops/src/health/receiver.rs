@@ -6,9 +6,9 @@ use sekali_db::error::{DbErrorKind, Error};
 use sekali_db::{Database, Store};
 use sekali_engine::store::Ping;
 use sekali_model::error::chain;
+use sekali_model::text::{counted, duration, time};
 
 use super::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
-use crate::display::format::{counted, duration, time};
 use crate::nodes::{Node, NodeState, Nodes, PROBE_BYTES};
 use crate::outages::{Outage, OutageKind, RECENT_MS};
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
+use sekali_model::text::counted;
 
 use super::{Health, HealthProblem, SourceProblem};
-use crate::display::format::counted;
 use crate::event_types::{Accounts, Dismissal, Dismissed, IdleCause, Mismatch};
 use crate::reports::results::ReadResults;
 

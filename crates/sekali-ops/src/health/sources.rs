@@ -9,9 +9,9 @@ use sekali_db::error::Result;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{RefusedSources, RejectedDeliveries, WrongSignatures};
 use sekali_model::clock::millis;
+use sekali_model::text::{counted, duration, shell_word};
 
 use super::{Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
-use crate::display::format::{counted, duration, shell_word};
 use crate::fields::FieldProblems;
 use crate::reports::{AlertCondition, AlertConditions, AllExcluded, Completeness, CountRepeats};
 use crate::traffic::{HOUR_MS, Series};

@@ -5,9 +5,9 @@ use std::fmt;
 use std::time::Duration;
 
 use sekali_engine::apply::compare::{ColumnDifference, ComparedRow};
+use sekali_model::text::counted;
 use serde::{Deserialize, Serialize};
 
-use crate::display::format::counted;
 use crate::findings::{Findings, Job};
 use crate::provider::envelope::Read;
 

@@ -5,8 +5,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use sekali_model::pattern::matches_pattern;
+use sekali_model::text::url_encode;
 use sekali_verify::api::Call;
 use sekali_verify::{Pointer, Settings};
 use serde::de::{Deserializer as _, Error as _, IgnoredAny, MapAccess, Visitor};
@@ -187,11 +187,6 @@ impl ApiRequest {
         let separator = if self.query.is_empty() { "" } else { "&" };
         self.query += &format!("{separator}{}={}", url_encode(name), url_encode(value));
     }
-}
-
-fn url_encode(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_');
-    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]

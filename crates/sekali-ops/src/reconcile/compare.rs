@@ -7,6 +7,7 @@ use jiff::Timestamp;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::millis;
+use sekali_model::text::counted;
 use tokio::time::Instant;
 
 use super::evidence::Evidence;
@@ -15,7 +16,6 @@ use super::log::LogReader;
 use super::obstacles::{FirstEntry, safe_from};
 use super::rest::{Limits, Rest};
 use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
-use crate::display::format::counted;
 use crate::outages::SettleCompared;
 use crate::provider::ProviderApi;
 use crate::provider::client::Client;

@@ -8,13 +8,13 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_engine::store::{EventFilter, ReadPast};
 use sekali_model::facts::EventOrigin;
+use sekali_model::text::counted;
 use sekali_verify::Environment;
 use sekali_verify::api::LogKind;
 
 use super::Reconciler;
 use super::listed::Listed;
 use super::log::Window;
-use crate::display::format::counted;
 use crate::provider::item::Item;
 use crate::reports::{EventRow, ListEvents};
 

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use anyhow::bail;
 use clap::Args;
 use sekali_db::{BackupSummary, Database, Migration};
+use sekali_model::text::time;
 
-use super::output::{self, time};
+use super::output;
 use super::{ConfigArgs, DONE};
 
 #[derive(Debug, Args)]

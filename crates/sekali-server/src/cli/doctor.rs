@@ -14,8 +14,8 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
+use sekali_model::text::counted;
 use sekali_model::warning::WarningCode;
-use sekali_ops::display::format::counted;
 use sekali_ops::health::{ALERTS, Health, ProblemKind, Verdict};
 use sekali_ops::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_ops::reports::{

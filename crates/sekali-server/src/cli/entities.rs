@@ -5,14 +5,16 @@ use clap::{Args, Subcommand};
 use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_model::event::EntityKey;
+use sekali_model::text::{or_dash, time, time_ns};
 use sekali_ops::corrections::ResetEntity;
+use sekali_ops::display::format::origin_mark;
 use sekali_ops::display::redact::redact_rows;
 use sekali_ops::reports::{
     EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ShowEntity,
     WaitingEntity,
 };
 
-use super::output::{self, or_dash, time, time_ns};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 
@@ -280,7 +282,7 @@ pub(super) fn print_entity(entity: &EntityHistory) {
             or_dash(event.source_version),
             event.event_id.clone(),
             event.event_type.clone(),
-            event.status.clone() + output::origin_mark(event),
+            event.status.clone() + origin_mark(event),
             or_dash(event.codes()),
             or_dash(event.occurred_at.map(time_ns)),
             time(event.received_at),

@@ -2,13 +2,15 @@
 
 use clap::{Args, Subcommand};
 use sekali_db::Store;
+use sekali_model::text::{or_dash, time};
+use sekali_ops::display::format::origin_mark;
 use sekali_ops::display::redact::redact_rows;
 use sekali_ops::reports::results::REFUSALS_AMONG;
 use sekali_ops::reports::{
     CountStatuses, EventHistory, EventPage, EventRow, ResultKind, ShowEvent, StatusCounts,
 };
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE};
 use crate::run;
 
@@ -166,7 +168,7 @@ fn list_row(event: &EventRow) -> Vec<String> {
         event.event_type.clone(),
         event.entity_id.clone(),
         or_dash(event.source_version),
-        event.status.clone() + output::origin_mark(event),
+        event.status.clone() + origin_mark(event),
         or_dash(event.codes()),
         time(event.received_at),
         event.result.kind.to_string(),

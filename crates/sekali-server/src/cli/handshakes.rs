@@ -1,9 +1,10 @@
 //! `sekali handshakes`: lists providers' setup requests, newest first, with their outcomes and tokens.
 
 use clap::Args;
+use sekali_model::text::{or_dash, time};
 use sekali_ops::reports::{HandshakeRow, ListHandshakes};
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE};
 use crate::run;
 

@@ -6,8 +6,8 @@ use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_db::error::Result;
 use sekali_model::reason::Reason;
+use sekali_model::text::{counted, or_dash, time};
 use sekali_ops::bulk::{self, Selection};
-use sekali_ops::display::format::counted;
 use sekali_ops::display::redact::redact_errors;
 use sekali_ops::messages::{
     ChangeMessages, FindMessages, ListMessages, MessageAction, MessageRow, ReadMessageDestination,
@@ -16,7 +16,7 @@ use sekali_ops::messages::{
 use sekali_ops::reports::ReadDepth;
 use serde_json::json;
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::config::Config;
 use crate::run;

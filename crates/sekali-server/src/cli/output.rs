@@ -9,13 +9,12 @@ use std::io::{self, ErrorKind, IsTerminal as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::OnceLock;
 
+use sekali_model::text::unsafe_text::{escape, escape_json, escape_line};
 use serde::Serialize;
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
 
 use crate::config::environment;
-pub(super) use sekali_ops::display::format::{or_dash, origin_mark, time, time_ns};
-use sekali_ops::display::unsafe_text::{escape, escape_json, escape_line};
 
 mod layout;
 mod spinner;

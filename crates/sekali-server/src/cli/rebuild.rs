@@ -7,7 +7,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use sekali_db::{Database, ReadTable, Store};
 use sekali_engine::sources::source::Sources;
-use sekali_ops::display::format::counted;
+use sekali_model::text::counted;
 use sekali_ops::display::format::parse_time;
 use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
 

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use anyhow::ensure;
 use clap::Args;
 use sekali_model::clock::Clock;
+use sekali_model::text::{or_dash, time};
 use sekali_ops::display::format::parse_time;
 use sekali_ops::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
 use sekali_verify::Span;
 
-use super::output::{self, Spinner, or_dash, time};
+use super::output::{self, Spinner};
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 

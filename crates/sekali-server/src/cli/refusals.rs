@@ -1,13 +1,13 @@
 //! `sekali refusals`: lists refused requests, admits a kept one, and settles lost deliveries.
 
 use clap::{Args, Subcommand};
+use sekali_model::text::{counted, or_dash, time};
 use sekali_ops::actions;
-use sekali_ops::display::format::counted;
 use sekali_ops::refusals::{self, ListRefused, RefusedRow};
 use sekali_ops::reports::{ListRejected, RejectedRow};
 use serde_json::json;
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 

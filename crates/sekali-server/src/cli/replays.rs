@@ -3,9 +3,10 @@
 use clap::{Args, Subcommand};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
+use sekali_model::text::time;
 use sekali_ops::actions;
 
-use super::output::{self, time};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 

@@ -2,11 +2,12 @@
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
+use sekali_model::text::{or_dash, time};
 use sekali_ops::actions;
 use sekali_ops::event_types::{EventTypeRow, read_event_types};
 use sekali_ops::health::SourceProblem;
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 

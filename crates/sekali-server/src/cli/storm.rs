@@ -11,13 +11,14 @@ use anyhow::{Context as _, ensure};
 use clap::{ArgGroup, Args};
 use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_model::event::NewEvent;
+use sekali_model::text::counted;
 use sekali_verify::Span;
 use serde_json::json;
 
 use super::ConfigArgs;
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
-use super::trial::{Case, CaseResult, Progress, Report, ReportArgs, counted, unless_interrupted};
+use super::trial::{Case, CaseResult, Progress, Report, ReportArgs, unless_interrupted};
 use crate::config::{resolve_secret, resolve_url};
 
 mod attacks;

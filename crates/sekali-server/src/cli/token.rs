@@ -3,10 +3,11 @@
 use clap::{Args, Subcommand};
 use sekali_engine::sources::source::Span;
 use sekali_model::reason::Role;
+use sekali_model::text::{or_dash, time};
 use sekali_ops::access::{ListTokens, RevokeToken, TokenRow};
 use sekali_ops::tokens::new_token;
 
-use super::output::{self, or_dash, time};
+use super::output;
 use super::{ConfigArgs, DONE, audit};
 use crate::run;
 

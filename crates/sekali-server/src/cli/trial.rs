@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::Args;
 use indicatif::ProgressBar;
+use sekali_model::text::counted;
 use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::signal::unix::{SignalKind, signal};
@@ -226,11 +227,6 @@ impl Drop for Progress {
     }
 }
 
-/// Returns `1 event` or `2 events`.
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Spells a value of a row, on one line.
 pub(super) fn spelled(value: Option<&str>) -> String {
     match value {
@@ -277,19 +273,6 @@ pub(super) fn shortened(mut lines: Vec<String>) -> Vec<String> {
         lines.push(format!("and {more} more; --json lists all"));
     }
     lines
-}
-
-/// Quotes an argument for a POSIX shell, if it needs that.
-pub(super) fn shell_word(text: &str) -> String {
-    let is_plain =
-        |character: char| character.is_ascii_alphanumeric() || "-_./:=@,+".contains(character);
-    if !text.is_empty() && text.chars().all(is_plain) {
-        text.to_owned()
-    } else if text.contains('\'') && !text.contains(['"', '$', '`', '\\', '!']) {
-        format!("\"{text}\"")
-    } else {
-        format!("'{}'", text.replace('\'', r"'\''"))
-    }
 }
 
 /// Returns whether a database's URL holds a password, and so must not be printed.

@@ -1,5 +1,7 @@
 //! Turns TOML parse errors into messages that say how to fix the file.
 
+use sekali_model::text::spelling::nearest_within;
+
 /// Describes a character that comes with text from a web page or a word processor.
 pub(super) fn pasted(character: char) -> Option<&'static str> {
     match character {
@@ -111,15 +113,9 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
             } else {
                 "value"
             };
-            let near = known
-                .iter()
-                .map(|key| (strsim::damerau_levenshtein(unknown, key), key))
-                .min();
-            let hint = match near {
-                Some((distance, key)) if distance <= 1 + unknown.len() / 3 => {
-                    format!("did you mean `{key}`?")
-                }
-                _ => format!("expected one of: {}", known.join(", ")),
+            let hint = match nearest_within(1 + unknown.len() / 3, unknown, known.iter().copied()) {
+                Some(key) => format!("did you mean `{key}`?"),
+                None => format!("expected one of: {}", known.join(", ")),
             };
             format!("{location}: the {what} `{unknown}` is unknown; {hint}")
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use sekali_ops::display::unsafe_text::escape_json;
+use sekali_model::text::unsafe_text::escape_json;
 
 use crate::config::LogFormat;
 

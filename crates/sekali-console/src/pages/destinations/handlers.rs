@@ -1,7 +1,7 @@
 //! The handlers of an application, and the event types that have none.
 
 use maud::{Markup, html};
-use sekali_ops::display::format::or_dash;
+use sekali_model::text::or_dash;
 use sekali_ops::handlers::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 
 use crate::pages::components::{at, name, status, table, text, url};

@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::event::EntityKey;
-use sekali_ops::display::format::or_dash;
+use sekali_model::text::or_dash;
 use sekali_ops::reports::{
     ColumnChange, CurrentEntity, CurrentRow, CurrentValue, EntityHistory, EntityPage,
     ReadEntityPage, RowLookup, current_entity,

@@ -5,7 +5,7 @@
 use maud::{Markup, html};
 use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
-use sekali_ops::display::format::counted;
+use sekali_model::text::counted;
 use sekali_ops::reports::{ColumnChange, EntityPage, EventRow, GapRow};
 
 use crate::pages::components::{at, shown_status};

@@ -2,13 +2,12 @@
 
 use maud::{Markup, html};
 use sekali_model::reason::Status;
-use sekali_ops::display::format::{columns_note, counted, decision_text, duration, origin_mark};
+use sekali_model::text::{counted, duration, url_encode};
+use sekali_ops::display::format::{columns_note, decision_text, origin_mark};
 use sekali_ops::messages::MessageRow;
 use sekali_ops::reports::{AttemptRow, EventHistory};
 
-use crate::pages::components::{
-    at, copyable, due_at, reason, shown_status, status, status_label, url_encode,
-};
+use crate::pages::components::{at, copyable, due_at, reason, shown_status, status, status_label};
 use crate::pages::event_rows::{result_badge, result_tone};
 
 fn is_pending(status: &str) -> bool {

@@ -3,6 +3,7 @@
 use sekali_model::error::storable;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
+use sekali_model::text::spelling;
 
 /// Most real types differ in more letters: `customer.created` and `customer.updated` differ in three.
 const MAX_TYPOS: usize = 2;
@@ -109,7 +110,7 @@ pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&
             }
             None => (pattern.as_str(), event_type.to_owned()),
         };
-        let typos = strsim::damerau_levenshtein(&written.to_lowercase(), &meant.to_lowercase());
+        let typos = spelling::typos(written, &meant);
         (written != meant && typos <= MAX_TYPOS).then_some((typos, pattern))
     };
     Some(patterns.iter().filter_map(typos).min()?.1)

@@ -3,6 +3,7 @@
 //! Only a list that the preset declares complete can show that a type or a field does not exist.
 
 use sekali_model::pattern::{matches_pattern, patterns_overlap};
+use sekali_model::text::spelling::{nearest, typos};
 use sekali_model::warning::{Warning, WarningCode};
 use sekali_verify::{PayloadObject, Payloads};
 
@@ -400,12 +401,4 @@ fn nearest_type<'k>(pattern: &str, known: &'k [String]) -> Option<&'k str> {
         nearest(pattern, families).filter(|family| typos(pattern, family) == 1)
     })
     .or_else(|| nearest(pattern, all()))
-}
-
-fn nearest<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
-    known.into_iter().min_by_key(|known| typos(name, known))
-}
-
-fn typos(one: &str, other: &str) -> usize {
-    strsim::damerau_levenshtein(&one.to_lowercase(), &other.to_lowercase())
 }

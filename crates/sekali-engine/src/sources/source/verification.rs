@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result};
+use sekali_model::text::spelling::typos;
 use sekali_verify::{
     CannotVerify, Handshake, Preset, RequestField, Scheme, Secret, Settings, Verb, Verifier, Window,
 };
@@ -73,7 +74,7 @@ impl<E> SourceDefinition<E> {
             return Ok(Some(preset));
         }
         let mut near: Vec<_> = Preset::names()
-            .map(|known| (strsim::damerau_levenshtein(known, name), known))
+            .map(|known| (typos(known, name), known))
             .filter(|(distance, known)| *distance <= 3 || known.contains(name.as_str()))
             .collect();
         near.sort_unstable();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_ops::display::format::time;
+use sekali_model::text::time;
 use sekali_ops::handlers::{HandlerLine, HandlerOverview, HandlerState};
 
 use super::{DoctorFinding, passed, warned};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::{CustomerKey, EntityKey};
-use sekali_ops::display::format::counted;
+use sekali_model::text::counted;
 use sekali_ops::erasure::{HasTenants, StoredEvent};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args};
 use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
-use sekali_ops::display::format::counted;
+use sekali_model::text::counted;
 use sekali_ops::erasure::{
     self, Erased, FindEntities, Found, HasTenants, Matching, Plan, Selection,
 };

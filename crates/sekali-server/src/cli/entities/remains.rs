@@ -3,7 +3,7 @@
 use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
-use sekali_ops::display::format::counted;
+use sekali_model::text::counted;
 use sekali_ops::erasure::{self, CountForgotten, CountUnreadable, FindEntities, Plan, Selection};
 use serde_json::Value;
 

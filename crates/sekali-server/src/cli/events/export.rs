@@ -7,15 +7,15 @@ use std::path::PathBuf;
 use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use sekali_model::private::Private;
-use sekali_ops::display::format::counted;
-use sekali_ops::display::unsafe_text::escape_json;
+use sekali_model::text::unsafe_text::escape_json;
+use sekali_model::text::{counted, time, time_ns};
 use sekali_ops::reports::{EventRow, StoredEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::filter::ResultArgs;
 use super::scan::EventSelection;
-use crate::cli::output::{self, time, time_ns};
+use crate::cli::output;
 use crate::cli::{ConfigArgs, DONE};
 use crate::destination::embed;
 use crate::run;

@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use clap::Args;
 use sekali_engine::sources::app::missed_in;
 use sekali_model::reason::Detail;
-use sekali_ops::display::format::{columns_note, decision_text, shell_word, signature};
+use sekali_model::text::{or_dash, shell_word, time, time_ns};
+use sekali_ops::display::format::{columns_note, decision_text, signature};
 use sekali_ops::display::redact::redact_story;
 use sekali_ops::reports::EventHistory;
 
 use super::EventArgs;
-use crate::cli::output::{self, or_dash, time, time_ns};
+use crate::cli::output;
 use crate::cli::{DONE, entities, messages};
 
 #[derive(Debug, Args)]

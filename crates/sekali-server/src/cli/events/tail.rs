@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use clap::Args;
 use sekali_db::Store;
+use sekali_model::text::{or_dash, time};
+use sekali_ops::display::format::origin_mark;
 use sekali_ops::display::redact::redact_rows;
 use sekali_ops::reports::EventRow;
 
 use super::filter::ListFilterArgs;
-use crate::cli::output::{self, or_dash, time};
+use crate::cli::output;
 use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
 use crate::run;
@@ -92,7 +94,7 @@ impl TailArgs {
             let line = format!(
                 "{}  {:<24} {:<28} {:<24} {} {}  {}: {}",
                 time(event.received_at),
-                event.status.clone() + output::origin_mark(event),
+                event.status.clone() + origin_mark(event),
                 event.event_id,
                 event.event_type,
                 or_dash(Some(&event.entity_id).filter(|id| !id.is_empty())),

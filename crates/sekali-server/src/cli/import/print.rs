@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
-use sekali_ops::display::format::{counted, shell_word};
+use sekali_model::text::{counted, shell_word, time};
 use sekali_ops::import::{Difference, DifferenceKind, Progress, Report};
 use serde_json::json;
 
 use super::ImportArgs;
-use crate::cli::output::{self, Spinner, time};
+use crate::cli::output::{self, Spinner};
 
 /// How many differences of each kind and table are shown without `--all`.
 const MAX_SHOWN: u64 = 10;

@@ -8,6 +8,7 @@ use sekali_db::{
     StoreSettings, Table, TableColumn, is_same_table,
 };
 use sekali_model::clock::Clock;
+use sekali_model::text::spelling::typos;
 
 use super::names::{holds, normalize, referent};
 use crate::config::Config;
@@ -71,7 +72,7 @@ impl Catalogue {
     /// Finds the table whose name is closest to a mistyped one.
     pub(super) fn similar(&self, name: &str) -> Option<String> {
         let plain = |table: &str| table.rsplit('.').next().unwrap_or(table).to_lowercase();
-        let distance = |other: &&String| strsim::damerau_levenshtein(&plain(other), &plain(name));
+        let distance = |other: &&String| typos(&plain(other), &plain(name));
         self.0
             .keys()
             .filter(|other| distance(other) <= 2)

@@ -5,12 +5,13 @@ use std::path::Path;
 use sekali_db::{Database, Sandbox, TableName, is_same_table};
 use sekali_engine::sources::source::SourceDefinition;
 use sekali_model::clock::Clock;
+use sekali_model::text::shell_word;
 use sekali_verify::Preset;
 
 use super::Init;
 use super::plan::InitPlan;
 use crate::cli::samples::scenarios;
-use crate::cli::trial::{has_password, shell_word};
+use crate::cli::trial::has_password;
 use crate::config::{Config, DEFAULT_FILE, resolve_url};
 
 /// Returns the last lines of `init`'s output, or nothing if the effects are only comments. `file` is the config file that it wrote.

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use anyhow::ensure;
+use sekali_model::text::counted;
 
 use super::attacks::Attack;
 use super::endpoint::Cut;
-use crate::cli::trial::counted;
 use crate::cli::trial::orders::{self, Order};
 
 /// How many shuffled orders are sent.

@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use sekali_model::reason::{Reason, Status};
+use sekali_model::text::counted;
 use sekali_ops::messages::MessageRow;
 use tokio::time::{Instant, sleep};
 
 use super::inside::{self, Inside};
-use crate::cli::trial::{Case, CaseResult, Report, counted};
+use crate::cli::trial::{Case, CaseResult, Report};
 
 const NAME: &str = "handlers";
 const POLL: Duration = Duration::from_millis(100);

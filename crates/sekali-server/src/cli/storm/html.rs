@@ -1,7 +1,7 @@
 //! `--html`: the report as one page that needs no other file and no script, with a timeline of each failing case.
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
-use sekali_ops::display::unsafe_text::escape;
+use sekali_model::text::unsafe_text::escape;
 
 use super::round::{Played, Request};
 use crate::cli::trial::{Case, CaseResult, Report};

@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use sekali_model::text::shell_word;
+
 use super::Storm;
 use super::cases::{Kind, StormCase};
 use super::probe::Probe;
-use crate::cli::trial::{has_password, shell_word};
+use crate::cli::trial::has_password;
 
 /// How often a race is repeated, because it does not show every time.
 const RACES: u8 = 10;

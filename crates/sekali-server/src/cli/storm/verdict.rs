@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use sekali_engine::sources::app::Reply;
+use sekali_model::text::counted;
 use serde_json::json;
 
 use super::cases::{Kind, StormCase, Way};
@@ -10,7 +11,7 @@ use super::endpoint::{Answer, Cut};
 use super::remedy;
 use super::round::{Baseline, Played, Player, Role};
 use super::state::State;
-use crate::cli::trial::{Case, CaseResult, counted, shortened, spelled_apart};
+use crate::cli::trial::{Case, CaseResult, shortened, spelled_apart};
 
 /// How one case has ended.
 pub(super) enum Verdict {

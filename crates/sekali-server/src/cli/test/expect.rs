@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use sekali_ops::display::unsafe_text::escape_json;
+use sekali_model::text::unsafe_text::escape_json;
 use toml::Value;
 
 use super::rows::{Row, Tables};

@@ -6,6 +6,7 @@ use sekali_db::is_same_table;
 use sekali_engine::sources::effect::{Disorder, Effect};
 use sekali_model::event::NewEvent;
 use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_model::text::counted;
 use serde_json::json;
 
 use super::diff::Difference;
@@ -15,7 +16,7 @@ use super::search::{Found, Occurrence, Pair, Trouble};
 use super::subject::Subject;
 use crate::cli::samples::edit::names_an_id;
 use crate::cli::trial::noise::Grain;
-use crate::cli::trial::{Case, CaseResult, Report, counted, shortened};
+use crate::cli::trial::{Case, CaseResult, Report, shortened};
 
 /// How many troubled events are explained.
 const MAX_TROUBLES: usize = 10;

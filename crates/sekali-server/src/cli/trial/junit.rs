@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use sekali_ops::display::unsafe_text;
+use sekali_model::text::unsafe_text;
 
 use super::{CaseResult, Report};
 

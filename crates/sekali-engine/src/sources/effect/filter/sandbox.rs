@@ -38,7 +38,7 @@ static FREED: Condvar = Condvar::new();
 ///
 /// ```no_run
 /// // The first line of `main`.
-/// # use sekali_engine::sources as sekali;
+/// # use crate::sources as sekali;
 /// sekali::effect::FilterSandbox::default().enable();
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

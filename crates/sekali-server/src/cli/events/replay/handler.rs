@@ -5,8 +5,8 @@ use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::apply::recall::Unsendable;
 use sekali_engine::store::PausedDestinations;
+use sekali_model::text::{counted, shell_word};
 use sekali_ops::actor::Actor;
-use sekali_ops::display::format::{counted, shell_word};
 use sekali_ops::handler_replay::{EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally};
 use sekali_ops::handlers::Application;
 

@@ -1,0 +1,33 @@
+//! Finds the name that a user has probably meant.
+
+/// Counts the letters that have to be added, removed, replaced or swapped to turn one name into another. Case is ignored.
+pub fn typos(one: &str, other: &str) -> usize {
+    strsim::damerau_levenshtein(&one.to_lowercase(), &other.to_lowercase())
+}
+
+/// Returns the known name with the fewest typos. Of several, it is the first.
+pub fn nearest<'k>(name: &str, known: impl IntoIterator<Item = &'k str>) -> Option<&'k str> {
+    known.into_iter().min_by_key(|known| typos(name, known))
+}
+
+/// Returns the nearest name, unless it has more than `max_typos`.
+pub fn nearest_within<'k>(
+    max_typos: usize,
+    name: &str,
+    known: impl IntoIterator<Item = &'k str>,
+) -> Option<&'k str> {
+    nearest(name, known).filter(|near| typos(name, near) <= max_typos)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_found_despite_its_case_and_a_swap_but_not_beyond_the_limit() {
+        let known = ["orders", "customers"];
+        assert_eq!(nearest_within(1, "Odrers", known), Some("orders"));
+        assert_eq!(nearest_within(1, "custom", known), None);
+        assert_eq!(nearest("custom", known), Some("customers"));
+    }
+}
