@@ -14,7 +14,7 @@ use sekali_ops::access::{AuditRow, ListAudit};
 use sekali_ops::actions;
 use sekali_ops::health::{Health, Verdict};
 use sekali_ops::nodes::Node;
-use sekali_ops::replays::ListReplaysAfter;
+use sekali_ops::reports::replays::ListReplaysAfter;
 use sekali_ops::reports::{ListVariants, OpenVariant};
 use sekali_ops::test_delivery::TestDelivery;
 use serde::{Deserialize, Serialize};

@@ -15,7 +15,8 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
 
 use crate::actor::Actor;
-use crate::messages::{ChangeMessages, ListMessages, MessageAction, RetryMessages};
+use crate::messages::{ChangeMessages, MessageAction, RetryMessages};
+use crate::reports::messages::ListMessages;
 use crate::reports::{
     EventRow, FindEvents, ListEvents, NextRetryable, ResultKind, RetryBounds, Retryable,
 };

@@ -11,11 +11,13 @@ mod failing;
 mod handshakes;
 mod history;
 mod latency;
+pub mod messages;
 mod missing;
 mod null_columns;
 mod outcome;
 mod rejected;
 mod replay_preview;
+pub mod replays;
 pub mod results;
 mod row_order;
 

@@ -12,7 +12,8 @@ use sekali_engine::store::{FindRedrivable, Redrive, operator_attempt};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::shell_word;
 
-use crate::messages::{ChangeMessages, MessageAction, can_change, is_replaced};
+use crate::messages::{ChangeMessages, MessageAction, can_change};
+use crate::reports::messages::is_replaced;
 
 /// Retries the failed parts of events. Skips the events that have none, and fails if that leaves nothing.
 #[derive(Clone, Debug)]

@@ -24,13 +24,13 @@ pub use sekali_ops::corrections::{DismissVariant, Erase, ResetEntity};
 pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
 pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
 pub use sekali_ops::import_keys::{ImportKeys, ImportedKey};
-pub use sekali_ops::messages::{
-    ChangeMessages, MessageAction as MessageAct, ReadMessageDestination, RetryMessages, SendRow,
-};
+pub use sekali_ops::messages::{ChangeMessages, MessageAction as MessageAct, RetryMessages};
 pub use sekali_ops::pauses::{PauseDestination, ResumeDestination};
 pub use sekali_ops::prune::{Cursor, Prune, Pruned, Retention};
 pub use sekali_ops::rebuild::SwapTables;
-pub use sekali_ops::replays::{ListReplaysAfter, ShowReplay, StartReplay, StartReplayBelow};
+pub use sekali_ops::replays::{StartReplay, StartReplayBelow};
+pub use sekali_ops::reports::messages::{ReadMessageDestination, SendRow};
+pub use sekali_ops::reports::replays::{ListReplaysAfter, ShowReplay};
 pub use sekali_ops::reports::{
     AlertCondition, AlertConditions, AnswerLatency, AttemptRow, BulkOutcome, Completeness,
     CountRetryable, CountStatuses, DatabaseWarning, DeliveryRow, Depth, DestinationAttempts,

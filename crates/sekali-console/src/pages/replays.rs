@@ -11,7 +11,7 @@ use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::{counted, or_dash, time, url_encode};
 use sekali_ops::actions;
-use sekali_ops::replays::ShowReplay;
+use sekali_ops::reports::replays::ShowReplay;
 use sekali_ops::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 

@@ -6,7 +6,7 @@ use sekali_engine::store::chunks::parse_seqs;
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
 
-use crate::messages::{MessageRow, read_messages};
+use crate::reports::messages::{MessageRow, read_messages};
 
 const STEP: &str = "read a destination's messages";
 const PAGE_LEN: usize = 50;

@@ -11,7 +11,7 @@ use sekali_engine::store::markers::IS_RETRY_NOTE;
 use serde::{Deserialize, Serialize};
 
 use super::{ResultKind, events_by_seq};
-use crate::replays::ShowReplay;
+use crate::reports::replays::ShowReplay;
 
 const STEP: &str = "read the outcome of a bulk action";
 /// The most attempts that one statement scans.

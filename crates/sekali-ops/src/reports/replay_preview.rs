@@ -31,7 +31,7 @@ pub struct ReplayPreview {
 }
 
 impl ReplayPreview {
-    /// Counts the events. The last three arguments are those of [`crate::replays::StartReplay`].
+    /// Counts the events. The last three arguments are those of `StartReplay`.
     pub async fn read(
         store: &Store,
         sources: &Sources,

@@ -14,7 +14,7 @@ use sekali_model::reason::Status;
 use serde::Serialize;
 
 use super::{EventRow, events_by_seq};
-use crate::messages::is_replaced;
+use crate::reports::messages::is_replaced;
 
 mod parts;
 pub(super) mod unfinished;

@@ -9,11 +9,11 @@ use sekali_model::reason::Reason;
 use sekali_model::text::{counted, or_dash, time};
 use sekali_ops::bulk::{self, Selection};
 use sekali_ops::display::redact::redact_errors;
-use sekali_ops::messages::{
-    ChangeMessages, FindMessages, ListMessages, MessageAction, MessageRow, ReadMessageDestination,
-    SendRow,
-};
+use sekali_ops::messages::{ChangeMessages, MessageAction};
 use sekali_ops::reports::ReadDepth;
+use sekali_ops::reports::messages::{
+    FindMessages, ListMessages, MessageRow, ReadMessageDestination, SendRow,
+};
 use serde_json::json;
 
 use super::output;

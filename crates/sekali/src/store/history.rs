@@ -13,7 +13,7 @@ use crate::{Result, Status};
 
 /// The inner items, under their released names.
 mod reports {
-    pub(super) use sekali_ops::messages::{ListMessages, MessageRow};
+    pub(super) use sekali_ops::reports::messages::{ListMessages, MessageRow};
     pub(super) use sekali_ops::reports::{EventHistory as Story, *};
 }
 

@@ -9,7 +9,7 @@ use sekali_model::event::EntityKey;
 use serde::Serialize;
 
 use super::{EntityHistory, EventRow, ShowEntity, event_columns, event_row};
-use crate::messages::{MessageRow, SendRow, of_event, sends_of_event};
+use crate::reports::messages::{MessageRow, SendRow, of_event, sends_of_event};
 use crate::reports::results::fill_results;
 
 /// A request that delivered an event.

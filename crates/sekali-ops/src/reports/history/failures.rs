@@ -12,7 +12,7 @@ use sekali_model::reason::{Detail, Reason, Status};
 
 use super::cause::error_pattern;
 use super::retryable::CAN_RETRY;
-use crate::messages::is_replaced;
+use crate::reports::messages::is_replaced;
 use crate::reports::results::{IS_RETRYING, unfinished};
 
 /// An event in a [`FailureGroup`].

@@ -10,7 +10,7 @@ use sekali_model::event::EntityKey;
 
 use super::EventRow;
 use super::entity_page::events_by_seq;
-use crate::messages::{FindMessages, MessageRow};
+use crate::reports::messages::{FindMessages, MessageRow};
 
 /// The most matches of each kind.
 const MAX_MATCHES: usize = 10;
