@@ -2,17 +2,17 @@
 
 use std::sync::PoisonError;
 
+use sekali_access::actor::Actor;
+use sekali_access::idempotency::{Finished, IdempotentChange, RequestKey};
 use sekali_db::error::Error;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::store::{EventFilter, VariantRow};
-use sekali_ops::actor::Actor;
-use sekali_ops::corrections::DismissVariant;
-use sekali_ops::display::body::{pretty, without_private};
-use sekali_ops::display::redact::redact_story;
-use sekali_ops::idempotency::{Finished, IdempotentChange, RequestKey};
-use sekali_ops::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
-use sekali_ops::test_delivery::TestDelivery;
-use sekali_ops::{actions, refusals};
+use sekali_repair::corrections::DismissVariant;
+use sekali_repair::{actions, refusals};
+use sekali_status::display::body::{pretty, without_private};
+use sekali_status::display::redact::redact_story;
+use sekali_status::reports::{ColumnChange, EntityHistory, EventHistory, ShowEvent};
+use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -137,7 +137,7 @@ impl Admin {
             )
             .into_owned()
         };
-        Ok(sekali_ops::reports::changes(&self.store, source, seqs, open).await?)
+        Ok(sekali_status::reports::changes(&self.store, source, seqs, open).await?)
     }
 
     /// Retries the failed parts of one event. With `force`, a finished event is applied again.
@@ -155,7 +155,7 @@ impl Admin {
             })
             .await?
             .event;
-        if sekali_ops::bulk::is_unusable(&event) {
+        if sekali_repair::bulk::is_unusable(&event) {
             actions::readmit_event(&self.store, actor, &self.sources, seq).await?;
             return Ok(());
         }

@@ -9,14 +9,14 @@ use std::sync::Arc;
 
 use axum::Router;
 use schemars::JsonSchema;
+use sekali_access::{AuditRow, ListAudit};
 use sekali_engine::store::ReplayRow;
-use sekali_ops::access::{AuditRow, ListAudit};
-use sekali_ops::actions;
-use sekali_ops::health::{Health, Verdict};
-use sekali_ops::nodes::Node;
-use sekali_ops::reports::replays::ListReplaysAfter;
-use sekali_ops::reports::{ListVariants, OpenVariant};
-use sekali_ops::test_delivery::TestDelivery;
+use sekali_repair::actions;
+use sekali_status::health::{Health, Verdict};
+use sekali_status::nodes::Node;
+use sekali_status::reports::replays::ListReplaysAfter;
+use sekali_status::reports::{ListVariants, OpenVariant};
+use sekali_status::test_delivery::TestDelivery;
 use serde::{Deserialize, Serialize};
 
 use super::input::{EventQuery, rows};

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use http::{HeaderMap, header};
+use sekali_access::actor::Actor;
+use sekali_access::tokens::{new_secret, secret_hash};
+use sekali_access::{CloseSession, Credential, FindPerson, OpenSession, Person};
 use sekali_model::reason::Role;
-use sekali_ops::access::{CloseSession, Credential, FindPerson, OpenSession, Person};
-use sekali_ops::actor::Actor;
-use sekali_ops::tokens::{new_secret, secret_hash};
 use sha2::{Digest as _, Sha256};
 
 use super::problem::Problem;

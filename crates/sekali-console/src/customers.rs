@@ -1,9 +1,9 @@
 //! The queries for customers that the console and the API share. They read bodies, so they are recorded in the audit log.
 
 use schemars::JsonSchema;
+use sekali_access::actor::Actor;
 use sekali_model::event::CustomerKey;
-use sekali_ops::actor::Actor;
-use sekali_ops::customers::{Matches, Timeline, TimelineRequest, Viewer};
+use sekali_status::customers::{Matches, Timeline, TimelineRequest, Viewer};
 use serde::Deserialize;
 
 use super::problem::Problem;

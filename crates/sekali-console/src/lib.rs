@@ -18,6 +18,7 @@ use axum::response::{IntoResponse as _, Response};
 use http::{HeaderName, HeaderValue, header};
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::outbox::Destination;
+use sekali_status::watch::last_hour::LastHour;
 
 mod actions;
 mod api;
@@ -35,8 +36,6 @@ mod state;
 use problem::Problem;
 use state::Admin;
 pub use state::ConsoleSettings;
-
-use sekali_ops::last_hour::LastHour;
 
 /// Returns the routes of the console and the API. `destinations` are the configured ones, in the order to list them.
 pub fn router(

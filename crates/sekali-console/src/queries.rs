@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use schemars::JsonSchema;
+use sekali_access::actor::Actor;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::SecretRef;
 use sekali_engine::sources::source::Source;
@@ -11,13 +12,12 @@ use sekali_engine::store::{
     PausedDestinations, ReadWrongSignatures, Stall, WrongSignatures, read_stalls,
 };
 use sekali_model::event::EntityKey;
-use sekali_ops::actor::Actor;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::last_hour::{MinuteTally, Tally};
-use sekali_ops::reports::{
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::{
     AnswerLatency, ColumnChange, Completeness, CountStatuses, EntityHistory, ListEntities,
     QueueDepth, ReadDepth, ReadLatency, ShowEntity, read_completeness,
 };
+use sekali_status::watch::last_hour::{MinuteTally, Tally};
 use serde::{Deserialize, Serialize};
 
 use super::input::rows;

@@ -1,9 +1,9 @@
 //! Previews, starts, pauses, resumes and cancels replays.
 
+use sekali_access::actor::Actor;
 use sekali_engine::store::{FindSpan, NextEvents};
 use sekali_model::reason::ReplayStatus;
-use sekali_ops::actor::Actor;
-use sekali_ops::replays::StartReplay;
+use sekali_repair::replays::StartReplay;
 
 use super::input::EventQuery;
 use super::problem::Problem;

@@ -2,10 +2,11 @@
 //!
 //! The API returns a count. The console takes only what the operator saw counted, and returns a receipt for the outcome.
 
-use sekali_ops::actor::Actor;
-use sekali_ops::bulk::{self, Selection};
-use sekali_ops::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
-use sekali_ops::retry::FindRetryable;
+use sekali_access::actor::Actor;
+use sekali_repair::bulk;
+use sekali_repair::bulk::Selection;
+use sekali_repair::retry::FindRetryable;
+use sekali_status::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
 use serde::{Deserialize, Serialize};
 
 use super::input::EventQuery;

@@ -4,9 +4,9 @@
 //! and returns a cursor for the next page. It searches the redacted bodies, so it cannot be used to guess private
 //! values.
 
-use sekali_ops::actor::Actor;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::{EventPage, ReadEvents, StoredEvent};
+use sekali_access::actor::Actor;
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::{EventPage, ReadEvents, StoredEvent};
 
 use super::input::EventQuery;
 use super::problem::Problem;

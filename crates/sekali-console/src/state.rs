@@ -7,8 +7,8 @@ use sekali_db::Store;
 use sekali_engine::engine::Engine;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{SourceDefinition, Sources};
-use sekali_ops::health::HealthSettings;
-use sekali_ops::last_hour::LastHour;
+use sekali_status::health::HealthSettings;
+use sekali_status::watch::last_hour::LastHour;
 use sekali_verify::Pointer;
 use tokio::sync::Semaphore;
 

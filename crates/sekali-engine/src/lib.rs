@@ -2,7 +2,7 @@
 //! [`deliver`] sends it onward. `receive` puts HTTP in front, and [`engine`] starts and stops all of it.
 //!
 //! [`sources`] holds what users configure, and [`store`] the statements about Sekali's tables. What only operators need
-//! is in `sekali_ops`.
+//! is in `sekali_status`, `sekali_repair` and `sekali_provider`.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
 //! Programs depend on `sekali`.

@@ -18,8 +18,8 @@ use sekali_model::clock::millis;
 use sekali_model::error::chain;
 use sekali_model::reason::Outcome;
 use sekali_model::timings;
-use sekali_ops::health::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
-use sekali_ops::reports::{AwaitsRetry, Latest, ReadLatest};
+use sekali_status::health::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
+use sekali_status::reports::{AwaitsRetry, Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
 
 use crate::config::AlertsConfig;

@@ -18,8 +18,8 @@ use sekali_engine::sources::source::{
 };
 use sekali_model::edition::Edition;
 use sekali_model::limits::Limits;
-use sekali_ops::display::body::without_private;
-use sekali_ops::health::ALERTS;
+use sekali_status::display::body::without_private;
+use sekali_status::health::ALERTS;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 

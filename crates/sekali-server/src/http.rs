@@ -11,7 +11,7 @@ use sekali_engine::engine::Engine;
 use sekali_engine::receive::Receiver;
 use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
-use sekali_ops::health::HealthSettings;
+use sekali_status::health::HealthSettings;
 
 use crate::telemetry::Metrics;
 

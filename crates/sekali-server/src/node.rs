@@ -15,11 +15,11 @@ use sekali_model::handled::Handled;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_model::timings;
-use sekali_ops::handlers::HandlerLog;
-use sekali_ops::nodes::{
+use sekali_status::handlers::HandlerLog;
+use sekali_status::nodes::{
     ClockOffset, Leave, NodeConfig, NodeReport, StoreFailure, probe_store, send_heartbeat,
 };
-use sekali_ops::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
+use sekali_status::outages::{Outage, OutageKind, REPORT_TIMEOUT, RecordOutage};
 use tokio::sync::watch;
 
 use crate::role::Role;
@@ -353,7 +353,7 @@ impl Observer for Node {
 
 /// Probes the store, unless the role may not report. A missing privilege on the inbox is then not seen either.
 async fn probe(store: &Store, node_id: &str) -> Result<()> {
-    if if_granted(store.read(sekali_ops::nodes::ReadNodes).await)?.is_some() {
+    if if_granted(store.read(sekali_status::nodes::ReadNodes).await)?.is_some() {
         probe_store(store, node_id).await?;
     }
     Ok(())

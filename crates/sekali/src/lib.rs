@@ -93,13 +93,13 @@ pub use sekali_engine::compat::Held;
 pub use sekali_engine::deliver::{Pull, PullOptions as Ask, PulledMessage as Lent};
 pub use sekali_model::supervisor::Supervisor;
 pub use sekali_model::warning::{Warning, WarningCode};
+pub use sekali_repair::rebuild::{Rebuild, Rebuilt};
+pub use sekali_status::reports::ReplayPreview;
 #[doc(hidden)]
-pub use sekali_ops::fields::watch_fields;
-pub use sekali_ops::rebuild::{Rebuild, Rebuilt};
-pub use sekali_ops::reports::ReplayPreview;
-#[doc(hidden)]
-pub use sekali_ops::reports::{
+pub use sekali_status::reports::{
     ColumnChange, CurrentEntity, CurrentRow, CurrentValue, RowLookup, changes, current_entity,
     null_columns,
 };
+#[doc(hidden)]
+pub use sekali_status::watch::fields::watch_fields;
 pub use source::{Source, SourceConfig, SourceDefinition, SourceSettings, Sources};

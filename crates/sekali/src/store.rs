@@ -11,27 +11,26 @@ pub use history::{
     StoredEvent, Story,
 };
 pub use recorded::Recorded;
+pub use sekali_access::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
+pub use sekali_access::{
+    AddToken, AuditEntry, AuditRow as ActRow, CloseSession, Credential as Proves, FindPerson,
+    ListAudit as ListActs, ListTokens, OpenSession, Person, RevokeToken, SecretHash, TokenRow,
+};
 pub use sekali_engine::store::{
     ChangeReplay, EventFilter, FindRedrivable, FindSpan, HandshakeOutcome, KeepRejected,
     ListReplays, NextEvents, NoteHandshake, PausedDestinations, PausedRow, PendingSources, Ping,
     ReadWrongSignatures, Redrive, ReplayRow, Stall, VariantRow, WrongSignatures, read_stalls,
 };
-pub use sekali_ops::access::{
-    AddToken, AuditEntry, AuditRow as ActRow, CloseSession, Credential as Proves, FindPerson,
-    ListAudit as ListActs, ListTokens, OpenSession, Person, RevokeToken, SecretHash, TokenRow,
-};
-pub use sekali_ops::corrections::{DismissVariant, Erase, ResetEntity};
-pub use sekali_ops::fields::{ReadVanishedFields, VanishedField};
-pub use sekali_ops::idempotency::{FindRequest, Finished, IdempotentChange, RequestKey};
-pub use sekali_ops::import_keys::{ImportKeys, ImportedKey};
-pub use sekali_ops::messages::{ChangeMessages, MessageAction as MessageAct, RetryMessages};
-pub use sekali_ops::pauses::{PauseDestination, ResumeDestination};
-pub use sekali_ops::prune::{Cursor, Prune, Pruned, Retention};
-pub use sekali_ops::rebuild::SwapTables;
-pub use sekali_ops::replays::{StartReplay, StartReplayBelow};
-pub use sekali_ops::reports::messages::{ReadMessageDestination, SendRow};
-pub use sekali_ops::reports::replays::{ListReplaysAfter, ShowReplay};
-pub use sekali_ops::reports::{
+pub use sekali_repair::corrections::{DismissVariant, Erase, ResetEntity};
+pub use sekali_repair::import_keys::{ImportKeys, ImportedKey};
+pub use sekali_repair::messages::{ChangeMessages, MessageAction as MessageAct, RetryMessages};
+pub use sekali_repair::pauses::{PauseDestination, ResumeDestination};
+pub use sekali_repair::prune::{Cursor, Prune, Pruned, Retention};
+pub use sekali_repair::rebuild::SwapTables;
+pub use sekali_repair::replays::{StartReplay, StartReplayBelow};
+pub use sekali_status::reports::messages::{ReadMessageDestination, SendRow};
+pub use sekali_status::reports::replays::{ListReplaysAfter, ShowReplay};
+pub use sekali_status::reports::{
     AlertCondition, AlertConditions, AnswerLatency, AttemptRow, BulkOutcome, Completeness,
     CountRetryable, CountStatuses, DatabaseWarning, DeliveryRow, Depth, DestinationAttempts,
     EntityRow, EntityTypes, FailedEvent, FailureGroup, FindEntity, FindRejected, GapRow,
@@ -40,6 +39,7 @@ pub use sekali_ops::reports::{
     ReadDepth, ReadDestinationAttempts, ReadLatency, ReadLatest, ReadReplayOutcome, RejectedRow,
     RetryBounds, RetryReceipt, Retryable, StatusCounts, WaitingEntity, read_completeness,
 };
+pub use sekali_status::watch::fields::{ReadVanishedFields, VanishedField};
 pub use variants::{AcceptVariant, ListVariants, OpenVariant};
 
 // An alias would lack the variants of an enum, and the pattern of a unit struct.

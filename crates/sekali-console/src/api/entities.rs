@@ -1,8 +1,8 @@
 //! The API endpoints for entities, customers and version gaps.
 
 use schemars::JsonSchema;
-use sekali_ops::customers::{Matches, Timeline};
-use sekali_ops::reports::{EntityRow, ListGapsAfter, WaitingEntity};
+use sekali_status::customers::{Matches, Timeline};
+use sekali_status::reports::{EntityRow, ListGapsAfter, WaitingEntity};
 use serde::Deserialize;
 
 use super::endpoint::{ApiCall, ApiResult, Endpoints};

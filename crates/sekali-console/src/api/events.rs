@@ -1,8 +1,8 @@
 //! The API endpoints that list, show and retry events, and accept or dismiss their variants.
 
 use schemars::JsonSchema;
-use sekali_ops::bulk::overtaken_note;
-use sekali_ops::reports::{EventHistory, EventRow};
+use sekali_repair::bulk::overtaken_note;
+use sekali_status::reports::{EventHistory, EventRow};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};

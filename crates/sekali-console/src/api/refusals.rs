@@ -1,9 +1,9 @@
 //! The API endpoints for refused deliveries.
 
 use schemars::JsonSchema;
-use sekali_ops::actions;
-use sekali_ops::refusals::{ListRefused, RefusedRow};
-use sekali_ops::reports::{ListRejected, RejectedRow};
+use sekali_repair::actions;
+use sekali_repair::refusals::{ListRefused, RefusedRow};
+use sekali_status::reports::{ListRejected, RejectedRow};
 use serde::Deserialize;
 
 use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};

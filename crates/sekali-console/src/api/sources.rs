@@ -1,9 +1,9 @@
 //! The API endpoints for a source's event types, and for the problems of what its sender sends.
 
 use schemars::JsonSchema;
-use sekali_ops::actions;
-use sekali_ops::event_types::{SourceTypes, read_event_types};
-use sekali_ops::health::SourceProblem;
+use sekali_repair::actions;
+use sekali_status::health::SourceProblem;
+use sekali_status::watch::event_types::{SourceTypes, read_event_types};
 use serde::Deserialize;
 
 use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};

@@ -8,11 +8,11 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
+use sekali_access::{AuditRow, ListAudit};
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::access::{AuditRow, ListAudit};
-use sekali_ops::display::format::parse_time;
+use sekali_status::display::format::parse_time;
 use serde::Deserialize;
 use serde_json::Value;
 

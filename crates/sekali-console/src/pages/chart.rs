@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 use sekali_model::text::time;
-use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
+use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
 use super::components::url;

@@ -7,8 +7,8 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::event::CustomerKey;
-use sekali_ops::customers::{CustomerEvent, LookedBack, Matches, Timeline};
-use sekali_ops::display::format::origin_mark;
+use sekali_status::customers::{CustomerEvent, LookedBack, Matches, Timeline};
+use sekali_status::display::format::origin_mark;
 
 use super::components::{at, name, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge, type_and_id, what_happened};

@@ -9,13 +9,13 @@ use maud::{Markup, html};
 use sekali_engine::store::PausedRow;
 use sekali_model::reason::Status;
 use sekali_model::text::{duration, or_dash, url_encode};
-use sekali_ops::display::redact::redact_errors;
-use sekali_ops::handlers::ApplicationId;
-use sekali_ops::health::{Health, unreachable_since};
-use sekali_ops::reports::{
+use sekali_status::display::redact::redact_errors;
+use sekali_status::handlers::ApplicationId;
+use sekali_status::health::{Health, unreachable_since};
+use sekali_status::reports::{
     DestinationAttempts, QueueDepth, ReadDestinationAttempts, RetryBounds, Retryable,
 };
-use sekali_ops::traffic::Series;
+use sekali_status::watch::traffic::Series;
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};

@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::or_dash;
-use sekali_ops::reports::{EntityRow, ListGaps, WaitingEntity};
+use sekali_status::reports::{EntityRow, ListGaps, WaitingEntity};
 
 use super::components::{at, at_or_dash, entity_page, status, table, text, url};
 use super::handler::{query, render_page};

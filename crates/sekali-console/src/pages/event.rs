@@ -10,9 +10,9 @@ use sekali_engine::store::VariantRow;
 use sekali_model::event::CustomerKey;
 use sekali_model::reason::Status;
 use sekali_model::text::or_dash;
-use sekali_ops::display::body;
-use sekali_ops::display::format::signature;
-use sekali_ops::reports::{EventHistory, EventRow, ResultKind};
+use sekali_status::display::body;
+use sekali_status::display::format::signature;
+use sekali_status::reports::{EventHistory, EventRow, ResultKind};
 
 use super::components::{
     at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, why,

@@ -1,9 +1,9 @@
 //! Events as table rows, each with its result.
 
 use maud::{Markup, html};
-use sekali_ops::display::format::origin_mark;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::{EventResult, EventRow, ResultKind};
+use sekali_status::display::format::origin_mark;
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::{EventResult, EventRow, ResultKind};
 
 use super::components::{at, entity_page, name};
 use crate::problem::Problem;

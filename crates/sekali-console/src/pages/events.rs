@@ -8,8 +8,8 @@ use http::StatusCode;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
-use sekali_ops::health::ALERTS;
-use sekali_ops::reports::ResultKind;
+use sekali_status::health::ALERTS;
+use sekali_status::reports::ResultKind;
 
 use super::components::{table, url};
 use super::event_rows::{EVENT_HEAD, event_rows};

@@ -9,12 +9,12 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, url_encode};
-use sekali_ops::bulk::overtaken_note;
-use sekali_ops::display::redact::redact_errors;
-use sekali_ops::health::Cause;
-use sekali_ops::reports::results::{REFUSALS_AMONG, ReadResults};
-use sekali_ops::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
-use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS};
+use sekali_repair::bulk::overtaken_note;
+use sekali_status::display::redact::redact_errors;
+use sekali_status::health::Cause;
+use sekali_status::reports::results::{REFUSALS_AMONG, ReadResults};
+use sekali_status::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
+use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};

@@ -8,10 +8,10 @@ use axum::response::{IntoResponse, Redirect, Response};
 use http::request::Parts;
 use http::{StatusCode, header};
 use maud::{Markup, html};
+use sekali_access::actor::Actor;
+use sekali_access::idempotency::RequestKey;
 use sekali_model::text::unsafe_text::escape;
-use sekali_ops::actor::Actor;
-use sekali_ops::health::Health;
-use sekali_ops::idempotency::RequestKey;
+use sekali_status::health::Health;
 use sha2::{Digest as _, Sha256};
 use subtle::ConstantTimeEq as _;
 

@@ -3,7 +3,7 @@
 use maud::{DOCTYPE, Markup, html};
 use sekali_model::clock::Clock;
 use sekali_model::text::time;
-use sekali_ops::health::Health;
+use sekali_status::health::Health;
 
 use super::remedies::Remedy;
 use crate::auth::Visitor;

@@ -7,10 +7,10 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
-use sekali_ops::health::{Health, ProblemKind};
-use sekali_ops::nodes::{Node, NodeState};
-use sekali_ops::reports::{AnswerLatency, ReadLatency};
-use sekali_ops::traffic::Series;
+use sekali_status::health::{Health, ProblemKind};
+use sekali_status::nodes::{Node, NodeState};
+use sekali_status::reports::{AnswerLatency, ReadLatency};
+use sekali_status::watch::traffic::Series;
 use serde::Deserialize;
 
 use super::chart::{Chart, Period};

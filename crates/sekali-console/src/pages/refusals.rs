@@ -7,10 +7,10 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::or_dash;
-use sekali_ops::actions;
-use sekali_ops::health::{Health, ProblemKind};
-use sekali_ops::refusals::{ListRefused, RefusedRow};
-use sekali_ops::reports::{ListRejected, RejectedRow};
+use sekali_repair::actions;
+use sekali_repair::refusals::{ListRefused, RefusedRow};
+use sekali_status::health::{Health, ProblemKind};
+use sekali_status::reports::{ListRejected, RejectedRow};
 use serde::Deserialize;
 
 use super::components::{advice, at, button, form_key, reason, status, table, text, url, why};

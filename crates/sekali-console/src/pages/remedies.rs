@@ -1,7 +1,7 @@
 //! Where each problem leads: to the button that mends it, or else to the page that explains it.
 
 use sekali_model::text::url_encode;
-use sekali_ops::health::{Health, HealthProblem, ProblemKind};
+use sekali_status::health::{Health, HealthProblem, ProblemKind};
 
 use super::components::url;
 use super::sources::source_section;

@@ -10,9 +10,9 @@ use maud::{Markup, html};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::{counted, or_dash, time, url_encode};
-use sekali_ops::actions;
-use sekali_ops::reports::replays::ShowReplay;
-use sekali_ops::reports::{ReadReplayOutcome, ReplayPreview};
+use sekali_repair::actions;
+use sekali_status::reports::replays::ShowReplay;
+use sekali_status::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 
 use super::components::{at, at_or_dash, button, facts, form_key, status, table, text, url, why};

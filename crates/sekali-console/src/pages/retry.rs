@@ -10,11 +10,11 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::reason::Status;
 use sekali_model::text::{counted, time, url_encode};
-use sekali_ops::bulk::{expect_unfinished, overtaken_note};
-use sekali_ops::reports::{
+use sekali_repair::bulk::{expect_unfinished, overtaken_note};
+use sekali_repair::retry::FindRetryable;
+use sekali_status::reports::{
     BulkOutcome, CountRetryable, EventRow, RetryBounds, RetryReceipt, Retryable,
 };
-use sekali_ops::retry::FindRetryable;
 
 use super::components::{at, form_key, url, why};
 use super::handler::{query, render_page, submit_and_redirect};

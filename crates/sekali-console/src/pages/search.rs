@@ -7,7 +7,7 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::url_encode;
-use sekali_ops::reports::{IdMatches, SearchIds};
+use sekali_status::reports::{IdMatches, SearchIds};
 
 use super::components::{entity_page, table, text, url};
 use super::customer;

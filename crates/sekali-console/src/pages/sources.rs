@@ -7,9 +7,9 @@ use axum::response::Response;
 use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::{or_dash, url_encode};
-use sekali_ops::actions;
-use sekali_ops::event_types::{EventTypeRow, SourceTypes, read_event_types};
-use sekali_ops::health::{Health, SourceProblem};
+use sekali_repair::actions;
+use sekali_status::health::{Health, SourceProblem};
+use sekali_status::watch::event_types::{EventTypeRow, SourceTypes, read_event_types};
 
 use super::components::{advice, at, form_key, table, text, url, why};
 use super::event_rows::result_badge;

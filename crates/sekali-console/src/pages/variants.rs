@@ -6,7 +6,7 @@ use axum::extract::State;
 use axum::response::Response;
 use http::request::Parts;
 use maud::html;
-use sekali_ops::reports::ListVariants;
+use sekali_status::reports::ListVariants;
 
 use super::components::{at, table, text};
 use super::handler::render_page;

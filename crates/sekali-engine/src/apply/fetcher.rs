@@ -1,4 +1,4 @@
-//! What a worker needs to have the objects of notices read. `sekali_ops::fetch` does it.
+//! What a worker needs to have the objects of notices read. `sekali_provider::fetch` does it.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Answers what stored events would do under the current configuration, by the workers' own rules.
 //!
-//! This is all that `sekali_ops` sees of `apply`, so a rebuild or a report cannot disagree with a worker. Nothing here
+//! This is all that reports and repairs see of `apply`, so a rebuild or a report cannot disagree with a worker. Nothing here
 //! writes to a user's table.
 
 use bytes::Bytes;

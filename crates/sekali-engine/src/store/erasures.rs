@@ -1,6 +1,6 @@
 //! What remains of an erased entity, customer or tenant: a mark under a keyed hash of its id, which is called its mask.
 //!
-//! The mask also replaces the id wherever that was stored. `sekali_ops::erasure` erases, and admission reads the marks.
+//! The mask also replaces the id wherever that was stored. `sekali_repair::erasure` erases, and admission reads the marks.
 
 use std::sync::Arc;
 

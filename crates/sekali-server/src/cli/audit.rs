@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_model::error::chain;
-use sekali_ops::actor::Actor;
 
 use super::output;
 use crate::config::environment;

@@ -16,8 +16,8 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::edition::Edition;
 use sekali_model::error::chain;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_ops::health::LostOrder;
-use sekali_ops::reports::row_order_warnings;
+use sekali_status::health::LostOrder;
+use sekali_status::reports::row_order_warnings;
 use serde_json::{Value, json};
 
 use super::{ConfigArgs, DONE, output};

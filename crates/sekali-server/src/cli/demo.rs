@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use sekali_access::tokens::new_token;
 use sekali_db::Store;
 use sekali_model::reason;
-use sekali_ops::reports::ReadDepth;
-use sekali_ops::tokens::new_token;
+use sekali_status::reports::ReadDepth;
 use tokio::sync::oneshot;
 
 use super::traffic::{SendRate, SendTarget, progress, send};

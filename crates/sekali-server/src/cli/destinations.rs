@@ -11,10 +11,10 @@ use sekali_engine::sources::forward::Forwarder;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::actions;
-use sekali_ops::handlers::{ApplicationId, DismissHandlers, record_listing};
-use sekali_ops::health::{Health, unreachable_since};
-use sekali_ops::test_delivery::TestDelivery;
+use sekali_repair::actions;
+use sekali_status::handlers::{ApplicationId, DismissHandlers, record_listing};
+use sekali_status::health::{Health, unreachable_since};
+use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
 
 use super::output;

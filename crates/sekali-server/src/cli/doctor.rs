@@ -16,9 +16,9 @@ use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
 use sekali_model::warning::WarningCode;
-use sekali_ops::health::{ALERTS, Health, ProblemKind, Verdict};
-use sekali_ops::rebuild::{UnknownRows, sample_unknown_rows};
-use sekali_ops::reports::{
+use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
+use sekali_status::health::{ALERTS, Health, ProblemKind, Verdict};
+use sekali_status::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, recent_environments,
     row_order_warnings,
 };

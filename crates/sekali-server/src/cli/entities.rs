@@ -6,10 +6,10 @@ use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_model::event::EntityKey;
 use sekali_model::text::{or_dash, time, time_ns};
-use sekali_ops::corrections::ResetEntity;
-use sekali_ops::display::format::origin_mark;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::{
+use sekali_repair::corrections::ResetEntity;
+use sekali_status::display::format::origin_mark;
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::{
     EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ShowEntity,
     WaitingEntity,
 };

@@ -3,10 +3,10 @@
 use clap::{Args, Subcommand};
 use sekali_db::Store;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::display::format::origin_mark;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::results::REFUSALS_AMONG;
-use sekali_ops::reports::{
+use sekali_status::display::format::origin_mark;
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::results::REFUSALS_AMONG;
+use sekali_status::reports::{
     CountStatuses, EventHistory, EventPage, EventRow, ResultKind, ShowEvent, StatusCounts,
 };
 

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::reports::{HandshakeRow, ListHandshakes};
+use sekali_status::reports::{HandshakeRow, ListHandshakes};
 
 use super::output;
 use super::{ConfigArgs, DONE};

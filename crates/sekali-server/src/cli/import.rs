@@ -8,8 +8,8 @@ use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::handled::HandlerKind;
-use sekali_ops::display::format::parse_time;
-use sekali_ops::import::{DifferenceKind, FileInput, ImportOptions, Input, Line};
+use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line};
+use sekali_status::display::format::parse_time;
 use sekali_verify::Span;
 
 use super::samples::input::EventInput;

@@ -9,7 +9,7 @@ use sekali_db::error::Error;
 use sekali_db::{Database, Store, TextRow, query_foreign};
 use sekali_engine::sources::source::Mode;
 use sekali_engine::sources::source::SourceDefinition;
-use sekali_ops::import_keys::ImportKeys;
+use sekali_repair::import_keys::ImportKeys;
 use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;

@@ -7,11 +7,12 @@ use sekali_db::error::Error;
 use sekali_db::error::Result;
 use sekali_model::reason::Reason;
 use sekali_model::text::{counted, or_dash, time};
-use sekali_ops::bulk::{self, Selection};
-use sekali_ops::display::redact::redact_errors;
-use sekali_ops::messages::{ChangeMessages, MessageAction};
-use sekali_ops::reports::ReadDepth;
-use sekali_ops::reports::messages::{
+use sekali_repair::bulk;
+use sekali_repair::bulk::Selection;
+use sekali_repair::messages::{ChangeMessages, MessageAction};
+use sekali_status::display::redact::redact_errors;
+use sekali_status::reports::ReadDepth;
+use sekali_status::reports::messages::{
     FindMessages, ListMessages, MessageRow, ReadMessageDestination, SendRow,
 };
 use serde_json::json;

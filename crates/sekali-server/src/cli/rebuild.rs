@@ -8,8 +8,8 @@ use indicatif::ProgressBar;
 use sekali_db::{Database, ReadTable, Store};
 use sekali_engine::sources::source::Sources;
 use sekali_model::text::counted;
-use sekali_ops::display::format::parse_time;
-use sekali_ops::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
+use sekali_repair::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
+use sekali_status::display::format::parse_time;
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::config::LogConfig;

@@ -6,8 +6,8 @@ use anyhow::ensure;
 use clap::Args;
 use sekali_model::clock::Clock;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::display::format::parse_time;
-use sekali_ops::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+use sekali_provider::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
+use sekali_status::display::format::parse_time;
 use sekali_verify::Span;
 
 use super::output::{self, Spinner};

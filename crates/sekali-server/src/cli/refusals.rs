@@ -2,9 +2,10 @@
 
 use clap::{Args, Subcommand};
 use sekali_model::text::{counted, or_dash, time};
-use sekali_ops::actions;
-use sekali_ops::refusals::{self, ListRefused, RefusedRow};
-use sekali_ops::reports::{ListRejected, RejectedRow};
+use sekali_repair::actions;
+use sekali_repair::refusals;
+use sekali_repair::refusals::{ListRefused, RefusedRow};
+use sekali_status::reports::{ListRejected, RejectedRow};
 use serde_json::json;
 
 use super::output;

@@ -8,8 +8,8 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali_db::Store;
 use sekali_engine::sources::source::Span;
-use sekali_ops::health::LostOrder;
-use sekali_ops::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
+use sekali_status::health::LostOrder;
+use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
 use serde::Serialize;
 
 use super::{ConfigArgs, DONE, FAILED, audit, output};

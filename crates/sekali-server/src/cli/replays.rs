@@ -4,7 +4,7 @@ use clap::{Args, Subcommand};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::time;
-use sekali_ops::actions;
+use sekali_repair::actions;
 
 use super::output;
 use super::{ConfigArgs, DONE, audit};

@@ -3,9 +3,9 @@
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::actions;
-use sekali_ops::event_types::{EventTypeRow, read_event_types};
-use sekali_ops::health::SourceProblem;
+use sekali_repair::actions;
+use sekali_status::health::SourceProblem;
+use sekali_status::watch::event_types::{EventTypeRow, read_event_types};
 
 use super::output;
 use super::{ConfigArgs, DONE, audit};

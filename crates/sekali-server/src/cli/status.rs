@@ -3,7 +3,7 @@
 use clap::Args;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
-use sekali_ops::health::{Health, Verdict};
+use sekali_status::health::{Health, Verdict};
 
 use super::{ConfigArgs, DONE, FAILED, output};
 use crate::run;

@@ -3,8 +3,8 @@
 use clap::Args;
 use sekali_db::{OtherTables, StoreSettings};
 use sekali_model::warning::WarningCode;
-use sekali_ops::nodes::FinishUpgrade;
-use sekali_ops::prune::Cursor;
+use sekali_repair::prune::Cursor;
+use sekali_status::nodes::FinishUpgrade;
 
 use super::{ConfigArgs, DONE, audit, output};
 use crate::run;
@@ -77,7 +77,7 @@ impl PruneArgs {
         let store = run::open_store(&config).await?;
         audit::record(&store, "store.prune", "data past its retention period").await;
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
-        if pruned.keys > 0 && !store.write(sekali_ops::prune::MayRecordPruning).await? {
+        if pruned.keys > 0 && !store.write(sekali_repair::prune::MayRecordPruning).await? {
             output::note(
                 "warning: this database role may not record which keys it prunes, so `sekali reconcile` could apply their events again if you \
                  raise retention.keys; run this release's grants",

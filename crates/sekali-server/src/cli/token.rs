@@ -1,11 +1,11 @@
 //! `sekali token`: manages access tokens for the console and the API.
 
 use clap::{Args, Subcommand};
+use sekali_access::tokens::new_token;
+use sekali_access::{ListTokens, RevokeToken, TokenRow};
 use sekali_engine::sources::source::Span;
 use sekali_model::reason::Role;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::access::{ListTokens, RevokeToken, TokenRow};
-use sekali_ops::tokens::new_token;
 
 use super::output;
 use super::{ConfigArgs, DONE, audit};

@@ -8,7 +8,7 @@ use clap::Args;
 use http::Method;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
-use sekali_ops::reports::{FindRejected, ListRejected, RejectedRow};
+use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
 use sekali_verify::{
     Diagnosis, KeyDocument, KeyDocuments, Preset, Request, Scheme, Secret, Settings, Suspect,
     Window, diagnose,

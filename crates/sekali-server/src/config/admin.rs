@@ -1,7 +1,7 @@
 //! The `[admin]` table.
 
 use sekali_console::ConsoleSettings;
-use sekali_ops::health::HealthSettings;
+use sekali_status::health::HealthSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sekali_db::error::{Error, Result};
 use sekali_engine::sources::effect::EffectDefinition;
 use sekali_engine::sources::source::{Source, SourceDefinition, Span};
-use sekali_ops::health::{ALERTS, HealthSettings, WatchedOrder};
+use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
 use serde::Deserialize;
 use serde_json::json;
 

@@ -7,9 +7,9 @@ use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::{ForwardFormat, Forwarder};
 use sekali_engine::sources::outbox::Handlers;
 use sekali_engine::sources::source::Sources;
-use sekali_ops::handlers::{Application, ApplicationId};
-use sekali_ops::health::ALERTS;
-use sekali_ops::test_delivery::AppClient;
+use sekali_status::handlers::{Application, ApplicationId};
+use sekali_status::health::ALERTS;
+use sekali_status::test_delivery::AppClient;
 
 use super::Config;
 

@@ -10,7 +10,7 @@ use sekali_engine::sources::forward::{Forwarder, HeaderEncoding};
 use sekali_engine::sources::outbox::{Destination, Edit};
 use sekali_engine::sources::source::{RetryConfig, Span};
 use sekali_model::retry::Retry;
-use sekali_ops::display::body::without_private;
+use sekali_status::display::body::without_private;
 use serde::Deserialize;
 
 use super::Config;

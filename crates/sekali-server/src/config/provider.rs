@@ -10,12 +10,12 @@ use sekali_engine::apply::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
-use sekali_ops::endpoint::EndpointCheck;
-use sekali_ops::fetch::NoticeFetcher;
-use sekali_ops::findings::Job;
-use sekali_ops::import::Importer;
-use sekali_ops::provider::{ProviderApi, ReadSecret};
-use sekali_ops::reconcile::Reconciler;
+use sekali_provider::api::{ProviderApi, ReadSecret};
+use sekali_provider::endpoint::EndpointCheck;
+use sekali_provider::fetch::NoticeFetcher;
+use sekali_provider::import::Importer;
+use sekali_provider::reconcile::Reconciler;
+use sekali_status::findings::Job;
 
 use super::Config;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
-use sekali_ops::health::ALERTS;
-use sekali_ops::prune::Retention;
+use sekali_repair::prune::Retention;
+use sekali_status::health::ALERTS;
 use serde::Deserialize;
 
 use super::{Config, Keep};

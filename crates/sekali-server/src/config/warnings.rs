@@ -6,9 +6,9 @@ use sekali_engine::sources::effect::{Effect, EffectAction};
 use sekali_engine::sources::forward::IdempotencyKey;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
+use sekali_status::health::ALERTS;
 
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_ops::health::ALERTS;
 use sekali_verify::{Preset, ValueSource};
 
 use super::Config;

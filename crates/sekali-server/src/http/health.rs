@@ -9,8 +9,8 @@ use http::{StatusCode, header};
 use sekali_db::error::{DbErrorKind, Error};
 use sekali_engine::store::read_stalls;
 use sekali_model::error::chain;
-use sekali_ops::health::{Health, Verdict};
-use sekali_ops::reports::ReadDepth;
+use sekali_status::health::{Health, Verdict};
+use sekali_status::reports::ReadDepth;
 
 use super::ServerState;
 

@@ -5,9 +5,9 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
-use sekali_ops::event_types::count_event_types;
-use sekali_ops::fields::watch_fields;
-use sekali_ops::traffic::TrafficRecorder;
+use sekali_status::watch::event_types::count_event_types;
+use sekali_status::watch::fields::watch_fields;
+use sekali_status::watch::traffic::TrafficRecorder;
 
 use crate::config::Config;
 

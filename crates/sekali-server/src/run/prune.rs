@@ -6,7 +6,7 @@ use std::time::Duration;
 use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::error::chain;
-use sekali_ops::prune::{Cursor, Prune, Pruned};
+use sekali_repair::prune::{Cursor, Prune, Pruned};
 use tokio::time::Instant;
 
 use crate::config::Config;

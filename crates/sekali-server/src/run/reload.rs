@@ -13,7 +13,7 @@ use sekali_db::error::Error;
 use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::error::storable;
-use sekali_ops::nodes::{ConfigLag, NodeConfig};
+use sekali_status::nodes::{ConfigLag, NodeConfig};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 

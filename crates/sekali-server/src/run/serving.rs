@@ -18,9 +18,9 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
-use sekali_ops::health::{ALERTS, HealthSettings};
-use sekali_ops::last_hour::LastHour;
-use sekali_ops::nodes::RequireNewNodes;
+use sekali_status::health::{ALERTS, HealthSettings};
+use sekali_status::nodes::RequireNewNodes;
+use sekali_status::watch::last_hour::LastHour;
 use tokio::task::JoinHandle;
 
 use super::{history, prune};

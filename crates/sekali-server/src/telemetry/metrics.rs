@@ -11,9 +11,9 @@ use prometheus_client::registry::Registry;
 use sekali_engine::queue::lock::Lock;
 use sekali_engine::sources::source::Sources;
 use sekali_model::reason::Outcome;
-use sekali_ops::health::HealthProblem;
-use sekali_ops::last_hour::DeliveryTotals;
-use sekali_ops::reports::Depth;
+use sekali_status::health::HealthProblem;
+use sekali_status::reports::Depth;
+use sekali_status::watch::last_hour::DeliveryTotals;
 
 use super::labels::{LabelSet, TypeLabels};
 use super::lock::LockCollector;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use sekali_ops::reports::Completeness;
+use sekali_status::reports::Completeness;
 
 use super::labels::LabelSet;
 

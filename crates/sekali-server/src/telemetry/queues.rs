@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use sekali_ops::reports::QueueDepth;
+use sekali_status::reports::QueueDepth;
 
 use super::labels::LabelSet;
 

@@ -47,7 +47,7 @@ fn every_warning_is_shown() {
 
 #[test]
 fn every_problem_is_shown() {
-    let missing = never_shown("kind", names_of::<sekali_ops::health::ProblemKind>());
+    let missing = never_shown("kind", names_of::<sekali_status::health::ProblemKind>());
     assert!(
         missing.is_empty(),
         "stage these in snapshots/cases/problems: {missing:?}"

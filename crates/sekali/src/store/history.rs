@@ -1,5 +1,5 @@
 //! The released [`EventRow`] and [`MessageRow`], the results that contain them, and their queries. Programs build these
-//! with struct literals, so they never get another field. Each wraps the item of the same name in `sekali_ops`.
+//! with struct literals, so they never get another field. Each wraps the item of the same name in `sekali_status`.
 
 use std::collections::HashMap;
 
@@ -13,8 +13,8 @@ use crate::{Result, Status};
 
 /// The inner items, under their released names.
 mod reports {
-    pub(super) use sekali_ops::reports::messages::{ListMessages, MessageRow};
-    pub(super) use sekali_ops::reports::{EventHistory as Story, *};
+    pub(super) use sekali_status::reports::messages::{ListMessages, MessageRow};
+    pub(super) use sekali_status::reports::{EventHistory as Story, *};
 }
 
 /// Declares structs, and converts to each from its namesake. A field that ends in `= f` is passed through `f`.

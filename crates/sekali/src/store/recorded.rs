@@ -1,4 +1,4 @@
-//! The released way to audit a change. Sekali itself uses `sekali_ops::actor`.
+//! The released way to audit a change. Sekali itself uses `sekali_access::actor`.
 
 use std::time::Duration;
 

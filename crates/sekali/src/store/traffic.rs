@@ -1,3 +1,5 @@
 //! Traffic over time, across all nodes and restarts.
 
-pub use sekali_ops::traffic::{Bucket, HOUR_MS, MINUTE_MS, Series, Traffic, TrafficRecorder};
+pub use sekali_status::watch::traffic::{
+    Bucket, HOUR_MS, MINUTE_MS, Series, Traffic, TrafficRecorder,
+};

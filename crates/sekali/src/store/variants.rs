@@ -1,6 +1,7 @@
 //! Listing and accepting variants, with the released types.
 
-use sekali_ops::{corrections, reports};
+use sekali_repair::corrections;
+use sekali_status::reports;
 use serde::Serialize;
 
 use crate::Result;

@@ -114,7 +114,7 @@ async fn the_released_story_has_the_json_of_the_api() {
     let inner = rig
         .engine
         .store()
-        .read(sekali_ops::reports::ShowEvent { id, source });
+        .read(sekali_status::reports::ShowEvent { id, source });
     let json = serde_json::to_string(&inner.await.unwrap()).unwrap();
     // The released struct cannot get these fields.
     let result = r#","result":"done","result_summary":"wrote docs","result_error":null"#;

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use sekali_model::text::or_dash;
-use sekali_ops::handlers::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
+use sekali_status::handlers::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 
 use crate::pages::components::{at, name, status, table, text, url};
 

@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, or_dash};
-use sekali_ops::display::redact::redact_errors;
-use sekali_ops::reports::messages::MessageRow;
-use sekali_ops::reports::{CountRetryable, PageMessages, QueueDepth, RetryBounds, Retryable};
+use sekali_status::display::redact::redact_errors;
+use sekali_status::reports::messages::MessageRow;
+use sekali_status::reports::{CountRetryable, PageMessages, QueueDepth, RetryBounds, Retryable};
 
 use super::{DestinationQuery, page};
 use crate::auth::Visitor;

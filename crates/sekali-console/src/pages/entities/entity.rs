@@ -8,7 +8,7 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::event::EntityKey;
 use sekali_model::text::or_dash;
-use sekali_ops::reports::{
+use sekali_status::reports::{
     ColumnChange, CurrentEntity, CurrentRow, CurrentValue, EntityHistory, EntityPage,
     ReadEntityPage, RowLookup, current_entity,
 };

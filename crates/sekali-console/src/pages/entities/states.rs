@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use sekali_model::private::HIDDEN;
 use sekali_model::reason::Status;
 use sekali_model::text::counted;
-use sekali_ops::reports::{ColumnChange, EntityPage, EventRow, GapRow};
+use sekali_status::reports::{ColumnChange, EntityPage, EventRow, GapRow};
 
 use crate::pages::components::{at, shown_status};
 

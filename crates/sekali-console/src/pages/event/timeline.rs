@@ -3,9 +3,9 @@
 use maud::{Markup, html};
 use sekali_model::reason::Status;
 use sekali_model::text::{counted, duration, url_encode};
-use sekali_ops::display::format::{columns_note, decision_text, origin_mark};
-use sekali_ops::reports::messages::MessageRow;
-use sekali_ops::reports::{AttemptRow, EventHistory};
+use sekali_status::display::format::{columns_note, decision_text, origin_mark};
+use sekali_status::reports::messages::MessageRow;
+use sekali_status::reports::{AttemptRow, EventHistory};
 
 use crate::pages::components::{at, copyable, due_at, reason, shown_status, status, status_label};
 use crate::pages::event_rows::{result_badge, result_tone};

@@ -1,4 +1,4 @@
-//! A source's `api`, `reconcile` and `import` tables. `sekali_ops` validates and uses them.
+//! A source's `api`, `reconcile` and `import` tables. `sekali_provider` validates and uses them.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -8,10 +8,10 @@ use sekali_engine::sources::objects::{Fetch, ObjectApi};
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_ops::findings::Job;
-use sekali_ops::handlers::registrations;
-use sekali_ops::import::ProbeTables;
-use sekali_ops::nodes::RequireNewNodes;
+use sekali_provider::import::ProbeTables;
+use sekali_status::findings::Job;
+use sekali_status::handlers::registrations;
+use sekali_status::nodes::RequireNewNodes;
 
 use super::Report;
 use crate::config::{Provider, Schedule};

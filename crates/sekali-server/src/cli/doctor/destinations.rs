@@ -10,8 +10,8 @@ use sekali_db::Store;
 use sekali_engine::sources::app::Reply;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
-use sekali_ops::handlers::{ApplicationId, record_listing};
-use sekali_ops::health::{Cause, Health, HealthProblem, ProblemKind};
+use sekali_status::handlers::{ApplicationId, record_listing};
+use sekali_status::health::{Cause, Health, HealthProblem, ProblemKind};
 
 use super::{DoctorFinding, PROBE_TIMEOUT, failed, passed, warned};
 use crate::config::Config;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali_model::text::time;
-use sekali_ops::handlers::{HandlerLine, HandlerOverview, HandlerState};
+use sekali_status::handlers::{HandlerLine, HandlerOverview, HandlerState};
 
 use super::{DoctorFinding, passed, warned};
 

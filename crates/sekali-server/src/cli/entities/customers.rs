@@ -6,7 +6,7 @@ use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
-use sekali_ops::erasure::{HasTenants, StoredEvent};
+use sekali_repair::erasure::{HasTenants, StoredEvent};
 use serde_json::{Value, json};
 
 use super::search::{MAX_LISTED, listed};

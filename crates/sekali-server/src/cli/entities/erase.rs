@@ -7,9 +7,8 @@ use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
-use sekali_ops::erasure::{
-    self, Erased, FindEntities, Found, HasTenants, Matching, Plan, Selection,
-};
+use sekali_repair::erasure;
+use sekali_repair::erasure::{Erased, FindEntities, Found, HasTenants, Matching, Plan, Selection};
 use serde_json::{Value, json};
 
 use super::customers::sources_if_valid;

@@ -4,7 +4,8 @@ use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
-use sekali_ops::erasure::{self, CountForgotten, CountUnreadable, FindEntities, Plan, Selection};
+use sekali_repair::erasure;
+use sekali_repair::erasure::{CountForgotten, CountUnreadable, FindEntities, Plan, Selection};
 use serde_json::Value;
 
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};

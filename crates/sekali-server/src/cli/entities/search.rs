@@ -6,8 +6,9 @@ use anyhow::ensure;
 use clap::Args;
 use sekali_db::Store;
 use sekali_model::event::EntityKey;
-use sekali_ops::customers::customers_of;
-use sekali_ops::erasure::{self, Found, FoundEntity, Hits, Plan};
+use sekali_repair::erasure;
+use sekali_repair::erasure::{Found, FoundEntity, Hits, Plan};
+use sekali_status::customers::customers_of;
 use serde_json::{Value, json};
 
 use super::customers::{CustomerEvents, print_customers, sources_if_valid};

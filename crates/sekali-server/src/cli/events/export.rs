@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use sekali_model::private::Private;
 use sekali_model::text::unsafe_text::escape_json;
 use sekali_model::text::{counted, time, time_ns};
-use sekali_ops::reports::{EventRow, StoredEvent};
+use sekali_status::reports::{EventRow, StoredEvent};
 use serde::Serialize;
 use serde_json::value::RawValue;
 

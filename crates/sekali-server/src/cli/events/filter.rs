@@ -4,8 +4,8 @@ use anyhow::bail;
 use clap::Args;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Reason, Status};
-use sekali_ops::display::format::parse_time;
-use sekali_ops::reports::{FindEvents, ListEvents, ResultKind};
+use sekali_status::display::format::parse_time;
+use sekali_status::reports::{FindEvents, ListEvents, ResultKind};
 
 #[derive(Debug, Args)]
 pub(super) struct FilterArgs {

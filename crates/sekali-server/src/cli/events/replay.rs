@@ -7,10 +7,9 @@ use clap::Args;
 use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::store::WithoutOvertaken;
-use sekali_ops::actions;
-use sekali_ops::bulk;
-use sekali_ops::replays::StartReplay;
-use sekali_ops::reports::ShowEvent;
+use sekali_repair::replays::StartReplay;
+use sekali_repair::{actions, bulk};
+use sekali_status::reports::ShowEvent;
 
 use super::scan::EventSelection;
 use super::wait;

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::sources::effect::Filter as PayloadFilter;
 use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
-use sekali_ops::reports::{ReadEvents, StoredEvent};
+use sekali_status::reports::{ReadEvents, StoredEvent};
 
 use super::filter::FilterArgs;
 use crate::cli::{matches_where, output};

@@ -6,9 +6,9 @@ use clap::Args;
 use sekali_engine::sources::app::missed_in;
 use sekali_model::reason::Detail;
 use sekali_model::text::{or_dash, shell_word, time, time_ns};
-use sekali_ops::display::format::{columns_note, decision_text, signature};
-use sekali_ops::display::redact::redact_story;
-use sekali_ops::reports::EventHistory;
+use sekali_status::display::format::{columns_note, decision_text, signature};
+use sekali_status::display::redact::redact_story;
+use sekali_status::reports::EventHistory;
 
 use super::EventArgs;
 use crate::cli::output;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::Args;
 use sekali_db::Store;
 use sekali_model::text::{or_dash, time};
-use sekali_ops::display::format::origin_mark;
-use sekali_ops::display::redact::redact_rows;
-use sekali_ops::reports::EventRow;
+use sekali_status::display::format::origin_mark;
+use sekali_status::display::redact::redact_rows;
+use sekali_status::reports::EventRow;
 
 use super::filter::ListFilterArgs;
 use crate::cli::output;

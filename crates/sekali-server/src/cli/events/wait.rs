@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::store::ListReplays;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
-use sekali_ops::reports::{EventRow, ReadReplayOutcome, ShowEvent};
+use sekali_status::reports::{EventRow, ReadReplayOutcome, ShowEvent};
 
 use crate::cli::{DONE, FAILED, output};
 

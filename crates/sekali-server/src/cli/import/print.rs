@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use sekali_model::text::{counted, shell_word, time};
-use sekali_ops::import::{Difference, DifferenceKind, Progress, Report};
+use sekali_provider::import::{Difference, DifferenceKind, Progress, Report};
 use serde_json::json;
 
 use super::ImportArgs;
@@ -58,7 +58,7 @@ impl<'a> Printer<'a> {
                     .to_owned()
             }
             Progress::RateLimited(pause) => {
-                sekali_ops::reconcile::Progress::RateLimited(pause).to_string()
+                sekali_provider::reconcile::Progress::RateLimited(pause).to_string()
             }
             Progress::SecondLook(count) => format!(
                 "waiting to read {} again, since webhooks may be on their way",

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use sekali_db::TextRow;
 use sekali_model::event::StoredAnswer;
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_ops::import_keys::ImportedKey;
+use sekali_repair::import_keys::ImportedKey;
 use serde::de::IgnoredAny;
 
 const ID: &[&str] = &["event_id", "idempotency_key"];

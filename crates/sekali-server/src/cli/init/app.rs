@@ -4,8 +4,8 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use clap::ValueEnum;
+use sekali_access::tokens::new_secret;
 use sekali_engine::sources::source::Source;
-use sekali_ops::tokens::new_secret;
 use sekali_verify::Preset;
 
 use self::files::{AppFile, Application};

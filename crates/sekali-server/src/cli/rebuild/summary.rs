@@ -1,6 +1,6 @@
 //! What a rebuild has changed, or would change, as lines and as JSON.
 
-use sekali_ops::rebuild::{Rebuild, Rebuilt, Report, Tally, UnknownRows};
+use sekali_repair::rebuild::{Rebuild, Rebuilt, Report, Tally, UnknownRows};
 use serde::Serialize;
 
 use super::RebuildArgs;

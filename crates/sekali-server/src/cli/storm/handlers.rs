@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sekali_model::reason::{Reason, Status};
 use sekali_model::text::counted;
-use sekali_ops::reports::messages::MessageRow;
+use sekali_status::reports::messages::MessageRow;
 use tokio::time::{Instant, sleep};
 
 use super::inside::{self, Inside};

@@ -8,8 +8,8 @@ use sekali_engine::sources::forward::ForwardFormat;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Detail, Reason, Status};
-use sekali_ops::reports::messages::{MessageRow, NewestMessages};
-use sekali_ops::reports::{EventRow, ListEvents, ShowEvent};
+use sekali_status::reports::messages::{MessageRow, NewestMessages};
+use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
 use serde::Deserialize;
 
 use crate::config::Config;

@@ -3,7 +3,7 @@
 //! Such a round shows a wrong result, and every other order would show the same. But a story may also have late events of its own: if it
 //! tells of 10:05 and then of 10:00, or twice of one second, the second event is rightly skipped.
 
-use sekali_ops::reports::EventRow;
+use sekali_status::reports::EventRow;
 
 use super::inside::Fate;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use sekali_db::{Database, Store, StoreSettings};
-use sekali_ops::traffic::{HOUR_MS, MINUTE_MS, Series, Traffic, TrafficRecorder};
+use sekali_status::watch::traffic::{HOUR_MS, MINUTE_MS, Series, Traffic, TrafficRecorder};
 use serde_json::{Value, json};
 
 use super::{Console, orders, some_events};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use sekali::store::{Cursor, Erase, Prune, Retention};
 use sekali::{Engine, Rebuild, Source, Sources};
-use sekali_ops::rebuild::Scope;
+use sekali_repair::rebuild::Scope;
 
 use super::history::{Event, OLD_QUANTITY, generate};
 use super::names::{Names, RENAMABLE};

@@ -1,14 +1,16 @@
 //! `sekali events replay --handler`: runs one handler for the events that were handled without it.
 
 use anyhow::bail;
+use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::apply::recall::Unsendable;
 use sekali_engine::store::PausedDestinations;
 use sekali_model::text::{counted, shell_word};
-use sekali_ops::actor::Actor;
-use sekali_ops::handler_replay::{EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally};
-use sekali_ops::handlers::Application;
+use sekali_repair::handler_replay::{
+    EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally,
+};
+use sekali_status::handlers::Application;
 
 use super::{Replay, check_destination};
 use crate::cli::{DONE, FAILED, output};

@@ -1,0 +1,263 @@
+//! Reads objects, with the lists inside them, and dates each read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use http::header::DATE;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::sources::objects::Object;
+use sekali_engine::sources::source::Source;
+use sekali_status::reports::ReadClock;
+use sekali_verify::api::Call;
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::Instant;
+
+use super::client::{Client, Response, SentAt};
+use super::envelope::{Kind, Read};
+use super::item::{ApiRequest, Item};
+use super::pages::Pages;
+
+const SECOND_NS: i64 = 1_000_000_000;
+
+/// Reads the objects of one source.
+pub(crate) struct ObjectReader<'r> {
+    pub(crate) client: Client<'r>,
+    source: &'r Source,
+    /// How much earlier a read is dated, since its answer may be behind.
+    margin: Duration,
+    /// The database's time in nanoseconds, and a moment after it was read.
+    clock: (i64, Instant),
+}
+
+/// The answer about one object.
+pub(crate) enum Answer {
+    /// The object, or each one that has the id.
+    Found(Vec<Read>),
+    /// The provider does not know it. That is no deletion, since a wrong key gets the same answer.
+    Unknown,
+    /// The provider refuses this request, but may take others.
+    Refused(Error),
+}
+
+fn nanos(span: Duration) -> i64 {
+    span.as_nanos().try_into().unwrap_or(i64::MAX)
+}
+
+impl<'r> ObjectReader<'r> {
+    pub(crate) async fn new(
+        client: Client<'r>,
+        source: &'r Source,
+        store: &Store,
+        margin: Duration,
+    ) -> Result<Self> {
+        let clock = (store.read(ReadClock).await? * 1_000_000, Instant::now());
+        Ok(Self {
+            client,
+            source,
+            margin,
+            clock,
+        })
+    }
+
+    /// Asks for an API version, unless the settings name one.
+    pub(crate) fn ask_for_version(&mut self, version: Option<&str>) {
+        if let Some((name, version)) = self.source.objects.version_header.as_ref().zip(version)
+            && !self
+                .client
+                .headers
+                .keys()
+                .any(|own| own.eq_ignore_ascii_case(name))
+        {
+            self.client.headers.insert(name.clone(), version.to_owned());
+        }
+    }
+
+    /// Returns the database's time in nanoseconds, or a moment less.
+    pub(crate) fn now(&self) -> i64 {
+        self.clock.0 + nanos(self.clock.1.elapsed())
+    }
+
+    /// Returns a time that is not after the state which a response shows.
+    ///
+    /// Webhooks have the provider's time. A source that fetches has only reads, several in a second, so it uses the database's clock.
+    fn date(&self, response: &Response) -> i64 {
+        let header = response
+            .headers()
+            .get(DATE)
+            .and_then(|value| value.to_str().ok());
+        let ended_at = match header.map(jiff::fmt::rfc2822::parse) {
+            Some(Ok(date)) if self.source.fetch().is_none() => {
+                // The header has whole seconds. The own clock orders two reads within one.
+                let latest = date.timestamp().as_second().saturating_mul(SECOND_NS);
+                (self.now() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
+            }
+            _ => self.now(),
+        };
+        let took = response
+            .extensions()
+            .get()
+            .map_or(Duration::ZERO, |SentAt(at)| at.elapsed());
+        ended_at - nanos(took + self.margin)
+    }
+
+    fn request(&self, call: &Call, item: Item<'_>) -> Result<ApiRequest> {
+        let api = self.client.api;
+        item.request(call, &api.values)
+            .ok_or_else(|| api.error(format!("has given no value for the request {}", call.path)))
+    }
+
+    /// Builds the request for one object.
+    pub(crate) fn request_for(&self, object: &Object, id: &str) -> Option<ApiRequest> {
+        let item = to_raw_value(&serde_json::json!({ "id": id })).ok()?;
+        Item(&item).request(object.one.as_ref()?, &self.client.api.values)
+    }
+
+    /// Starts a list of objects. `item` has the values for its request.
+    pub(crate) fn list(&self, object: &Object, call: &Call, item: Item<'_>) -> Result<Pages<'r>> {
+        let api = self.client.api;
+        let listing = object
+            .pages
+            .clone()
+            .ok_or_else(|| api.error("is described without pages"))?;
+        Ok(Pages::new(api, listing, self.request(call, item)?))
+    }
+
+    /// Reads the next page of a list. It is empty after the last one.
+    pub(crate) async fn page(
+        &mut self,
+        kind: &Arc<Kind>,
+        pages: &mut Pages<'_>,
+    ) -> Result<Vec<Read>> {
+        match pages.next(&mut self.client).await? {
+            Some(page) => {
+                self.reads(kind, page.items, self.date(&page.response))
+                    .await
+            }
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// Reads one object.
+    pub(crate) async fn one(&mut self, kind: &Arc<Kind>, id: &str) -> Result<Answer> {
+        let (Some(request), false) = (self.request_for(&kind.object, id), id.is_empty()) else {
+            return Ok(Answer::Unknown);
+        };
+        let response = self.client.call(&request).await?;
+        let described = &self.source.objects;
+        let json = Item::parse(response.body()).unwrap_or(Item::NONE);
+        let found = described
+            .one_at
+            .as_ref()
+            .map_or(Some(json), |at| json.at(at));
+        let items = found.map(|found| found.elements().unwrap_or_else(|| vec![found]));
+        let has_id = |item: &Item<'_>| item.member(kind.object.id_member()).is_some();
+        let items = items.filter(|items| items.iter().all(has_id));
+        let own_status = described
+            .error_status
+            .as_ref()
+            .and_then(|at| json.at(at)?.text().parse().ok());
+        // Midtrans gives an expired transaction the status of an error.
+        let is_object = |items: &[Item<'_>]| match own_status {
+            Some(_) => items.iter().all(|item| !kind.types(*item).is_empty()),
+            None => response.status().is_success(),
+        };
+        Ok(
+            match (
+                items.filter(|items| is_object(items)),
+                own_status.unwrap_or(response.status()),
+            ) {
+                (Some(items), _) if items.is_empty() => Answer::Unknown,
+                (Some(items), _) => {
+                    let items = items.iter().map(|item| item.0.to_owned()).collect();
+                    Answer::Found(self.reads(kind, items, self.date(&response)).await?)
+                }
+                (None, StatusCode::NOT_FOUND | StatusCode::GONE) => Answer::Unknown,
+                (
+                    None,
+                    status @ (StatusCode::BAD_REQUEST
+                    | StatusCode::FORBIDDEN
+                    | StatusCode::UNPROCESSABLE_ENTITY),
+                ) => Answer::Refused(self.client.failure(status)),
+                (None, status) if status.is_success() => {
+                    return Err(self
+                        .client
+                        .api
+                        .error("answered without an object; check api.url"));
+                }
+                (None, status) => return Err(self.client.failure(status)),
+            },
+        )
+    }
+
+    async fn reads(
+        &mut self,
+        kind: &Arc<Kind>,
+        items: Vec<Box<RawValue>>,
+        at: i64,
+    ) -> Result<Vec<Read>> {
+        let mut reads = Vec::with_capacity(items.len());
+        for mut json in items {
+            for (pointer, call) in &kind.object.inner {
+                json = self
+                    .with_whole_list(&kind.object, Item(&json), pointer, call)
+                    .await?
+                    .unwrap_or(json);
+            }
+            let member = kind.object.id_member();
+            let id = Item(&json)
+                .member(member)
+                .ok_or_else(|| {
+                    self.client
+                        .api
+                        .error(format!("listed an object without {member}"))
+                })?
+                .text();
+            reads.push(Read {
+                kind: kind.clone(),
+                id,
+                json: json.into(),
+                tenant: self.client.tenant.clone(),
+                at,
+            });
+        }
+        Ok(reads)
+    }
+
+    /// Returns an object with all of one of its lists, if that was cut short.
+    async fn with_whole_list(
+        &mut self,
+        object: &Object,
+        item: Item<'_>,
+        pointer: &str,
+        call: &Call,
+    ) -> Result<Option<Box<RawValue>>> {
+        let Some((listing, list)) = object.pages.as_ref().zip(item.find(pointer)) else {
+            return Ok(None);
+        };
+        let flag = listing.has_more.as_ref().and_then(|at| list.at(at));
+        let Some(flag) = flag.filter(|flag| flag.text() == "true") else {
+            return Ok(None);
+        };
+        let mut pages = self.list(object, call, item)?;
+        let mut all = Vec::new();
+        while let Some(page) = pages.next(&mut self.client).await? {
+            all.extend(page.items);
+        }
+        let ended = item.replacing(flag, "false");
+        let whole = || {
+            let item = Item::parse(ended.as_bytes())?;
+            let first = item.find(pointer)?.at(&listing.items)?;
+            // A list that ends early must delete no row.
+            (all.len() > first.elements()?.len()).then_some(())?;
+            RawValue::from_string(item.replacing(first, to_raw_value(&all).ok()?.get())).ok()
+        };
+        whole().map(Some).ok_or_else(|| {
+            self.client.api.error(format!(
+                "did not list the rest of {pointer} of a {}",
+                object.name
+            ))
+        })
+    }
+}

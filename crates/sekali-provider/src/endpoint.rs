@@ -1,0 +1,293 @@
+//! Checks a source's webhook endpoint at its provider. It only reads, since tools that register endpoints have deleted those of others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::sources::objects::{Endpoints, Fetch};
+use sekali_engine::sources::source::Source;
+use sekali_model::error::chain;
+use sekali_model::pattern::patterns_overlap;
+use sekali_status::findings::{Findings, Job, ReadFindings, SaveFindings};
+use sekali_status::handlers::registrations;
+use sekali_verify::Environment;
+use serde_json::value::RawValue;
+
+use crate::api::ProviderApi;
+use crate::api::client::Client;
+use crate::api::item::Item;
+use crate::api::pages::Pages;
+use crate::api::received::{ReadReceived, Received};
+use crate::api::state::{FinishRun, RunLease, RunStart};
+
+/// An endpoint rarely changes, and reads cost quota. So a sound one is checked only at every tenth turn, or after this time.
+const LONGEST_PAUSE: Duration = Duration::from_hours(1);
+
+/// The check of one source's endpoint.
+pub struct EndpointCheck {
+    source: Arc<Source>,
+    api: ProviderApi,
+    described: Endpoints,
+    /// What the provider's types have before the source's.
+    type_prefix: String,
+    public_url: Option<String>,
+}
+
+impl EndpointCheck {
+    /// Returns `None` if the provider does not show its endpoints. Without a `public_url`, an endpoint is known by its path.
+    pub fn new(source: Arc<Source>, api: ProviderApi, public_url: Option<String>) -> Option<Self> {
+        let (described, type_prefix) = match source.fetch() {
+            Some(Fetch::Thin(thin)) => (thin.endpoint.clone()?, thin.type_prefix.clone()),
+            _ => (source.objects.endpoint.clone()?, String::new()),
+        };
+        Some(Self {
+            source,
+            api,
+            described,
+            type_prefix,
+            public_url,
+        })
+    }
+
+    /// Asks the provider. Each cause has its remedy. If the provider does not answer, there is only a note.
+    pub async fn run(&self, store: &Store) -> Result<Findings> {
+        let read = tokio::time::timeout(Duration::from_secs(15), self.read(store)).await;
+        let all = match read.unwrap_or_else(|_| Err(self.api.error("did not answer in time"))) {
+            Ok(all) => all,
+            Err(error) => {
+                let note = format!(
+                    "the endpoint of source {} was not checked at its provider: {}",
+                    self.source.id,
+                    chain(&error)
+                );
+                return Ok(Findings {
+                    note: Some(note),
+                    ..Findings::default()
+                });
+            }
+        };
+        let of_effects = self
+            .source
+            .effects
+            .iter()
+            .flat_map(|effect| effect.type_patterns())
+            .cloned();
+        let of_handlers = registrations(store, &self.source)
+            .await?
+            .into_iter()
+            .flat_map(|(_, handler)| handler.types);
+        let named = of_effects.chain(of_handlers).collect();
+        let causes = self.judge(
+            &all,
+            &named,
+            &store.read(ReadReceived(self.source.clone())).await?,
+        );
+        Ok(Findings {
+            causes: causes.into_iter().map(|cause| (cause, 1)).collect(),
+            ..Findings::default()
+        })
+    }
+
+    /// Replaces what the schedule has found, so that a mended endpoint leaves the verdict at once.
+    pub async fn record(&self, store: &Store, findings: Findings) -> Result<()> {
+        store
+            .write(SaveFindings(Job::Endpoint.key(&self.source.id), findings))
+            .await
+            .map(drop)
+    }
+
+    /// Runs beside a schedule whose turns are `every` apart, and takes turns with other nodes. Never returns.
+    pub async fn run_on_schedule(&self, store: &Store, every: Duration) {
+        let every = every.min(LONGEST_PAUSE);
+        loop {
+            if let Err(error) = self.run_if_due(store, every).await {
+                tracing::warn!(target: "sekali::endpoint", event = "endpoint.failed", source = &*self.source.id, error = chain(&error), "could not check the endpoint at its provider");
+            }
+            tokio::time::sleep(every).await;
+        }
+    }
+
+    async fn run_if_due(&self, store: &Store, every: Duration) -> Result<()> {
+        let lease = RunLease::new(Job::Endpoint.key(&self.source.id));
+        let last = store.read(ReadFindings(lease.source.clone())).await?;
+        let pause = if last.causes.is_empty() {
+            (every * 10).min(LONGEST_PAUSE)
+        } else {
+            every
+        };
+        if let RunStart::Leased(leased) = lease.take(store, &self.api.host, pause).await? {
+            let mut findings = lease.during(store, self.run(store)).await?;
+            if findings.note.is_some() {
+                findings.causes = last.causes;
+            }
+            self.record(store, findings).await?;
+            store
+                .write(FinishRun {
+                    lease,
+                    checked_until: Some(leased.now_ms),
+                    problem: None,
+                    rest: None,
+                })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The answer may have signing secrets, so it is never stored.
+    async fn read(&self, store: &Store) -> Result<Vec<Box<RawValue>>> {
+        let mut client = Client::new(&self.api, store, &|_| {});
+        client.max_retries = 1;
+        client.headers.extend(self.described.headers.clone());
+        let request = Item::NONE
+            .request(&self.described.request, &self.api.values)
+            .ok_or_else(|| self.api.error("needs a value in api.settings"))?;
+        let Some(listing) = &self.described.pages else {
+            let response = client.call(&request).await?;
+            return Ok(vec![client.json(&response)?.0.to_owned()]);
+        };
+        let mut pages = Pages::new(&self.api, listing.clone(), request);
+        let mut all = Vec::new();
+        while let Some(page) = pages.next(&mut client).await? {
+            all.extend(page.items);
+        }
+        Ok(all)
+    }
+
+    fn is_own(&self, endpoint: Item<'_>) -> bool {
+        let url = endpoint
+            .at(&self.described.url)
+            .map(Item::text)
+            .unwrap_or_default();
+        let url = url
+            .split('?')
+            .next()
+            .unwrap_or_default()
+            .trim_end_matches('/');
+        match &self.public_url {
+            Some(own) => own.trim_end_matches('/').eq_ignore_ascii_case(url),
+            None => {
+                self.described.pages.is_none()
+                    || url.ends_with(&format!("/hooks/{}", self.source.path))
+            }
+        }
+    }
+
+    fn judge(
+        &self,
+        all: &[Box<RawValue>],
+        named: &BTreeSet<String>,
+        received: &Received,
+    ) -> Vec<String> {
+        let Endpoints { place, .. } = &self.described;
+        let command = if self.source.fetch().is_some() {
+            format!("import {} --yes", self.source.id)
+        } else {
+            format!("reconcile {} --fill", self.source.id)
+        };
+        let catch_up = format!("That resends nothing, so then run `sekali {command}`");
+        let own = all
+            .iter()
+            .map(|json| Item(json))
+            .filter(|endpoint| self.is_own(*endpoint));
+        let (mut own, disabled): (Vec<_>, Vec<_>) =
+            own.partition(|endpoint| endpoint.has_values(&self.described.enabled));
+        let mut causes = Vec::new();
+        if own.is_empty() && disabled.is_empty() {
+            let url = self
+                .public_url
+                .clone()
+                .unwrap_or_else(|| format!("…/hooks/{}", self.source.path));
+            return vec![format!(
+                "the provider has no endpoint with the URL {url}; check public_url and the mode of api.key, or add it in {place}. {catch_up}"
+            )];
+        } else if own.is_empty() {
+            causes.push(format!(
+                "the endpoint is disabled; enable it in {place}. {catch_up}"
+            ));
+            own = disabled;
+        }
+        let values = |at: &Option<_>| {
+            BTreeSet::from_iter(
+                own.iter()
+                    .filter_map(|endpoint| Some(endpoint.at(at.as_ref()?)?.text())),
+            )
+        };
+        for flag in values(&self.described.live) {
+            let mode = if flag == "true" {
+                Environment::Live
+            } else {
+                Environment::Test
+            };
+            causes.extend(received.environment_unlike(mode).map(|wanted| format!("the endpoint is in {mode} mode, but this source has {wanted} events; use a {wanted} key, and add the endpoint in that mode")));
+        }
+        let versions = values(&self.described.api_version);
+        if let Some(had) = &received.api_version
+            && let Some(version) = versions.iter().find(|version| *version != had)
+        {
+            causes.push(format!("the endpoint has the API version {}, but the newest event had {}; check the paths of your effects against it, or create the endpoint again with the other in {place}", version.escape_debug(), had.escape_debug()));
+        }
+        for (at, needed) in &self.described.needs {
+            let mut found = own
+                .iter()
+                .filter_map(|endpoint| Some(endpoint.find(at)?.text()));
+            if let Some(other) = found.find(|value| value != needed) {
+                causes.push(format!(
+                    "the endpoint's {} is {}, but this source needs {needed}; replace the endpoint in {place}. {catch_up}",
+                    at.trim_start_matches('/'),
+                    other.escape_debug()
+                ));
+            }
+        }
+        let lacking = self.lacking(&own, named);
+        if !lacking.is_empty() {
+            causes.push(format!(
+                "the endpoint does not subscribe to {}; add that in {place}. {catch_up}",
+                lacking.join(", ")
+            ));
+        }
+        causes
+    }
+
+    /// Lists the named types that no endpoint gets. For a pattern, one of its types is enough.
+    fn lacking(&self, endpoints: &[Item<'_>], named: &BTreeSet<String>) -> Vec<String> {
+        let Endpoints {
+            types,
+            type_name,
+            always_sent,
+            ..
+        } = &self.described;
+        let elements = endpoints
+            .iter()
+            .filter_map(|endpoint| endpoint.at(types)?.elements())
+            .flatten();
+        let names = elements.filter_map(|element| {
+            type_name
+                .as_ref()
+                .map_or(Some(element), |at| element.at(at))
+        });
+        let subscribed = Vec::from_iter(names.map(Item::text).chain(always_sent.iter().cloned()));
+        let subscribed = self.source.mapping.rules.with_actions(&subscribed);
+        let is_implied = |pattern: &str| {
+            pattern
+                .strip_suffix(".*")
+                .is_some_and(|name| named.contains(name))
+        };
+        named
+            .iter()
+            .filter(|pattern| !is_implied(pattern))
+            .map(|pattern| self.at_provider(pattern))
+            .filter(|pattern| !subscribed.iter().any(|own| patterns_overlap(own, pattern)))
+            .collect()
+    }
+
+    /// Returns the provider's name for a type. One that begins with a version, such as `v2.core.account.updated`, has no other.
+    fn at_provider(&self, pattern: &str) -> String {
+        if matches!(pattern.as_bytes(), [b'v', b'0'..=b'9', b'.', ..]) {
+            pattern.to_owned()
+        } else {
+            format!("{}{pattern}", self.type_prefix)
+        }
+    }
+}

@@ -1,0 +1,256 @@
+//! Reads the objects of notices, and admits the events that they announce. Workers call this, and settle the notices.
+//!
+//! | module    | a notice is                        | and gives                                                     |
+//! | --------- | ---------------------------------- | ------------------------------------------------------------- |
+//! | `thin`    | an event without its object        | that event, with the object of now                            |
+//! | `bare`    | only an id                         | an event for each fact about the object that is not stored    |
+//! | `confirm` | an event that is not wholly signed | itself if the API agrees, and an event for a newer state      |
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::apply::compare::{Candidate, RowState};
+use sekali_engine::apply::fetcher::{Fetched, Fetcher};
+use sekali_engine::sources::effect::Narrowing;
+use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::source::{Notice, Source, Sources};
+use sekali_model::event::{ClaimedEvent, NewEvent};
+use sekali_model::reason::Outcome;
+use tokio::time::{Instant, timeout};
+
+use crate::api::ProviderApi;
+use crate::api::client::Client;
+use crate::api::envelope::{Kind, Read, delivery, to_store};
+use crate::api::objects::ObjectReader;
+use crate::api::received::{CompareRows, ReadErased};
+use crate::reconcile::store::AdmitListed;
+
+mod bare;
+mod confirm;
+mod thin;
+
+/// After this time the notices wait in the database, so that `status` can say why.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Fetches for one source.
+pub struct NoticeFetcher {
+    sources: Sources,
+    source: Arc<Source>,
+    api: ProviderApi,
+    /// `reconcile.start`, in milliseconds UTC.
+    start_ms: Option<i64>,
+    /// When each object that was read a moment ago may be read again.
+    turns: Mutex<HashMap<String, Instant>>,
+}
+
+/// The work for the notices of one object.
+struct Fetching<'f> {
+    fetcher: &'f NoticeFetcher,
+    store: &'f Store,
+    source: &'f Source,
+    kind: Arc<Kind>,
+    reader: ObjectReader<'f>,
+}
+
+type Notices<'n> = [&'n (ClaimedEvent, Notice)];
+
+impl NoticeFetcher {
+    /// Creates the fetcher of one of `sources`. What happened before `start` only writes rows.
+    pub fn new(
+        sources: Sources,
+        source: Arc<Source>,
+        api: ProviderApi,
+        start: Option<jiff::Timestamp>,
+    ) -> Self {
+        Self {
+            sources,
+            source,
+            api,
+            start_ms: start.map(jiff::Timestamp::as_millisecond),
+            turns: Mutex::default(),
+        }
+    }
+
+    async fn fetch_all(
+        &self,
+        store: &Store,
+        notices: &[(ClaimedEvent, Notice)],
+    ) -> Result<Vec<Fetched>> {
+        let (first, notice) = &notices[0];
+        let Some((fetch, object)) = self
+            .source
+            .fetch()
+            .zip(self.source.objects.object(&notice.object))
+        else {
+            let problem = "Sekali does not know how to read its kind of object; describe that in api.read.object, and redrive it";
+            return Ok(vec![Fetched::Refused(problem.to_owned()); notices.len()]);
+        };
+        let mut client = Client::new(&self.api, store, &|_| {});
+        client.max_retries = 1;
+        client.tenant.clone_from(&first.scope);
+        let mut fetching = Fetching {
+            fetcher: self,
+            store,
+            source: &self.source,
+            kind: Kind::new(&self.source, object.clone()),
+            reader: ObjectReader::new(client, &self.source, store, Duration::ZERO).await?,
+        };
+        let mut outcomes = Vec::new();
+        let mut open = Vec::new();
+        for one in notices {
+            let outcome = fetching.without_read(fetch, one).await?;
+            open.extend(outcome.is_none().then_some(one));
+            outcomes.push(outcome);
+        }
+        let mut fetched = match fetch {
+            _ if open.is_empty() => Vec::new(),
+            Fetch::Thin(thin) => fetching.thin(thin, &open).await?,
+            Fetch::Bare(bare) => fetching.bare(bare, &open).await?,
+            Fetch::Confirm(confirmation) => fetching.confirm(confirmation, &open).await?,
+        }
+        .into_iter();
+        Ok(outcomes
+            .into_iter()
+            .filter_map(|outcome| outcome.or_else(|| fetched.next()))
+            .collect())
+    }
+}
+
+impl Fetcher for NoticeFetcher {
+    fn fetch<'a>(
+        &'a self,
+        store: &'a Store,
+        notices: &'a [(ClaimedEvent, Notice)],
+    ) -> BoxFuture<'a, Result<Vec<Fetched>>> {
+        Box::pin(async move {
+            let fetched = timeout(FETCH_TIMEOUT, self.fetch_all(store, notices)).await;
+            fetched.unwrap_or_else(|_| Err(self.api.error("is slow, or has asked for a pause")))
+        })
+    }
+}
+
+impl Fetching<'_> {
+    /// Returns the outcome of a notice that needs no request.
+    async fn without_read(
+        &self,
+        fetch: &Fetch,
+        (event, notice): &(ClaimedEvent, Notice),
+    ) -> Result<Option<Fetched>> {
+        let source = self.source;
+        if let Some((only, own)) = source.only_environment().zip(source.environment_of(event))
+            && only != own
+        {
+            return Ok(Some(Fetched::Done(source.explain_exclusion(own))));
+        }
+        let is_stored = notice.is_stored(source, &event.scope);
+        match fetch {
+            Fetch::Bare(_) => Ok(None),
+            _ if self.store.read(is_stored).await? => Ok(Some(Fetched::Done(
+                "its event is stored already".to_owned(),
+            ))),
+            Fetch::Thin(thin) => self.thin_without_read(thin, event, notice).await,
+            Fetch::Confirm(_) => Ok(None),
+        }
+    }
+
+    /// Admits events, and returns the types of those that are new.
+    async fn admit(&self, events: Vec<NewEvent>) -> Result<Vec<String>> {
+        if events.is_empty() {
+            return Ok(Vec::new());
+        }
+        let deliveries = to_store(self.source, events, self.store);
+        let receipts = self.store.write(AdmitListed(deliveries.clone())).await?;
+        let new = deliveries
+            .iter()
+            .zip(receipts)
+            .filter(|(_, receipt)| receipt.outcome == Outcome::Accepted);
+        Ok(new
+            .map(|(delivery, _)| delivery.event.event_type.clone())
+            .collect())
+    }
+
+    /// Returns whether an event's entity or customer was erased after a time. The time of the read would always be later.
+    async fn is_erased(&self, event: &NewEvent, since_ms: Option<i64>) -> Result<bool> {
+        let erased = self
+            .store
+            .read(ReadErased(vec![delivery(
+                self.source,
+                event.clone(),
+                self.store,
+            )]))
+            .await?;
+        Ok(erased[0].is_some() && since_ms <= erased[0])
+    }
+
+    /// Admits an object as an imported one, if that changes a row.
+    async fn write_rows(&self, read: &Read) -> Result<Fetched> {
+        let unchanged = Fetched::Done("the API has nothing new".to_owned());
+        let has_rows = |own: &String| {
+            self.source
+                .importing_effects()
+                .any(|effect| effect.matches(own))
+        };
+        let Some(event_type) = self.kind.types(read.item()).into_iter().find(has_rows) else {
+            return Ok(unchanged);
+        };
+        let sources = self.fetcher.sources.clone();
+        let own = read.clone();
+        let plan = move || {
+            let event = own.event(&own.as_import(&event_type), own.at, None)?;
+            let candidate = Candidate::plan(
+                &sources,
+                &own.kind.source.id,
+                &event,
+                own.form(),
+                own.at / 1_000_000,
+            )?;
+            Ok((event, CompareRows(sources, vec![candidate])))
+        };
+        let (mut event, compare) = match tokio::task::spawn_blocking(plan)
+            .await
+            .map_err(|_| Error::Closed)?
+        {
+            Ok(planned) => planned,
+            Err(problem) => return Ok(Fetched::Refused(problem)),
+        };
+        let mut narrowing = Narrowing::default();
+        let mut has_changes = false;
+        let rows = self.store.read(compare).await?.concat();
+        for row in &rows {
+            match row.state {
+                RowState::Missing | RowState::Differs | RowState::Surplus
+                    if row.rival.is_none() =>
+                {
+                    has_changes = true
+                }
+                RowState::Equal | RowState::Unrecorded | RowState::Kept | RowState::Unlisted => {}
+                _ => _ = narrowing.skipped_tables.insert(row.table.clone()),
+            }
+        }
+        narrowing.keep_incidental(&rows);
+        if !has_changes || self.is_erased(&event, read.created_ms()).await? {
+            return Ok(unchanged);
+        }
+        event.context = narrowing.to_context();
+        self.admit(vec![event]).await?;
+        Ok(Fetched::Done(
+            "fetched its object, which only writes rows".to_owned(),
+        ))
+    }
+}
+
+/// Returns the outcome of a notice that has given events of these types.
+fn gave(types: &[String]) -> Fetched {
+    Fetched::Done(match types {
+        [] => "its event is stored already".to_owned(),
+        _ => format!("fetched its object, and stored {}", types.join(" and ")),
+    })
+}
+
+fn erased() -> Fetched {
+    Fetched::Done("its object belongs to something that was erased".to_owned())
+}

@@ -1,0 +1,138 @@
+//! Makes events of the facts about an object that a bare notice names. A fact's id is the same in every read, so it runs once.
+//!
+//! Say a payment of 10.00 is first read after a refund of 4.00. That gives `ID:paid`, and then `ID:refunded:4.00`.
+
+use std::sync::PoisonError;
+use std::time::Duration;
+
+use sekali_db::error::Result;
+use sekali_engine::admit::identify::{ObjectEvent, Purpose};
+use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::sources::objects::BareNotices;
+use sekali_engine::store::IsStored;
+use sekali_model::error::chain;
+use sekali_model::event::NewEvent;
+use sekali_status::findings::unhandled::ReadSent;
+use sekali_verify::Settings;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Fetching, Notices, erased, gave};
+use crate::api::envelope::{Read, delivery};
+use crate::api::item::Item;
+use crate::api::objects::Answer;
+use crate::api::received::count_showing;
+use crate::api::state::ReadPruned;
+
+/// The minimum time between two reads of one object. The notices that come meanwhile share the next read.
+const READ_AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// How often a signed notice is tried before its id counts as unknown. It can come before the API has its object.
+const ATTEMPTS_IF_SIGNED: i64 = 4;
+
+impl Fetching<'_> {
+    pub(super) async fn bare(
+        &mut self,
+        bare: &BareNotices,
+        notices: &Notices<'_>,
+    ) -> Result<Vec<Fetched>> {
+        let id = &notices[0].1.id;
+        sleep_until(self.take_turn(id)).await;
+        let outcome = match self.reader.one(&self.kind, id).await? {
+            Answer::Found(reads) => self.admit_facts(&reads[0]).await?,
+            Answer::Unknown => Fetched::Unknown,
+            Answer::Refused(error) => Fetched::Unconfirmed(chain(&error)),
+        };
+        let attempts = ATTEMPTS_IF_SIGNED.min(self.source.retry.max_attempts.into());
+        let outcomes = notices.iter().map(|(event, _)| match &outcome {
+            Fetched::Unknown if !bare.unsigned && event.attempt < attempts => {
+                Fetched::Unconfirmed("the API does not know its object yet".to_owned())
+            }
+            outcome => outcome.clone(),
+        });
+        Ok(outcomes.collect())
+    }
+
+    fn take_turn(&self, id: &str) -> Instant {
+        let mut turns = self
+            .fetcher
+            .turns
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        turns.retain(|_, next| *next > now);
+        let next = turns.entry(id.to_owned()).or_insert(now);
+        std::mem::replace(next, *next + READ_AGAIN_AFTER)
+    }
+
+    /// A payment without a time counts from its object's creation, unless an earlier read has found it unpaid.
+    async fn was_paid_before_start(&self, read: &Read, event: &NewEvent) -> Result<bool> {
+        let seems_older = read.paid_ms() < self.fetcher.start_ms;
+        if !seems_older || read.paid_ms() != read.created_ms() {
+            return Ok(seems_older);
+        }
+        let entity = delivery(&read.kind.source, event.clone(), self.store).entity();
+        let sent = self.store.read(ReadSent(Vec::from_iter(entity))).await?;
+        let seqs = sent.iter().flatten().map(|event| event.seq).collect();
+        // A notice from before `fetch` was switched on shows no state at all.
+        let is_unpaid = |item: Item<'_>| {
+            self.kind.states(item).next().is_some() && self.kind.paid_state(item).is_none()
+        };
+        Ok(count_showing(self.store, &self.kind.object, seqs, is_unpaid).await? == 0)
+    }
+
+    async fn admit_facts(&self, read: &Read) -> Result<Fetched> {
+        let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
+        let may_be_pruned = read.earliest_ms() < pruned_ms;
+        let expand =
+            |template: Option<&String>| read.item().expand(template?, &Settings::default());
+        let mut events = Vec::new();
+        let mut is_doubtful = false;
+        for (read_at, state) in (read.at..).zip(self.kind.states(read.item()).rev()) {
+            let Some((id, event_type)) =
+                expand(state.fact.as_ref()).zip(expand(state.types.first()))
+            else {
+                continue;
+            };
+            let own = ObjectEvent {
+                purpose: Purpose::Fact,
+                event_id: Some(id),
+                read_at,
+                ..read.as_import(&event_type)
+            };
+            let event = match read.event(&own, read.at, None) {
+                Ok(event) if self.is_erased(&event, read.created_ms()).await? => {
+                    return Ok(erased());
+                }
+                Ok(event) => event,
+                Err(problem) => return Ok(Fetched::Refused(problem)),
+            };
+            let was_paid_before =
+                !state.paid_at.is_empty() && self.was_paid_before_start(read, &event).await?;
+            if was_paid_before
+                || self
+                    .store
+                    .read(IsStored::of(&self.source.sender, &event))
+                    .await?
+            {
+                continue;
+            }
+            if may_be_pruned {
+                is_doubtful |= state.total.is_some();
+            } else {
+                events.push(event);
+            }
+        }
+        let types = self.admit(events).await?;
+        if types.iter().any(|own| {
+            self.source
+                .importing_effects()
+                .any(|effect| effect.matches(own))
+        }) {
+            return Ok(gave(&types));
+        }
+        Ok(match self.write_rows(read).await? {
+            _ if is_doubtful => Fetched::Refused("its payment is older than retention.keys, so its refund or chargeback may have run before; only rows were written, so check it by hand".to_owned()),
+            Fetched::Done(_) if !types.is_empty() => gave(&types),
+            outcome => outcome,
+        })
+    }
+}

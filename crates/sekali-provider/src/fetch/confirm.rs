@@ -1,0 +1,173 @@
+//! Lets an event run only if the API has its order, its amount, and its state or one that follows it.
+
+use sekali_db::error::Result;
+use sekali_engine::admit::identify::announced_event;
+use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::sources::objects::Confirmation;
+use sekali_model::error::chain;
+use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
+use sekali_model::pattern::matches_pattern;
+use sekali_verify::Settings;
+use serde_json::Value;
+
+use super::{Fetching, Notices, gave};
+use crate::api::envelope::Read;
+use crate::api::item::Item;
+use crate::api::objects::Answer;
+use crate::api::state::ReadPruned;
+
+impl Fetching<'_> {
+    pub(super) async fn confirm(
+        &mut self,
+        rules: &Confirmation,
+        notices: &Notices<'_>,
+    ) -> Result<Vec<Fetched>> {
+        let problem = match self.reader.one(&self.kind, &notices[0].1.id).await? {
+            Answer::Found(reads) => {
+                let mut outcomes = Vec::new();
+                for (notice, _) in notices {
+                    outcomes.push(self.confirm_one(rules, notice, &reads[0]).await?);
+                }
+                return Ok(outcomes);
+            }
+            Answer::Unknown => {
+                "the API does not know it; it may be forged, or api.url may be that of another mode"
+                    .to_owned()
+            }
+            Answer::Refused(error) => chain(&error),
+        };
+        Ok(vec![Fetched::Unconfirmed(problem); notices.len()])
+    }
+
+    async fn confirm_one(
+        &self,
+        rules: &Confirmation,
+        notice: &ClaimedEvent,
+        read: &Read,
+    ) -> Result<Fetched> {
+        let (claimed, current) = match (
+            announced_event(self.source, notice, self.store.clock().now_ms()),
+            read.own_event(),
+        ) {
+            (Ok(claimed), Ok(current)) => (claimed, current),
+            (Err(problem), _) | (_, Err(problem)) => return Ok(Fetched::Refused(problem)),
+        };
+        let body = claimed.body.clone();
+        let both = [Item::parse(&body).unwrap_or(Item::NONE), read.item()];
+        if let Some(field) = rules
+            .same
+            .iter()
+            .find(|field| !is_same(both.map(|item| item.at(field))))
+        {
+            return Ok(Fetched::Refused(format!(
+                "the API has another {field}, so it may be forged"
+            )));
+        }
+        // An unusable event would take the id of the genuine one, and one with a later time would win over the states that follow it.
+        let is_usable = claimed.initial_state == InitialState::Due;
+        let time = claimed
+            .position
+            .occurred_at
+            .cmp(&current.position.occurred_at);
+        if self.is_same_event(&claimed, &current) {
+            // Anyone may have changed an unsigned field.
+            let event = if is_usable && time.is_eq() && self.agrees(both) {
+                claimed
+            } else {
+                current
+            };
+            return Ok(gave(&self.admit(vec![event]).await?));
+        }
+        if !has_passed(rules, both) {
+            return Ok(Fetched::Unconfirmed(format!(
+                "the API has the state {}, which does not confirm it; it may be forged",
+                current.event_type
+            )));
+        }
+        if !is_usable || time.is_gt() {
+            return Ok(Fetched::Refused("it is unusable, or its time is later than that of the API's newer state, so it may be forged".to_owned()));
+        }
+        let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
+        let mut events = vec![claimed];
+        if read.earliest_ms() >= pruned_ms.max(self.fetcher.start_ms) {
+            events.push(current);
+        } else {
+            self.write_rows(read).await?;
+        }
+        Ok(gave(&self.admit(events).await?))
+    }
+
+    fn is_same_event(&self, one: &NewEvent, other: &NewEvent) -> bool {
+        let [own, theirs] = [one, other].map(|event| {
+            self.source
+                .sender
+                .around_code(&event.event_type, &event.event_id)
+        });
+        one.event_id == other.event_id || (own.is_some() && own == theirs)
+    }
+
+    /// Returns whether an event has the answer's value in each field that both have.
+    fn agrees(&self, [claimed, answer]: [Item<'_>; 2]) -> bool {
+        let is_volatile = |name: &String| {
+            self.kind
+                .object
+                .volatile
+                .iter()
+                .any(|field| field.tokens() == std::slice::from_ref(name))
+        };
+        let (Some(claimed), Some(answer)) = (claimed.members(), answer.members()) else {
+            return false;
+        };
+        answer.iter().all(|(name, value)| {
+            is_volatile(name)
+                || claimed
+                    .get(name)
+                    .is_none_or(|own| is_same([Some(Item(own)), Some(Item(value))]))
+        })
+    }
+}
+
+/// `10000.00` and `10000` are one amount, but `007` and `7` are two ids.
+fn is_same(both: [Option<Item<'_>>; 2]) -> bool {
+    let [one, other] = both.map(|item| {
+        let text = item?.text();
+        if text.contains('.') && text.parse::<f64>().is_ok() {
+            return Some(Value::from(
+                text.trim_end_matches('0').trim_end_matches('.'),
+            ));
+        }
+        Some(if text.starts_with(['{', '[']) {
+            serde_json::from_str(&text).unwrap_or_else(|_| text.into())
+        } else {
+            text.into()
+        })
+    });
+    one == other
+}
+
+/// Returns whether the answer's state shows that the claimed one was passed.
+fn has_passed(rules: &Confirmation, both: [Item<'_>; 2]) -> bool {
+    let state = |item: Item<'_>| {
+        rules
+            .state
+            .iter()
+            .find_map(|template| item.expand(template, &Settings::default()))
+    };
+    let [Some(claimed), Some(current)] = both.map(state) else {
+        return false;
+    };
+    let earlier = rules
+        .followed_by
+        .iter()
+        .filter(|(pattern, _)| matches_pattern(pattern, &claimed));
+    let [own, theirs] = both.map(|item| rules.total.as_ref().map_or(0.0, |at| item.amount(at)));
+    let has_grown = if claimed == current {
+        own < theirs
+    } else {
+        own <= theirs
+    };
+    has_grown
+        && earlier
+            .flat_map(|(_, later)| later)
+            .any(|pattern| matches_pattern(pattern, &current))
+}

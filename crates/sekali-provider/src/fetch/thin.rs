@@ -1,0 +1,157 @@
+//! Gives thin events their objects. Each keeps its id, and is ordered by the time of the read.
+
+use sekali_db::error::Result;
+use sekali_db::{Conn, Transaction};
+use sekali_engine::admit::identify::{ObjectEvent, Purpose};
+use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::sources::objects::ThinEvents;
+use sekali_engine::sources::source::Notice;
+use sekali_engine::store::history;
+use sekali_model::error::chain;
+use sekali_model::event::{ClaimedEvent, EntityKey};
+use serde_json::json;
+use serde_json::value::to_raw_value;
+
+use super::{Fetching, Notices, erased, gave};
+use crate::api::envelope::Read;
+use crate::api::item::Item;
+use crate::api::objects::Answer;
+
+impl<'f> Fetching<'f> {
+    pub(super) async fn thin_without_read(
+        &self,
+        thin: &ThinEvents,
+        event: &ClaimedEvent,
+        notice: &Notice,
+    ) -> Result<Option<Fetched>> {
+        let object = &self.kind.object;
+        let named = || {
+            Some(
+                Item::parse(event.body.as_ref()?)?
+                    .at(thin.path.as_ref()?)?
+                    .text(),
+            )
+        };
+        let own = self
+            .reader
+            .request_for(object, &notice.id)
+            .map(|request| request.path);
+        let decoded = |path: &str| percent_encoding::percent_decode_str(path).collect::<Vec<u8>>();
+        if own.is_none_or(|own| named().is_some_and(|named| decoded(&named) != decoded(&own))) {
+            return Ok(Some(Fetched::Refused(format!(
+                "it names a path that is not that of its {}, so nothing was fetched",
+                object.name
+            ))));
+        }
+        if object.deleted_type.as_ref() == Some(&notice.event_type) {
+            let json = json!({ object.id_member(): notice.id, "object": object.kind.as_ref().unwrap_or(&object.name), "deleted": true });
+            let json = to_raw_value(&json).unwrap_or_default().into();
+            let read = Read {
+                kind: self.kind.clone(),
+                id: notice.id.clone(),
+                json,
+                tenant: event.scope.clone(),
+                at: self.reader.now(),
+            };
+            return self
+                .complete(event, notice, &read, Purpose::Fact)
+                .await
+                .map(Some);
+        }
+        let is_wanted = self.source.effects_for(&notice.event_type).next().is_some();
+        Ok((!is_wanted).then(|| {
+            Fetched::Done(format!(
+                "no effect matches {}, so nothing was fetched",
+                notice.event_type
+            ))
+        }))
+    }
+
+    pub(super) async fn thin(
+        &mut self,
+        thin: &'f ThinEvents,
+        notices: &Notices<'_>,
+    ) -> Result<Vec<Fetched>> {
+        let (first, notice) = notices[0];
+        let client = &mut self.reader.client;
+        client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
+        let outcome = match self.reader.one(&self.kind, &notice.id).await? {
+            Answer::Found(reads) if self.kind.is_deleted(reads[0].item()) => {
+                self.write_rows(&reads[0]).await?
+            }
+            Answer::Found(mut reads) => {
+                let mut outcomes = Vec::new();
+                for (event, notice) in notices {
+                    outcomes.push(
+                        self.complete(event, notice, &reads[0], Purpose::Thin)
+                            .await?,
+                    );
+                    // They show one state, so none of them should be late.
+                    reads[0].at += 1;
+                }
+                return Ok(outcomes);
+            }
+            Answer::Unknown if self.is_deleted(first).await? => {
+                Fetched::Done("its object has been deleted since".to_owned())
+            }
+            Answer::Unknown => Fetched::Unconfirmed(
+                "the API does not know its object; api.key may be of another mode or account"
+                    .to_owned(),
+            ),
+            Answer::Refused(error) => Fetched::Unconfirmed(chain(&error)),
+        };
+        Ok(vec![outcome; notices.len()])
+    }
+
+    /// Admits a thin event with its object.
+    async fn complete(
+        &self,
+        thin: &ClaimedEvent,
+        notice: &Notice,
+        read: &Read,
+        purpose: Purpose,
+    ) -> Result<Fetched> {
+        let own = ObjectEvent {
+            purpose,
+            event_id: Some(notice.event_id.clone()),
+            ..read.as_import(&notice.event_type)
+        };
+        let occurred_at = thin.position.occurred_at.unwrap_or(read.at);
+        Ok(match read.event(&own, occurred_at, None) {
+            Ok(event)
+                if self
+                    .is_erased(&event, Some(occurred_at / 1_000_000))
+                    .await? =>
+            {
+                erased()
+            }
+            Ok(event) => gave(&self.admit(vec![event]).await?),
+            Err(problem) => Fetched::Refused(problem),
+        })
+    }
+
+    /// Returns whether an event has said that a notice's object is deleted.
+    async fn is_deleted(&self, notice: &ClaimedEvent) -> Result<bool> {
+        match notice.entity().zip(self.kind.object.deleted_type.clone()) {
+            Some((entity, event_type)) => self.store.read(HasEvent { entity, event_type }).await,
+            None => Ok(false),
+        }
+    }
+}
+
+struct HasEvent {
+    entity: EntityKey,
+    event_type: String,
+}
+
+impl Transaction for HasEvent {
+    type Output = bool;
+    const STEP: &'static str = "read the events of an entity";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        Ok(history(conn, &self.entity)
+            .await?
+            .iter()
+            .any(|event| event.event_type == self.event_type))
+    }
+}

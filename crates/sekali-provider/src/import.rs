@@ -1,0 +1,316 @@
+//! Compares a provider's objects with the user's rows, and writes those that differ.
+//!
+//! `lists`, `by_id` and `file` read objects. `batch` takes a page of them through these steps:
+//!
+//! 1. `plan` makes events of each object, as its webhooks would have been.
+//! 2. `payments` holds back what was paid without an event.
+//! 3. The engine compares the rows of those events with the tables.
+//! 4. `narrow` decides which differences count, and what the event must leave alone. If others write the row too, it asks `claims` and `writers`.
+//! 5. An event that changes something is stored and applied like any other.
+//!
+//! Only the last step writes a row, and the order protects it. So a run can be killed or repeated at any point.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::source::{ImportSettings, ReconcileSettings, Source, SourceDefinition};
+use sekali_model::error::{chain, storable};
+use sekali_status::findings::{Findings, Job, ReadFindings, SaveFindings};
+
+use crate::api::ProviderApi;
+use crate::api::state::{FinishRun, RunLease, RunStart};
+use crate::reconcile::Reconciler;
+use run::Turn;
+
+mod account;
+mod batch;
+mod by_id;
+mod checkpoint;
+mod claims;
+mod file;
+mod kinds;
+mod lists;
+mod narrow;
+mod narrowed;
+mod payments;
+mod plan;
+mod postponed;
+mod report;
+mod run;
+mod store;
+mod writers;
+
+pub use file::{FileInput, Line};
+pub use report::{Count, Difference, DifferenceKind, Progress, Report};
+pub use store::ProbeTables;
+
+/// Receives the progress of a run, and each difference.
+pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Sync);
+
+/// Imports the objects of one source.
+pub struct Importer {
+    source: Arc<Source>,
+    engine: EngineOptions,
+    api: Option<ProviderApi>,
+    settings: ImportSettings,
+    reconcile: ReconcileSettings,
+    /// Finds the events of payments that were never handled.
+    reconciler: Option<Reconciler>,
+}
+
+/// Which objects a run reads.
+pub enum Input {
+    /// All that the provider lists, and those of rows that it does not list.
+    All,
+    /// Those whose ids the user's query returns.
+    Unfinished,
+    /// The lines of a file.
+    File(FileInput),
+}
+
+/// What a run compares and writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scope {
+    /// The kinds of objects. The default is all that an effect writes.
+    pub objects: Vec<String>,
+    /// The columns, as `column` or `table.column`. The default is all.
+    pub columns: Vec<String>,
+    /// Whether rows that exist are left alone.
+    pub missing_only: bool,
+    /// The tenants. The default is all that are known.
+    pub tenants: Vec<String>,
+}
+
+/// How one run works.
+#[derive(Clone, Debug, Default)]
+pub struct ImportOptions {
+    /// What it compares.
+    pub scope: Scope,
+    /// Whether it writes.
+    pub write: bool,
+    /// Whether it creates rows again that the application has deleted.
+    pub include_deleted: bool,
+    /// The event types of the `latest` handlers that get each object. `*` matches any text.
+    pub handler_types: Vec<String>,
+    /// Whether it goes on although the provider knows none of the source's objects.
+    pub trust_key: bool,
+    /// After how many pages it stops.
+    pub max_pages: Option<u32>,
+    /// After how long it stops.
+    pub max_time: Option<Duration>,
+}
+
+impl Input {
+    fn job(&self) -> Job {
+        match self {
+            Self::All => Job::Import,
+            Self::Unfinished => Job::Unfinished,
+            Self::File(_) => Job::File,
+        }
+    }
+}
+
+impl Importer {
+    /// Validates `[source.import]`. `source` is one of the engine's. Without an `api`, only files can be imported.
+    pub fn new(
+        source: Arc<Source>,
+        config: &SourceDefinition,
+        engine: EngineOptions,
+        api: Option<ProviderApi>,
+        reconciler: Option<Reconciler>,
+    ) -> Result<Self> {
+        let importer = Self {
+            source,
+            engine,
+            api,
+            settings: config.import.clone().unwrap_or_default(),
+            reconcile: config.reconcile.clone().unwrap_or_default(),
+            reconciler,
+        };
+        let Self {
+            source, settings, ..
+        } = &importer;
+        narrow::check_columns(source.importing_effects(), &settings.columns)
+            .map_err(|problem| config.error("import.columns", problem))?;
+        if settings.every.is_some() {
+            kinds::to_read(source, &importer.options())
+                .map_err(|problem| config.error("import.objects", problem))?;
+        }
+        if let Some(unfinished) = &settings.unfinished {
+            kinds::of_unfinished(source, unfinished)
+                .map_err(|problem| config.error("import.unfinished.object", problem))?;
+        }
+        if Job::scheduled_by(config)
+            .into_iter()
+            .any(|(job, every)| job != Job::Endpoint && every < Duration::from_secs(1))
+        {
+            return Err(config.error("import", "every must be at least 1s"));
+        }
+        Ok(importer)
+    }
+
+    /// Returns the options that the settings give.
+    pub fn options(&self) -> ImportOptions {
+        let ImportSettings {
+            objects,
+            columns,
+            missing_only,
+            write,
+            ..
+        } = self.settings.clone();
+        ImportOptions {
+            scope: Scope {
+                objects,
+                columns,
+                missing_only,
+                tenants: Vec::new(),
+            },
+            write,
+            ..ImportOptions::default()
+        }
+    }
+
+    /// Returns how many requests a scheduled run takes: as many as the last one, or else the least possible.
+    pub async fn estimate_requests(&self, store: &Store, job: Job) -> Result<u64> {
+        let least = match job {
+            Job::Import => {
+                let kinds = kinds::to_read(&self.source, &self.options()).unwrap_or_default();
+                kinds
+                    .iter()
+                    .map(|kind| kind.object.list.len().max(1) as u64)
+                    .sum()
+            }
+            _ => store.read(self.unfinished_ids()?).await?.len() as u64,
+        };
+        let last = store.read(ReadFindings(job.key(&self.source.id))).await;
+        // The database may still need migrating.
+        Ok(last.map_or(0, |last| last.requests).max(least))
+    }
+
+    /// Runs once, after any other run of its kind. If the last call with these options did not end, it continues that.
+    pub async fn run(
+        &self,
+        store: &Store,
+        input: Input,
+        options: &ImportOptions,
+        progress: OnProgress<'_>,
+    ) -> Result<Report> {
+        let job = input.job();
+        let lease = RunLease::new(job.key(&self.source.id));
+        let leased = lease
+            .wait_for(store, self.host(), || {
+                progress(Progress::WaitingForOtherRun)
+            })
+            .await?;
+        let mut turn = Turn {
+            lease: lease.clone(),
+            is_scheduled: false,
+            now_ms: leased.now_ms,
+            rest: leased.manual_rest,
+        };
+        let result = lease
+            .during(
+                store,
+                Box::pin(run::run(self, store, input, options, &mut turn, progress)),
+            )
+            .await;
+        // What a command has repaired leaves the verdict at once.
+        if let Ok(report) = &result
+            && !report.continues
+            && options.scope == self.options().scope
+        {
+            store
+                .write(SaveFindings(lease.source.clone(), report.findings(job)))
+                .await?;
+        }
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: None,
+                problem: None,
+                rest: turn.rest,
+            })
+            .await?;
+        result
+    }
+
+    /// Runs one of its schedules, taking turns with other nodes. Never returns.
+    pub async fn run_on_schedule(&self, store: &Store, job: Job, every: Duration) {
+        loop {
+            let wait = self
+                .run_if_due(store, job, every)
+                .await
+                .unwrap_or_else(|error| {
+                    tracing::warn!(
+                        target: "sekali::import",
+                        event = "import.failed",
+                        source = &*self.source.id,
+                        error = chain(&error),
+                        "could not compare the rows with the provider's objects"
+                    );
+                    RunLease::DURATION
+                });
+            tokio::time::sleep(wait.min(every)).await;
+        }
+    }
+
+    /// Returns how long to wait before the next try.
+    async fn run_if_due(&self, store: &Store, job: Job, every: Duration) -> Result<Duration> {
+        let lease = RunLease::new(job.key(&self.source.id));
+        let leased = match lease.take(store, self.host(), every).await? {
+            RunStart::Leased(leased) => leased,
+            RunStart::Wait(wait) => return Ok(wait),
+        };
+        let mut turn = Turn {
+            lease: lease.clone(),
+            is_scheduled: true,
+            now_ms: leased.now_ms,
+            rest: leased.scheduled_rest,
+        };
+        let input = if job == Job::Unfinished {
+            Input::Unfinished
+        } else {
+            Input::All
+        };
+        let result = lease
+            .during(
+                store,
+                Box::pin(run::run(
+                    self,
+                    store,
+                    input,
+                    &self.options(),
+                    &mut turn,
+                    &|_| {},
+                )),
+            )
+            .await;
+        let findings = match &result {
+            Ok(report) => report.findings(job),
+            Err(error) => Findings {
+                failure: Some(storable(&chain(error))),
+                ..store.read(ReadFindings(lease.source.clone())).await?
+            },
+        };
+        store
+            .write(SaveFindings(lease.source.clone(), findings))
+            .await?;
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: Some(turn.now_ms),
+                problem: None,
+                rest: turn.rest,
+            })
+            .await?;
+        result?.log();
+        Ok(every)
+    }
+
+    fn host(&self) -> &str {
+        self.api.as_ref().map_or("", |api| &api.host)
+    }
+}

@@ -1,0 +1,127 @@
+//! Checks that the key is of the mode and the account from which the source gets its webhooks. Otherwise a run would add foreign rows.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use sekali_db::error::Result;
+use sekali_engine::sources::objects::Fetch;
+use sekali_model::event::{ClaimedEvent, NewEvent};
+use sekali_model::pattern::matches_pattern;
+
+use super::kinds::{self, IdColumn};
+use super::run::{Run, refusal};
+use super::store::ReadIds;
+use crate::api::envelope::Kind;
+use crate::api::item::Item;
+use crate::api::objects::Answer;
+
+/// How many objects of events are asked for, and how many of each table.
+const SAMPLE_LEN: usize = 5;
+
+/// A single unknown object may have been deleted, or sent as a test.
+const MIN_UNKNOWN_EVENTS: usize = 2;
+
+impl Run<'_> {
+    /// Fails if an object is of another mode than the source's events.
+    pub(super) fn check_mode(&self, event: &NewEvent) -> Result<()> {
+        if let Some(own) =
+            self.source
+                .environment_of(&ClaimedEvent::new(event, &self.source.id, 0, None, 0))
+            && let Some(wanted) = self.received.environment_unlike(own)
+        {
+            let id = &self.source.id;
+            return Err(refusal(format!(
+                "the objects are of the {own} mode, but source {id} has {wanted} events; use a key of the {wanted} mode, or set environment"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns whether the first page of a kind has one of these ids. A proxy may pass on only the lists.
+    async fn lists_any(&mut self, kind: &Arc<Kind>, ids: &BTreeSet<String>) -> Result<bool> {
+        let (Some(reader), Some(call), None) = (
+            &mut self.reader,
+            kind.object.list.first(),
+            &kind.object.parent,
+        ) else {
+            return Ok(false);
+        };
+        let mut pages = reader.list(&kind.object, call, Item::NONE)?;
+        Ok(reader
+            .page(kind, &mut pages)
+            .await?
+            .iter()
+            .any(|read| ids.contains(&read.id)))
+    }
+
+    /// Fails if the provider knows none of some objects that the source has. One known object is enough, so this usually takes one request.
+    pub(super) async fn check_account(&mut self, columns: &[Arc<IdColumn>]) -> Result<()> {
+        let all = Vec::from_iter(kinds::all(self.source).filter(|kind| kind.object.one.is_some()));
+        let mut seen = BTreeSet::new();
+        let mut sample = Vec::new();
+        for event in &self.received.events {
+            let named = all
+                .iter()
+                .find_map(|kind| Some((kind.clone(), id_in(kind, event)?, event.scope.clone())));
+            sample.extend(
+                named.filter(|(_, id, _)| seen.len() < SAMPLE_LEN && seen.insert(id.clone())),
+            );
+        }
+        let enough = if sample.len() >= MIN_UNKNOWN_EVENTS {
+            MIN_UNKNOWN_EVENTS
+        } else {
+            SAMPLE_LEN
+        };
+        // Without a list, the ids may be the application's own, which another account can have too.
+        for column in columns {
+            if let [kind] = &column.kinds[..]
+                && !kind.object.list.is_empty()
+                && kind.object.one.is_some()
+            {
+                for id in self
+                    .store
+                    .read(ReadIds {
+                        column: column.clone(),
+                        after: None,
+                        limit: SAMPLE_LEN,
+                    })
+                    .await?
+                {
+                    if seen.insert(id.clone()) {
+                        sample.push((kind.clone(), id.clone(), self.tenant_of(kind, &id).await?));
+                    }
+                }
+            }
+        }
+        if sample.len() < enough {
+            return Ok(());
+        }
+        let mut unknown = 0;
+        for (kind, id, tenant) in &sample {
+            match self.ask(kind, id, tenant).await? {
+                Answer::Found(_) => return Ok(()),
+                Answer::Unknown => unknown += 1,
+                Answer::Refused(_) => {}
+            }
+        }
+        if unknown < enough || self.lists_any(&sample[0].0, &seen).await? {
+            return Ok(());
+        }
+        Err(refusal(format!(
+            "the provider knows none of {unknown} objects that source {} has, so api.key may be of another account or mode, or api.url wrong; if both are right, add --trust-key",
+            self.source.id
+        )))
+    }
+}
+
+/// Returns the provider's id of an event's object, if that is of this kind.
+fn id_in(kind: &Kind, event: &ClaimedEvent) -> Option<String> {
+    kind.object
+        .type_patterns()
+        .find(|own| matches_pattern(own, &event.event_type))?;
+    let pointer = match &kind.source.objects.fetch {
+        Some(Fetch::Confirm(confirmation)) => confirmation.id.0.first()?.to_string(),
+        _ => format!("{}/{}", kind.object.at(), kind.object.id_member()),
+    };
+    Some(Item::parse(event.body.as_ref()?)?.find(&pointer)?.text())
+}

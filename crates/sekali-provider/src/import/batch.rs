@@ -1,0 +1,393 @@
+//! Compares some objects with their rows, and writes those that differ.
+
+use std::collections::{BTreeSet, HashMap};
+
+use sekali_db::error::{Error, Result};
+use sekali_engine::apply::compare::{ComparedRow, RowState};
+use sekali_model::event::NewEvent;
+use sekali_model::facts::AllowedEffects;
+use sekali_model::reason::Status;
+
+use super::by_id::LISTED_WITHIN_MS;
+use super::checkpoint::Round;
+use super::claims::{Claims, subjects_of, witness_subjects_of};
+use super::kinds;
+use super::narrow::Narrower;
+use super::narrowed::Narrowed;
+use super::plan::Planned;
+use super::run::Run;
+use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
+use super::{Difference, DifferenceKind, Progress};
+use crate::api::envelope::{Read, delivery, to_store};
+use crate::api::objects::Answer;
+use crate::api::received::{CompareRows, ReadErased};
+
+/// The most objects and bytes of one transaction.
+const MAX_OBJECTS: usize = 500;
+const MAX_BYTES: usize = 2 << 20;
+
+/// The status and the error of an event that was not processed.
+type Unprocessed = (Status, Option<String>);
+
+impl Run<'_> {
+    /// Counts and compares the objects of a page.
+    pub(super) async fn take(&mut self, reads: Vec<Read>) -> Result<()> {
+        let mut numbered = Vec::new();
+        if self.state.round == Round::First {
+            let counts = &mut self.state.report.objects;
+            // Lists start with the newest object, and a file ends with it.
+            let direction = if self.reader.is_some() { 1 } else { -1 };
+            for (read, place) in reads.into_iter().zip(counts.values().sum::<u64>() as i64..) {
+                *counts.entry(read.kind.object.name.clone()).or_default() += 1;
+                numbered.push((read, place * direction));
+            }
+        } else {
+            numbered = self.only_postponed(reads).await?;
+        }
+        self.compare(numbered).await
+    }
+
+    /// Compares objects, each with its ordinal. A batch has one kind, since the next may need its rows.
+    pub(super) async fn compare(&mut self, mut reads: Vec<(Read, i64)>) -> Result<()> {
+        while let Some((first, _)) = reads.first() {
+            let mut bytes = 0;
+            let fitting = reads.iter().take(MAX_OBJECTS).take_while(|(read, _)| {
+                bytes += read.json.get().len();
+                bytes <= MAX_BYTES && read.kind.object.name == first.kind.object.name
+            });
+            let batch = reads.drain(..fitting.count().max(1)).collect();
+            let objects = self.plan(batch).await?;
+            let mut objects = self.take_own_events(objects).await?;
+            self.hold_unhandled(&mut objects).await?;
+            while objects.iter().any(|object| !object.passes.is_empty()) {
+                self.run_next_passes(&mut objects).await?;
+            }
+            objects.retain_mut(|object| self.report_on(object));
+            self.hand_to_handlers(objects).await?;
+            let report = &self.state.report;
+            (self.progress)(Progress::Compared(
+                report.objects.values().sum(),
+                report.written(),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reports what was found about an object, and returns whether that is final.
+    fn report_on(&mut self, object: &mut Planned) -> bool {
+        if object.is_put_aside {
+            object.found.retain(|difference| difference.written);
+        } else {
+            object
+                .skipped
+                .iter()
+                .for_each(|(place, why)| self.state.report.skip(place, why));
+        }
+        object
+            .found
+            .drain(..)
+            .for_each(|difference| self.found(difference));
+        !object.is_put_aside
+    }
+
+    /// Makes the events of objects, and leaves out those that are unusable or erased.
+    async fn plan(&mut self, reads: Vec<(Read, i64)>) -> Result<Vec<Planned>> {
+        let planner = self.planner.clone();
+        let plan_all = move || {
+            Vec::from_iter(
+                reads
+                    .into_iter()
+                    .map(|(read, ordinal)| (planner.plan(&read, ordinal), read)),
+            )
+        };
+        let mut objects = Vec::new();
+        for (planned, read) in tokio::task::spawn_blocking(plan_all)
+            .await
+            .map_err(|_| Error::Closed)?
+        {
+            match planned {
+                Ok(Some(object)) if self.needs_tenant && object.event.scope.is_empty() => {
+                    self.found(
+                        Difference::of(DifferenceKind::Failed, &read).because(
+                            "the source has several tenants; name this one's with --tenant",
+                        ),
+                    );
+                }
+                Ok(Some(object)) => objects.push(object),
+                Ok(None) => self.state.report.skip(
+                    &read.kind.object.name,
+                    "the provider has no event for its state",
+                ),
+                Err(problem) => {
+                    self.found(Difference::of(DifferenceKind::Failed, &read).because(problem))
+                }
+            }
+        }
+        let Some(first) = objects.first() else {
+            return Ok(objects);
+        };
+        self.check_mode(&first.event)?;
+        let deliveries = objects
+            .iter()
+            .map(|object| delivery(self.source, object.event.clone(), self.store))
+            .collect();
+        let mut erasures = self.store.read(ReadErased(deliveries)).await?.into_iter();
+        let report = &mut self.state.report;
+        objects.retain(|object| {
+            let name = &object.read.kind.object.name;
+            if erasures.next().flatten().is_some() {
+                report.skip(name, "it or its customer was erased");
+                return false;
+            }
+            match (object.passes.is_empty(), &object.for_handlers) {
+                _ if self.state.round != Round::First => {}
+                (false, _) => report.compared += 1,
+                (true, None) => report.skip(
+                    name,
+                    &format!("no effect writes a row for {}", object.types[0]),
+                ),
+                (true, Some(_)) => {}
+            }
+            true
+        });
+        Ok(objects)
+    }
+
+    /// Compares and writes the next event of each object that has one.
+    async fn run_next_passes(&mut self, objects: &mut [Planned]) -> Result<()> {
+        let (passes, candidates): (Vec<_>, Vec<_>) = objects
+            .iter_mut()
+            .filter_map(|object| {
+                object
+                    .passes
+                    .pop_front()
+                    .map(|(pass, candidate)| ((object, pass), candidate))
+            })
+            .unzip();
+        let rows = self
+            .store
+            .read(CompareRows(self.planner.sources.clone(), candidates))
+            .await?;
+        let is_file = self.reader.is_none();
+        let shared = rows
+            .iter()
+            .flatten()
+            .filter(|row| !row.is_own || is_file || self.writers.shares_table(row.effect));
+        let shared = BTreeSet::from_iter(
+            shared.flat_map(|row| subjects_of(row).chain(witness_subjects_of(row))),
+        );
+        let mut claims = Claims::default();
+        if !shared.is_empty() {
+            claims = Claims::new(
+                [
+                    self.store.read(ReadMarks(self.name(), shared)).await?,
+                    self.marks.clone(),
+                ]
+                .concat(),
+            );
+        }
+        let mut events = Vec::new();
+        let mut writes = Vec::new();
+        let mut deleted_customers = HashMap::new();
+        for ((object, pass), rows) in passes.into_iter().zip(rows) {
+            let has_deleted_customer = rows.iter().any(|row| self.lacks_for_good(row, object))
+                && self
+                    .has_deleted_customer(object, &mut deleted_customers)
+                    .await?;
+            let narrower = Narrower {
+                source: self.source,
+                options: self.options,
+                writers: &self.writers,
+                is_file,
+                has_deleted_customer,
+                claims: &mut claims,
+                report: &mut self.state.report,
+                object,
+                pass: &pass,
+            };
+            let mut narrowed = narrower.narrow(rows);
+            object.is_put_aside = object.is_put_aside || self.put_aside(object, &narrowed);
+            if object.is_put_aside {
+                continue;
+            } else if narrowed.is_blocked {
+                object.stop();
+            }
+            object.found.append(&mut narrowed.others);
+            if self.options.write && !narrowed.changes.is_empty() {
+                events.push(NewEvent {
+                    context: narrowed.narrowing.to_context(),
+                    ..pass.event
+                });
+                writes.push((object, narrowed.changes));
+            } else {
+                object.add(narrowed.changes);
+            }
+        }
+        self.marks.extend(claims.new);
+        for ((object, changes), unprocessed) in writes.into_iter().zip(self.apply(events).await?) {
+            self.settle(object, changes, unprocessed);
+        }
+        Ok(())
+    }
+
+    /// Postpones an object or gives it a second look, and returns whether it did.
+    fn put_aside(&mut self, object: &Planned, narrowed: &Narrowed) -> bool {
+        let may_get_row =
+            narrowed.lacks_parent || (narrowed.lacks_row && !self.state.postponed.is_empty());
+        if self.state.round == Round::First && (narrowed.is_contested || may_get_row) {
+            self.postpone(object);
+            return true;
+        }
+        narrowed
+            .changes
+            .iter()
+            .chain(&narrowed.others)
+            .any(|difference| self.is_doubtful(object, difference))
+            && self.doubt(object)
+    }
+
+    /// Returns whether a webhook of just now may explain a difference.
+    fn is_doubtful(&self, object: &Planned, difference: &Difference) -> bool {
+        let is_young =
+            || object.read.created_ms() >= Some(self.state.report.began_at - LISTED_WITHIN_MS);
+        let gets_webhooks = self
+            .received
+            .events
+            .iter()
+            .any(|event| event.allowed_effects == AllowedEffects::All);
+        let would_alert = self.turn.is_scheduled && !self.options.write && gets_webhooks;
+        match difference.kind {
+            DifferenceKind::Newer => true,
+            DifferenceKind::NeedsRow => is_young(),
+            DifferenceKind::Missing => would_alert && is_young(),
+            kind => would_alert && kind.is_writable(),
+        }
+    }
+
+    /// Returns whether a row needs another one that no object of this run is going to create.
+    fn lacks_for_good(&self, row: &ComparedRow, object: &Planned) -> bool {
+        let table = match &row.state {
+            RowState::Orphan(table) => table,
+            RowState::NotCreated => &row.table,
+            _ => return false,
+        };
+        let may_come = self.state.round == Round::First && !self.state.postponed.is_empty();
+        !may_come
+            && (self.options.write
+                || !(self.state.report.lacks_rows_of(table) || object.has_created(table)))
+    }
+
+    /// Stripe still lists the subscriptions and invoices of a deleted customer.
+    async fn has_deleted_customer(
+        &mut self,
+        object: &Planned,
+        known: &mut HashMap<String, bool>,
+    ) -> Result<bool> {
+        let (Some(id), Some(_), Ok(kind)) = (
+            &object.event.customer_id,
+            &self.source.objects.deleted,
+            kinds::named(self.source, "customer"),
+        ) else {
+            return Ok(false);
+        };
+        if *id == object.read.id {
+            return Ok(object.read.is_deleted());
+        } else if !known.contains_key(id) {
+            let answer = self.ask(&kind, id, &object.read.tenant).await?;
+            known.insert(
+                id.clone(),
+                matches!(answer, Answer::Found(reads) if reads[0].is_deleted()),
+            );
+        }
+        Ok(known[id])
+    }
+
+    /// Stores and applies events. Returns `None` for each one that was processed.
+    async fn apply(&mut self, events: Vec<NewEvent>) -> Result<Vec<Option<Unprocessed>>> {
+        if events.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.state.report.stored += events.len() as u64;
+        let receipts = self
+            .stepper
+            .apply_only(to_store(self.source, events, self.store))
+            .await?;
+        let mut unprocessed = self
+            .store
+            .read(ReadUnprocessed(
+                receipts.iter().filter_map(|receipt| receipt.seq).collect(),
+            ))
+            .await?;
+        for (seq, (status, _)) in &unprocessed {
+            if !status.is_applied() {
+                self.store.write(GiveUp(*seq)).await?;
+            }
+        }
+        let results = receipts.iter().map(|receipt| match receipt.seq {
+            Some(seq) => unprocessed.remove(&seq),
+            None => Some((
+                Status::Failed,
+                receipt.reason.map(|reason| reason.sentence().to_owned()),
+            )),
+        });
+        Ok(results.collect())
+    }
+
+    /// Reports what an event has done about the differences for which it was stored.
+    fn settle(
+        &mut self,
+        object: &mut Planned,
+        changes: Vec<Difference>,
+        unprocessed: Option<Unprocessed>,
+    ) {
+        let changes = changes.into_iter();
+        let Some((status, error)) = unprocessed else {
+            return object.add(
+                changes
+                    .map(|change| Difference {
+                        written: true,
+                        ..change
+                    })
+                    .collect(),
+            );
+        };
+        object.stop();
+        object.is_put_aside = status != Status::DeadLetter && self.doubt(object);
+        let kind = if status == Status::IgnoredOutOfOrder {
+            DifferenceKind::Newer
+        } else {
+            DifferenceKind::Failed
+        };
+        let problem = error.unwrap_or_else(|| status.sentence().to_owned());
+        object.add(
+            changes
+                .map(|change| Difference {
+                    kind,
+                    ..change.because(&problem)
+                })
+                .collect(),
+        );
+    }
+
+    async fn hand_to_handlers(&mut self, objects: Vec<Planned>) -> Result<()> {
+        let (reads, events): (Vec<_>, Vec<_>) = objects
+            .into_iter()
+            .filter_map(|object| Some((object.read, object.for_handlers?)))
+            .unzip();
+        self.state.report.for_handlers += events.len() as u64;
+        if !self.options.write || events.is_empty() {
+            return Ok(());
+        }
+        for (read, unprocessed) in reads.iter().zip(self.apply(events).await?) {
+            if let Some((status, problem)) = unprocessed
+                && !status.is_applied()
+            {
+                self.found(Difference {
+                    problem,
+                    ..Difference::of(DifferenceKind::Failed, read)
+                });
+            }
+        }
+        self.store.write(WakeNodes).await
+    }
+}

@@ -1,0 +1,260 @@
+//! Chooses the kinds of objects that a run reads, their order, and the columns that have their ids. No I/O.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sekali_db::{Cell, RowFinder, is_same_table};
+use sekali_engine::sources::effect::Effect;
+use sekali_engine::sources::objects::Object;
+use sekali_engine::sources::source::{Source, UnfinishedSettings};
+use sekali_model::pattern::patterns_overlap;
+use sekali_order::RowChange;
+
+use super::ImportOptions;
+use crate::api::envelope::{Kind, Read};
+
+/// A column of the user's that has the ids of objects.
+pub(super) struct IdColumn {
+    pub(super) finder: RowFinder,
+    /// The literals of its table's key.
+    pub(super) fixed: Vec<Cell>,
+    pub(super) kinds: Vec<Arc<Kind>>,
+}
+
+/// Lists the effects that may write the rows of a kind.
+pub(super) fn effects_of(kind: &Kind) -> impl Iterator<Item = &Effect> {
+    kind.source.importing_effects().filter(|effect| {
+        kind.object
+            .type_patterns()
+            .any(|own| effect.may_match(&own))
+    })
+}
+
+/// Lists the row effects whose types no state of a described object has, such as that of a resumed subscription.
+pub(super) fn effects_without_object(source: &Source) -> impl Iterator<Item = &Effect> {
+    let objects = &source.objects.objects;
+    let types = || {
+        objects
+            .iter()
+            .flat_map(|object| object.type_patterns().chain(object.deleted_type.clone()))
+    };
+    source
+        .importing_effects()
+        .filter(move |effect| !objects.is_empty() && !types().any(|own| effect.may_match(&own)))
+}
+
+pub(super) fn all(source: &Arc<Source>) -> impl Iterator<Item = Arc<Kind>> {
+    source
+        .objects
+        .objects
+        .iter()
+        .map(|object| Kind::new(source, object.clone()))
+}
+
+/// Finds a kind by its name, which may be in the plural.
+pub(super) fn named(source: &Arc<Source>, name: &str) -> Result<Arc<Kind>, String> {
+    let spelled = name.replace(['-', '.'], "_");
+    let spellings = [name, &spelled, spelled.trim_end_matches('s')];
+    match spellings
+        .iter()
+        .find_map(|name| source.objects.object(name))
+    {
+        Some(object) => Ok(Kind::new(source, object.clone())),
+        None => Err(format!(
+            "source {} has no object {name}; it has {}",
+            source.id,
+            names(all(source))
+        )),
+    }
+}
+
+pub(super) fn names(kinds: impl IntoIterator<Item = Arc<Kind>>) -> String {
+    Vec::from_iter(kinds.into_iter().map(|kind| kind.object.name.clone())).join(", ")
+}
+
+/// Lists the kinds that an effect or a handler takes.
+pub(super) fn wanted(source: &Arc<Source>, handler_types: &[String]) -> Vec<Arc<Kind>> {
+    let has_handler = |object: &Object| {
+        object.type_patterns().any(|own| {
+            handler_types
+                .iter()
+                .any(|types| patterns_overlap(types, &own))
+        })
+    };
+    all(source)
+        .filter(|kind| {
+            effects_of(kind).next().is_some()
+                || has_handler(&kind.object)
+                || source.objects.own_events.is_some()
+        })
+        .collect()
+}
+
+fn require_description(source: &Source) -> Result<(), String> {
+    if source.objects.objects.is_empty() {
+        return Err(format!(
+            "Sekali does not know how to read the objects of source {}; import them with --file, or describe the API in api.read",
+            source.id
+        ));
+    }
+    Ok(())
+}
+
+/// Lists the kinds of a run over all objects, parents first.
+pub(super) fn to_read(
+    source: &Arc<Source>,
+    options: &ImportOptions,
+) -> Result<Vec<Arc<Kind>>, String> {
+    require_description(source)?;
+    let chosen = options
+        .scope
+        .objects
+        .iter()
+        .map(|name| named(source, name))
+        .collect::<Result<Vec<_>, _>>()?;
+    let is_findable = |kind: &Arc<Kind>| {
+        !kind.object.list.is_empty() || !id_columns(std::slice::from_ref(kind)).is_empty()
+    };
+    let mut kinds = wanted(source, &options.handler_types);
+    if !chosen.is_empty() {
+        kinds = all(source)
+            .filter(|kind| chosen.iter().any(|own| own.object.name == kind.object.name))
+            .collect();
+    } else if kinds.iter().any(is_findable) {
+        // Two kinds with the same types are two ways to ask for one object, such as by its own id and by the order's.
+        kinds.retain(is_findable);
+        kinds.reverse();
+        kinds.dedup_by(|one, other| {
+            one.object.list.is_empty()
+                && one.object.type_patterns().eq(other.object.type_patterns())
+        });
+        kinds.reverse();
+    }
+    if kinds.is_empty() {
+        let known = names(all(source));
+        return Err(format!(
+            "no upsert or update of source {} takes one of its objects ({known}); for handlers, add --handlers",
+            source.id
+        ));
+    }
+    if let Some(kind) = kinds.iter().find(|kind| !is_findable(kind)) {
+        let (name, id) = (&kind.object.name, kind.object.id_member());
+        return Err(format!(
+            "the provider has no list of {name} objects, and no upsert or update writes their {id}; select the ids in import.unfinished.query, and add --unfinished"
+        ));
+    }
+    let mut ordered = Vec::new();
+    while !kinds.is_empty() {
+        let is_ready = |kind: &Arc<Kind>| {
+            kinds
+                .iter()
+                .all(|other| !needs(kind, other) || needs(other, kind))
+        };
+        ordered.push(kinds.remove(kinds.iter().position(is_ready).unwrap_or(0)));
+    }
+    Ok(ordered)
+}
+
+/// Lists the further kinds whose payment an effect awaits by name. The rows of a payment intent could hide that its checkout never ran.
+pub(super) fn only_awaited(source: &Arc<Source>, written: &[Arc<Kind>]) -> Vec<Arc<Kind>> {
+    let writes_payments = written
+        .iter()
+        .any(|kind| kind.object.paid_types().next().is_some());
+    let is_named = |own: &String| {
+        source
+            .left_out_effects()
+            .any(|effect| effect.type_patterns().contains(own))
+    };
+    let others = all(source).filter(|kind| {
+        written
+            .iter()
+            .all(|own| own.object.name != kind.object.name)
+    });
+    others
+        .filter(|kind| writes_payments && kind.object.paid_types().any(is_named))
+        .collect()
+}
+
+/// Returns whether one kind finds a row by a value that another writes.
+fn needs(kind: &Kind, other: &Kind) -> bool {
+    let provides = |table: &str, column: &str| {
+        let mut rows = effects_of(other)
+            .filter_map(Effect::row)
+            .filter(|row| is_same_table(row.key.table(), table));
+        rows.any(|row| {
+            row.change() == RowChange::Upsert || row.ordered_columns().any(|own| own == column)
+        })
+    };
+    let looks_up = effects_of(kind)
+        .filter_map(Effect::any_row)
+        .flat_map(|row| row.lookups.iter().flatten())
+        .any(|lookup| provides(lookup.table(), lookup.by()));
+    let mut updates = effects_of(kind)
+        .filter_map(Effect::row)
+        .filter(|row| row.change() == RowChange::Update);
+    looks_up
+        || updates.any(|row| {
+            row.key
+                .columns
+                .iter()
+                .any(|(column, _)| provides(row.key.table(), column))
+        })
+}
+
+/// Returns the kind whose ids the user's query selects.
+pub(super) fn of_unfinished(
+    source: &Arc<Source>,
+    settings: &UnfinishedSettings,
+) -> Result<Arc<Kind>, String> {
+    require_description(source)?;
+    let kind = match (
+        &settings.object,
+        &source.objects.objects[..],
+        &wanted(source, &[])[..],
+    ) {
+        (Some(name), ..) => named(source, name)?,
+        (None, [only], _) => Kind::new(source, only.clone()),
+        (None, _, [only]) => only.clone(),
+        _ => {
+            return Err(format!(
+                "name the object whose ids the query selects: {}",
+                names(all(source))
+            ));
+        }
+    };
+    match kind.object.one {
+        Some(_) => Ok(kind),
+        None => Err(format!(
+            "the provider cannot be asked for one {}",
+            kind.object.name
+        )),
+    }
+}
+
+/// Lists the columns in which effects write the ids of these kinds.
+pub(super) fn id_columns(kinds: &[Arc<Kind>]) -> Vec<Arc<IdColumn>> {
+    let mut columns = BTreeMap::new();
+    for kind in kinds {
+        let path = format!("{}/{}", kind.object.at(), kind.object.id_member());
+        let is_entity = Read::only_id(kind, "1", "")
+            .any_event()
+            .is_ok_and(|event| event.entity_id == "1");
+        for (finder, fixed) in
+            effects_of(kind).filter_map(|effect| effect.id_column(&path, is_entity))
+        {
+            let name = format!(
+                "{} {:?} {fixed:?}",
+                finder.key().table(),
+                finder.key().columns().keys
+            );
+            let column = columns.entry(name).or_insert(IdColumn {
+                finder,
+                fixed,
+                kinds: Vec::new(),
+            });
+            column.kinds.push(kind.clone());
+            column.kinds.dedup_by(|one, other| Arc::ptr_eq(one, other));
+        }
+    }
+    columns.into_values().map(Arc::new).collect()
+}

@@ -1,0 +1,136 @@
+//! Reads a list of objects. The next pages are requested while the last ones are compared.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Error, Result};
+use sekali_verify::api::Call;
+use tokio::sync::mpsc::{Sender, channel};
+
+use super::checkpoint::Place;
+use super::run::Run;
+use super::store::Mark;
+use crate::api::envelope::{Kind, Read};
+use crate::api::item::Item;
+use crate::api::objects::ObjectReader;
+use crate::api::pages::PageCursor;
+
+/// How many pages may wait. They are compared together, which saves statements if the provider is the faster side.
+const PAGES_AHEAD: usize = 4;
+
+pub(super) struct List {
+    pub(super) kind: Arc<Kind>,
+    pub(super) call: Call,
+    pub(super) tenant: String,
+    /// Whether it is only read for unhandled payments, so that the key need not allow it.
+    pub(super) is_optional: bool,
+}
+
+struct ListedPage {
+    reads: Vec<Read>,
+    next: Option<PageCursor>,
+    is_refused: bool,
+}
+
+impl Run<'_> {
+    /// Reads until the list ends, or the run reaches a limit.
+    pub(super) async fn read_list(&mut self, list: &List) -> Result<()> {
+        let start = match &self.state.place {
+            Some(Place::BeforePage(cursor)) => Some(cursor.clone()),
+            _ => None,
+        };
+        let (sender, receiver) = channel(PAGES_AHEAD);
+        let request =
+            list.request_pages(self.new_reader().await?, start, self.pages_left(), sender);
+        let compare = async {
+            let mut receiver = receiver;
+            let mut pages = Vec::new();
+            let step = self.state.step;
+            while self.state.step == step
+                && !self.is_at_limit()
+                && receiver.recv_many(&mut pages, PAGES_AHEAD).await > 0
+            {
+                self.take_pages(list, std::mem::take(&mut pages)).await?;
+            }
+            Ok(())
+        };
+        // The pages from before a failed request still count.
+        let (requested, ()) = tokio::try_join!(async { Ok(request.await) }, compare)?;
+        let Err(Error::Unreachable { problem }) = requested else {
+            return requested;
+        };
+        let problem = format!(
+            "could not list the {} objects at {}: {problem}",
+            list.kind.object.name, list.call.path
+        );
+        if !list.is_optional {
+            return Err(Error::Unreachable { problem });
+        }
+        self.state
+            .report
+            .skip("the searches for unhandled payments", &problem);
+        self.advance(0, None).await
+    }
+
+    async fn take_pages(&mut self, list: &List, pages: Vec<ListedPage>) -> Result<()> {
+        let name = &list.kind.object.name;
+        if pages.iter().any(|page| page.is_refused) {
+            self.state.report.incomplete = Some(format!(
+                "the key may not list the {name} objects of a tenant; --tenant reads only the others"
+            ));
+        }
+        let count = pages.len().try_into().unwrap_or(u32::MAX);
+        let next = pages.last().and_then(|page| page.next.clone());
+        let reads = Vec::from_iter(pages.into_iter().flat_map(|page| page.reads));
+        self.marks
+            .extend(reads.iter().map(|read| Mark::listed(name, &read.id)));
+        self.take(reads).await?;
+        self.advance(count, next.map(Place::BeforePage)).await
+    }
+}
+
+impl List {
+    /// If each parent has a list of its own, a page has the objects of one page of parents.
+    async fn request_pages(
+        &self,
+        mut reader: ObjectReader<'_>,
+        start: Option<PageCursor>,
+        limit: u32,
+        sender: Sender<ListedPage>,
+    ) -> Result<()> {
+        let Kind { source, object, .. } = &*self.kind;
+        reader.client.tenant.clone_from(&self.tenant);
+        let parent = object
+            .parent
+            .as_ref()
+            .and_then(|name| source.objects.object(name));
+        let (listed, call) = match parent {
+            Some(parent) => (Kind::new(source, parent.clone()), &parent.list[0]),
+            None => (self.kind.clone(), &self.call),
+        };
+        let mut pages = reader
+            .list(&listed.object, call, Item::NONE)?
+            .starting_at(start);
+        for _ in 0..limit {
+            let mut reads = reader.page(&listed, &mut pages).await?;
+            let mut is_refused = pages.is_refused();
+            if parent.is_some() {
+                for parent in std::mem::take(&mut reads) {
+                    let mut own = reader.list(object, &self.call, parent.item())?;
+                    while own.cursor().is_some() {
+                        reads.extend(reader.page(&self.kind, &mut own).await?);
+                    }
+                    is_refused |= own.is_refused();
+                }
+            }
+            let page = ListedPage {
+                reads,
+                next: pages.cursor(),
+                is_refused,
+            };
+            if sender.send(page).await.is_err() || pages.cursor().is_none() {
+                break;
+            }
+        }
+        Ok(())
+    }
+}

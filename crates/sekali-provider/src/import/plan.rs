@@ -1,0 +1,254 @@
+//! Makes the events that write an object's rows. No I/O, but filters may run.
+//!
+//! One event is usually enough: that of the best type which an effect takes. Say `subscription.deleted` updates a status, and
+//! `subscription.created` upserts the row. A cancelled subscription then needs two passes: the upsert for all other columns, and the update.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use sekali_engine::admit::identify::ObjectEvent;
+use sekali_engine::apply::compare::Candidate;
+use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::event::NewEvent;
+use sekali_model::facts::{AllowedEffects, EventOrigin};
+use sekali_model::pattern::matches_pattern;
+use sekali_order::RowChange;
+
+use super::writers::value_of;
+use super::{Difference, DifferenceKind};
+use crate::api::envelope::{Kind, Read};
+
+/// What is the same for all objects of a run.
+pub(super) struct Planner {
+    pub(super) sources: Sources,
+    pub(super) origin: EventOrigin,
+    pub(super) api_version: Option<String>,
+    pub(super) handler_types: Vec<String>,
+    /// The time in the envelopes of objects that have no date, in nanoseconds UTC.
+    pub(super) undated_at: Option<i64>,
+}
+
+/// An object on its way through a batch.
+pub(super) struct Planned {
+    pub(super) read: Read,
+    /// Its place among the objects of the run.
+    pub(super) ordinal: i64,
+    /// The types of its state, best first.
+    pub(super) types: Vec<String>,
+    /// One of its events, which names its entity and its customer.
+    pub(super) event: NewEvent,
+    /// In the order in which they run.
+    pub(super) passes: VecDeque<(Pass, Candidate)>,
+    pub(super) for_handlers: Option<NewEvent>,
+    /// Whether a run that writes would admit it as the provider's own event.
+    pub(super) is_own_event: bool,
+    /// What its passes have found.
+    pub(super) found: Vec<Difference>,
+    /// What they have skipped, each as a table and a reason.
+    pub(super) skipped: BTreeSet<(String, &'static str)>,
+    /// Whether it is read again later. Its remaining passes then only claim their rows.
+    pub(super) is_put_aside: bool,
+}
+
+impl Planned {
+    /// Returns whether an earlier pass has created its row in a table, or would have.
+    pub(super) fn has_created(&self, table: &str) -> bool {
+        self.found
+            .iter()
+            .any(|one| one.kind == DifferenceKind::Missing && one.place() == table)
+    }
+
+    /// Adds the differences of a pass. A new row counts once, even if it takes two passes.
+    pub(super) fn add(&mut self, mut differences: Vec<Difference>) {
+        differences.retain(|one| !(one.kind.is_writable() && self.has_created(one.place())));
+        self.found.extend(differences);
+    }
+
+    /// Drops the events that have not run.
+    pub(super) fn stop(&mut self) {
+        self.passes.clear();
+        self.for_handlers = None;
+    }
+}
+
+/// One event of an object.
+pub(super) struct Pass {
+    pub(super) event: NewEvent,
+    /// The tables that are left to a better type.
+    pub(super) skipped: BTreeSet<String>,
+    /// The effects of better types. It leaves their columns alone, unless it creates the row.
+    pub(super) better: Vec<Arc<RowEffect>>,
+
+    /// Whether its type may be one of the object's past, such as `created`. Its literals then say nothing about now.
+    pub(super) is_fallback: bool,
+    /// The tables in which a left-out effect of a better type would delete its row or replace a literal, each with that effect's name.
+    pub(super) overwritten: BTreeMap<String, String>,
+}
+
+/// Lists the effects that match a type, and that an import never runs.
+pub(super) fn left_out<'s>(
+    source: &'s Source,
+    event_type: &'s str,
+) -> impl Iterator<Item = &'s Effect> {
+    source
+        .left_out_effects()
+        .filter(|effect| effect.matches(event_type))
+}
+
+fn tables_of<'e>(effects: impl IntoIterator<Item = &'e Effect>) -> BTreeSet<String> {
+    effects
+        .into_iter()
+        .filter_map(|effect| Some(effect.key()?.table().to_owned()))
+        .collect()
+}
+
+fn skipping(tables: BTreeSet<String>) -> Option<String> {
+    Narrowing {
+        skipped_tables: tables,
+        ..Narrowing::default()
+    }
+    .to_context()
+}
+
+impl Planner {
+    /// Returns `None` if the provider has no event for the object's state. The error says why the object is unusable.
+    pub(super) fn plan(&self, read: &Read, ordinal: i64) -> Result<Option<Planned>, String> {
+        let source = &read.kind.source;
+        let types = read.kind.types(read.item());
+        let Some(best) = types.first() else {
+            return Ok(None);
+        };
+        let passes = self.passes(read, &types)?;
+        let event = match passes.back() {
+            Some((pass, _)) => pass.event.clone(),
+            None => self.event(read, best, 0)?,
+        };
+        let has_handler = |own: &&String| {
+            self.handler_types
+                .iter()
+                .any(|pattern| matches_pattern(pattern, own))
+                && source.effects_for(own).any(Effect::is_for_app)
+        };
+        let for_handlers = types
+            .iter()
+            .find(has_handler)
+            .map(|own| self.event(read, own, 0))
+            .transpose()?
+            .map(|event| NewEvent {
+                allowed_effects: AllowedEffects::RowsAndLatest,
+                context: skipping(tables_of(&source.effects)),
+                ..event
+            });
+        Ok(Some(Planned {
+            read: read.clone(),
+            ordinal,
+            types,
+            event,
+            passes,
+            for_handlers,
+            is_own_event: false,
+            found: Vec::new(),
+            skipped: BTreeSet::new(),
+            is_put_aside: false,
+        }))
+    }
+
+    fn passes(&self, read: &Read, types: &[String]) -> Result<VecDeque<(Pass, Candidate)>, String> {
+        let Kind {
+            source,
+            object,
+            form,
+        } = &*read.kind;
+        let mut passes = VecDeque::new();
+        let mut taken: Vec<Arc<RowEffect>> = Vec::new();
+        for (index, event_type) in types.iter().enumerate() {
+            let better = &types[..index];
+            // A key that the object does not give would add a row in each run.
+            let is_new = |effect: &&Effect| {
+                better.iter().all(|own| !effect.matches(own))
+                    && effect
+                        .key()
+                        .is_some_and(|key| key.columns.iter().all(|(_, value)| !form.varies(value)))
+            };
+            let (new, others): (Vec<_>, Vec<_>) = source
+                .importing_effects()
+                .filter(|effect| effect.matches(event_type))
+                .partition(is_new);
+            if new.is_empty() {
+                continue;
+            }
+            let skipped = &tables_of(others) - &tables_of(new.iter().copied());
+            // What can create a row runs first, the least type before the best. The updates follow.
+            let creates = new
+                .iter()
+                .filter_map(|effect| effect.row())
+                .any(|row| row.change() == RowChange::Upsert);
+            let before = if creates {
+                types.len() + index + 1
+            } else {
+                types.len() - index
+            };
+            let event = NewEvent {
+                context: skipping(skipped.clone()),
+                ..self.event(read, event_type, before as i64)?
+            };
+            let now_ms = self.undated_at.unwrap_or(read.at) / 1_000_000;
+            let candidate =
+                Candidate::plan(&self.sources, &source.id, &event, read.form(), now_ms)?;
+            let rows = Vec::from_iter(
+                candidate
+                    .effects()
+                    .filter_map(|index| source.effects[index].any_row().cloned()),
+            );
+            let overwriter = |row: &Arc<RowEffect>| {
+                let mut others = better
+                    .iter()
+                    .flat_map(|own| left_out(source, own))
+                    .filter(|effect| !effect.matches(event_type));
+                let literals = || {
+                    row.ordered_columns().filter(|name| {
+                        value_of(row, name).is_some_and(ValueDefinition::is_constant)
+                    })
+                };
+                let writer = others.find(|effect| {
+                    literals()
+                        .map(Some)
+                        .chain([None])
+                        .any(|column| effect.may_write(row.key.table(), column))
+                })?;
+                Some((row.key.table().to_owned(), writer.name().to_owned()))
+            };
+            let pass = Pass {
+                event,
+                skipped,
+                better: taken.clone(),
+
+                is_fallback: index > 0 && object.types.contains(event_type),
+                overwritten: rows.iter().filter_map(overwriter).collect(),
+            };
+            if !rows.is_empty() {
+                passes.insert(if creates { 0 } else { passes.len() }, (pass, candidate));
+            }
+            taken.extend(rows);
+            if taken.iter().any(|row| row.change() == RowChange::Delete) {
+                break;
+            }
+        }
+        Ok(passes)
+    }
+
+    /// The event is dated `before` nanoseconds earlier than the read, which orders the object's events.
+    fn event(&self, read: &Read, event_type: &str, before: i64) -> Result<NewEvent, String> {
+        let own = ObjectEvent {
+            origin: self.origin,
+            read_at: read.at - before,
+            ..read.as_import(event_type)
+        };
+        read.event(
+            &own,
+            self.undated_at.unwrap_or(read.at),
+            self.api_version.as_deref(),
+        )
+    }
+}

@@ -1,0 +1,290 @@
+//! The progress and the result of a run. A report has counts and names. Only a [`Difference`] has values, and it is never stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use sekali_engine::apply::compare::{ColumnDifference, ComparedRow};
+use sekali_model::text::counted;
+use sekali_status::findings::{Findings, Job};
+use serde::{Deserialize, Serialize};
+
+use crate::api::envelope::Read;
+
+/// What a run is doing.
+#[derive(Clone, Debug)]
+pub enum Progress {
+    /// Another process is importing the same source.
+    WaitingForOtherRun,
+    /// This many objects have been compared, and this many rows written.
+    Compared(u64, u64),
+    /// The provider asked for a pause of this length.
+    RateLimited(Duration),
+    /// This many objects are read again, since a webhook may have been on its way.
+    SecondLook(usize),
+    /// Something differs.
+    Found(Difference),
+}
+
+/// How a row differs from its object.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DifferenceKind {
+    /// The table lacks the row.
+    Missing,
+    /// Columns have other values.
+    Differs,
+    /// The object says that the row is deleted.
+    Surplus,
+    /// The row shows another payment attempt, and `states` has not heard of this one's state.
+    AttemptMissing,
+    /// The object is an event of the provider that never came.
+    EventMissing,
+    /// The object is paid, and no event has said so.
+    Unhandled,
+    /// Sekali has written the row, and something else has deleted it.
+    DeletedHere,
+    /// The provider does not have the row's object.
+    NotAtProvider,
+    /// The object needs a row that an import cannot create.
+    NeedsRow,
+    /// The row shows a payment, and its object does not.
+    PaidOnlyHere,
+    /// Something else writes the column too, and the objects do not say which came last.
+    Undecided,
+    /// A newer event has written other values.
+    Newer,
+    /// The object cannot be read or written.
+    Failed,
+}
+
+impl DifferenceKind {
+    /// Returns whether an import writes such a difference away.
+    pub fn is_writable(self) -> bool {
+        self <= Self::EventMissing
+    }
+}
+
+impl fmt::Display for DifferenceKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Missing => "missing",
+            Self::Differs => "differs",
+            Self::Surplus => "deleted at the provider",
+            Self::EventMissing => "event missing",
+            Self::Unhandled => "paid at the provider, never handled",
+            Self::DeletedHere => "deleted by the application",
+            Self::NotAtProvider => "not at the provider",
+            Self::NeedsRow => "needs a row",
+            Self::PaidOnlyHere => "paid only here",
+            Self::AttemptMissing => "attempt missing",
+            Self::Undecided => "undecided",
+            Self::Newer => "newer event",
+            Self::Failed => "failed",
+        })
+    }
+}
+
+/// One row or object that differs.
+#[derive(Clone, Debug, Serialize)]
+pub struct Difference {
+    /// How it differs.
+    pub kind: DifferenceKind,
+    /// The kind of object.
+    pub object: String,
+    /// The object's id, or its place in a file.
+    pub id: String,
+    /// The row's table, unless this is about the whole object.
+    pub table: Option<String>,
+    /// The columns that differ.
+    pub columns: Vec<ColumnDifference>,
+    /// What keeps it from being written.
+    pub problem: Option<String>,
+    /// Whether this run has written it.
+    pub written: bool,
+}
+
+impl Difference {
+    pub(super) fn new(kind: DifferenceKind, object: &str, id: &str) -> Self {
+        Self {
+            kind,
+            object: object.to_owned(),
+            id: id.to_owned(),
+            table: None,
+            columns: Vec::new(),
+            problem: None,
+            written: false,
+        }
+    }
+
+    pub(super) fn of(kind: DifferenceKind, read: &Read) -> Self {
+        Self::new(kind, &read.kind.object.name, &read.id)
+    }
+
+    pub(super) fn of_row(kind: DifferenceKind, read: &Read, row: &ComparedRow) -> Self {
+        Self {
+            table: Some(row.table.clone()),
+            columns: row.differences.clone(),
+            ..Self::of(kind, read)
+        }
+    }
+
+    pub(super) fn because(self, problem: impl Into<String>) -> Self {
+        Self {
+            problem: Some(problem.into()),
+            ..self
+        }
+    }
+
+    /// Returns its table, or else its kind of object.
+    pub fn place(&self) -> &str {
+        self.table.as_ref().unwrap_or(&self.object)
+    }
+}
+
+/// The differences of one kind in one place.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Count {
+    /// How many were found.
+    pub found: u64,
+    /// How many of them were written.
+    pub written: u64,
+    /// How often each column differed.
+    pub columns: BTreeMap<String, u64>,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Report {
+    /// The source's id.
+    pub source: String,
+    /// When the run began, in milliseconds UTC.
+    pub began_at: i64,
+    /// Whether it has continued one that did not end. The counts include those of that one.
+    pub was_continued: bool,
+    /// How many objects of each kind were read.
+    pub objects: BTreeMap<String, u64>,
+    /// How many of them were compared with rows or events.
+    pub compared: u64,
+    /// The differences, by [`Difference::place`].
+    pub counts: BTreeMap<String, BTreeMap<DifferenceKind, Count>>,
+    /// What was skipped and why, with how often.
+    pub skipped: BTreeMap<String, u64>,
+    /// The effects that an import never runs.
+    pub left_out: BTreeSet<String>,
+    /// The columns that were not compared for some row, as `table.column`.
+    pub not_compared: BTreeSet<String>,
+    /// How many objects are for handlers.
+    pub for_handlers: u64,
+    /// How many events were stored.
+    pub stored: u64,
+    /// Always 0, since an import never fills in a log. Scripts may still read it.
+    pub reconciled: u64,
+    /// How many events of the provider's log never arrived. The log is read only if a payment was never handled.
+    #[serde(default)]
+    pub missing_events: u64,
+    /// The time of the oldest of them, in milliseconds UTC.
+    #[serde(default)]
+    pub missing_since: Option<i64>,
+    /// How many requests the provider got.
+    pub requests: u64,
+    /// Why there may be further differences.
+    pub incomplete: Option<String>,
+    /// Whether the run reached a limit, so that the next one continues it.
+    pub continues: bool,
+}
+
+impl Report {
+    /// Lists the counts, each with its place and kind.
+    pub fn all_counts(&self) -> impl Iterator<Item = (&str, DifferenceKind, &Count)> {
+        self.counts.iter().flat_map(|(place, counts)| {
+            counts
+                .iter()
+                .map(move |(kind, count)| (&**place, *kind, count))
+        })
+    }
+
+    /// Returns the number of differences.
+    pub fn found(&self) -> u64 {
+        self.all_counts().map(|(.., count)| count.found).sum()
+    }
+
+    /// Returns how many of them were written.
+    pub fn written(&self) -> u64 {
+        self.all_counts().map(|(.., count)| count.written).sum()
+    }
+
+    /// Returns whether rows were found missing in a table.
+    pub(super) fn lacks_rows_of(&self, table: &str) -> bool {
+        self.all_counts().any(|(place, kind, _)| {
+            kind == DifferenceKind::Missing && sekali_db::is_same_table(place, table)
+        })
+    }
+
+    pub(super) fn count(&mut self, difference: &Difference) {
+        let count = self
+            .counts
+            .entry(difference.place().to_owned())
+            .or_default()
+            .entry(difference.kind)
+            .or_default();
+        count.found += 1;
+        count.written += u64::from(difference.written);
+        for one in &difference.columns {
+            *count.columns.entry(one.column.clone()).or_default() += 1;
+        }
+    }
+
+    pub(super) fn skip(&mut self, place: &str, why: &str) {
+        *self.skipped.entry(format!("{place}: {why}")).or_default() += 1;
+    }
+
+    /// Returns what remains for the verdict.
+    pub(super) fn findings(&self, job: Job) -> Findings {
+        let mut findings = Findings {
+            failure: self.incomplete.clone(),
+            requests: self.requests,
+            ..Findings::default()
+        };
+        for (place, kind, count) in self.all_counts() {
+            let left = count.found - count.written;
+            match kind {
+                _ if left == 0 => {}
+                // Each of these is stored, and is a problem of its own.
+                DifferenceKind::Unhandled => {}
+                // A buyer may have left before the provider heard of the order.
+                DifferenceKind::NotAtProvider if job == Job::Unfinished => {
+                    findings.note = Some(format!(
+                        "the provider of source {} does not know {}",
+                        self.source,
+                        counted(left, "unfinished row")
+                    ));
+                }
+                DifferenceKind::Differs => {
+                    let columns = count.columns.iter();
+                    findings.causes.extend(
+                        columns.map(|(name, rows)| {
+                            (format!("{place}.{name}: {kind}"), left.min(*rows))
+                        }),
+                    );
+                }
+                _ => _ = findings.causes.insert(format!("{place}: {kind}"), left),
+            }
+        }
+        findings
+    }
+
+    pub(super) fn log(&self) {
+        tracing::info!(
+            target: "sekali::import",
+            event = "import.finished",
+            source = self.source,
+            compared = self.compared,
+            differences = self.found(),
+            written = self.written(),
+            requests = self.requests,
+            incomplete = self.incomplete,
+            "compared the rows with the provider's objects"
+        );
+    }
+}

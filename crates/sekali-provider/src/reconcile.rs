@@ -1,0 +1,197 @@
+//! Finds webhooks that never came, by comparing a provider's log with the inbox.
+//!
+//! A run pages through the log (`log`), identifies each item as if it had been delivered (`listed`), and looks its
+//! ids up (`compare`). It checks that the log is this endpoint's (`evidence`), and which missing events are safe (`obstacles`).
+//! To fill a gap, it asks the provider to resend, and admits what still does not arrive (`fill`).
+//! Admission's unique key keeps each event from being applied twice, so a run can be killed or repeated at any point.
+//!
+//! No provider has code of its own. To add one, describe its API in its preset: see [`sekali_verify::api`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::sources::source::{ReconcileSettings, Source};
+use sekali_model::clock::millis;
+use sekali_model::error::{chain, storable};
+use sekali_model::pattern::matches_pattern;
+use sekali_verify::api::Api;
+use tokio::time::sleep;
+
+use crate::api::ProviderApi;
+pub use crate::api::ReadSecret;
+use crate::api::state::{FinishRun, RunLease, RunStart};
+use rest::Rest;
+
+mod compare;
+mod evidence;
+mod fill;
+mod listed;
+mod log;
+mod obstacles;
+mod report;
+mod rest;
+mod setup;
+pub(crate) mod store;
+
+pub(crate) use compare::tenants;
+pub use report::{MissingEvent, Obstacle, Progress, Recovery, Report};
+
+/// How far back a source's first scheduled run looks.
+const FIRST_WINDOW: Duration = Duration::from_hours(24);
+
+/// Receives the progress of a run.
+pub type OnProgress<'a> = &'a (dyn Fn(Progress) + Sync);
+
+/// Compares one source with its provider's log.
+pub struct Reconciler {
+    source: Arc<Source>,
+    api: Api,
+    settings: ReconcileSettings,
+    provider: ProviderApi,
+    /// How long the inbox keeps keys, if not forever.
+    keys_kept_ms: Option<i64>,
+}
+
+/// What one run compares and fills.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RunOptions {
+    /// The start of the window, in milliseconds UTC.
+    pub since_ms: i64,
+    /// The end of the window. The default is now.
+    pub until_ms: Option<i64>,
+    /// Whether to fill in missing events.
+    pub fill: bool,
+    /// The obstacles in spite of which events are filled.
+    pub include: Vec<Obstacle>,
+    /// Whether events without an id of the provider run all effects, at the risk of running them twice.
+    pub all_effects: bool,
+    /// How many pages to read, if not `reconcile.max_pages`.
+    pub max_pages: Option<u32>,
+    /// How long to read, if not `reconcile.max_time`.
+    pub max_time: Option<Duration>,
+}
+
+impl Reconciler {
+    /// Runs once, after any other run for this source has ended. If the last call with these options reached a limit, it continues that.
+    pub async fn run(
+        &self,
+        store: &Store,
+        options: &RunOptions,
+        progress: OnProgress<'_>,
+    ) -> Result<Report> {
+        let lease = RunLease::new(self.source.id.clone());
+        let leased = lease
+            .wait_for(store, &self.provider.host, || {
+                progress(Progress::WaitingForOtherRun)
+            })
+            .await?;
+        let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
+        let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
+        let rest = Rest::decode(leased.manual_rest.as_deref())
+            .filter(|rest| rest.is_asked_for(since, until, options.fill));
+        let result = lease
+            .during(
+                store,
+                compare::run(self, store, options, &leased, rest, progress),
+            )
+            .await;
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: None,
+                problem: None,
+                rest: rest_of(&result),
+            })
+            .await?;
+        result.map(|(report, _)| report)
+    }
+
+    /// Returns the least number of requests that a run takes: one for each tenant.
+    #[doc(hidden)]
+    pub async fn least_requests(&self, store: &Store) -> Result<u64> {
+        Ok(tenants(&self.provider, &self.settings.tenants, store)
+            .await?
+            .len() as u64)
+    }
+
+    /// Runs on the source's schedule, taking turns with other nodes. Returns only if there is no schedule.
+    pub async fn run_on_schedule(&self, store: &Store) {
+        let Some(every) = self.settings.every.map(Duration::from) else {
+            return;
+        };
+        loop {
+            let wait = self.run_if_due(store, every).await.unwrap_or_else(|error| {
+                tracing::warn!(
+                    target: "sekali::reconcile", event = "reconcile.failed",
+                    source = &*self.source.id,
+                    error = chain(&error),
+                    "could not compare the inbox with the provider's log"
+                );
+                every
+            });
+            sleep(wait.min(every)).await;
+        }
+    }
+
+    /// Returns how long to wait before the next try.
+    async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
+        let lease = RunLease::new(self.source.id.clone());
+        let leased = match lease.take(store, &self.provider.host, every).await? {
+            RunStart::Leased(leased) => leased,
+            RunStart::Wait(wait) => return Ok(wait),
+        };
+        let (now_ms, overlap) = (leased.now_ms, millis(self.settings.overlap));
+        let first_since = now_ms - millis(FIRST_WINDOW.min(self.api.keeps.0));
+        let checked_until = leased
+            .checked_until
+            .unwrap_or(first_since.saturating_add(overlap));
+        let until_ms = now_ms - self.settings.margin.or(self.api.lag).map_or(0, millis);
+        let options = RunOptions {
+            since_ms: (checked_until - overlap).min(until_ms),
+            until_ms: Some(until_ms),
+            fill: self.settings.fill,
+            ..RunOptions::default()
+        };
+        let rest = Rest::decode(leased.scheduled_rest.as_deref());
+        let progress = |progress| {
+            tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
+        };
+        let result = lease
+            .during(
+                store,
+                compare::run(self, store, &options, &leased, rest, &progress),
+            )
+            .await;
+        let (checked_until, problem) = match &result {
+            Ok((report, None)) => (report.until.min(until_ms), report.gap.clone()),
+            Ok((report, Some(_))) => (checked_until, report.unknown.clone()),
+            Err(error) => (checked_until, Some(storable(&chain(error)))),
+        };
+        store
+            .write(FinishRun {
+                lease,
+                checked_until: Some(checked_until),
+                problem,
+                rest: rest_of(&result),
+            })
+            .await?;
+        result?.0.log();
+        Ok(every)
+    }
+
+    /// Returns whether the endpoint subscribes to an event type.
+    fn subscribes_to(&self, event_type: &str) -> bool {
+        self.settings
+            .types
+            .iter()
+            .any(|pattern| matches_pattern(pattern, event_type))
+    }
+}
+
+/// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
+fn rest_of(result: &Result<(Report, Option<Rest>)>) -> Option<String> {
+    result.as_ref().ok()?.1.as_ref()?.encode()
+}

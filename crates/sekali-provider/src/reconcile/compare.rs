@@ -1,0 +1,475 @@
+//! One run: reads the log of each tenant within the run's limits, and looks up every listed event.
+
+use std::collections::{BTreeSet, HashMap};
+
+use http::StatusCode;
+use jiff::Timestamp;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result, if_granted};
+use sekali_model::clock::millis;
+use sekali_model::text::counted;
+use sekali_status::outages::SettleCompared;
+use tokio::time::Instant;
+
+use super::evidence::Evidence;
+use super::listed::{EntryReader, Listed};
+use super::log::LogReader;
+use super::obstacles::{FirstEntry, safe_from};
+use super::rest::{Limits, Rest};
+use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
+use crate::api::ProviderApi;
+use crate::api::client::Client;
+use crate::api::state::Leased;
+use crate::reconcile::store::{
+    EventKey, FindStatuses, HasTenants, ListTenants, SaveMissing, StoredEvent,
+};
+
+/// Logs list the newest events first, so missing ones are collected and filled oldest first. Beyond these limits they
+/// are filled in several rounds.
+const MAX_COLLECTED_EVENTS: usize = 20_000;
+const MAX_COLLECTED_BYTES: usize = 64 << 20;
+/// The most missing events of a run that the metric counts. Each costs a lookup in every scrape.
+const MAX_SAVED: usize = 10_000;
+
+/// The state of a run.
+pub(super) struct Run<'r> {
+    pub(super) reconciler: &'r Reconciler,
+    pub(super) store: &'r Store,
+    pub(super) client: Client<'r>,
+    pub(super) progress: OnProgress<'r>,
+    pub(super) reader: EntryReader<'r>,
+    pub(super) report: Report,
+    pub(super) options: &'r RunOptions,
+    pub(super) limits: Limits,
+    pub(super) log_start_ms: i64,
+    /// See [`safe_from`].
+    pub(super) safe_from_ms: Option<i64>,
+    pub(super) evidence: Evidence,
+    pub(super) seen: HashMap<EventKey, FirstEntry>,
+    /// The missing events that are not judged yet.
+    collected: Vec<Listed>,
+    collected_bytes: usize,
+    /// See [`Rest::has_passed_over`].
+    has_passed_over: bool,
+    /// The tenants whose logs the key may not read.
+    refused: BTreeSet<String>,
+}
+
+/// Compares a window, or its `rest`. Also returns what is left if it reaches a limit.
+pub(super) async fn run(
+    reconciler: &Reconciler,
+    store: &Store,
+    options: &RunOptions,
+    leased: &Leased,
+    rest: Option<Rest>,
+    progress: OnProgress<'_>,
+) -> Result<(Report, Option<Rest>)> {
+    let (
+        Reconciler {
+            source,
+            api,
+            settings,
+            ..
+        },
+        now_ms,
+    ) = (reconciler, leased.now_ms);
+    if api.omits_tenant && store.read(HasTenants(source.id.clone())).await? {
+        let problem = "this source has tenants, but the provider's log does not name them, so its events cannot be compared";
+        return Err(Error::config(format!("source.{}.api", source.id), problem));
+    }
+    let log_start_ms = (now_ms - millis(api.keeps)).max(0);
+    let (since, until) = rest.as_ref().map_or_else(
+        || {
+            let since = options.since_ms.max(log_start_ms);
+            (
+                since,
+                options.until_ms.unwrap_or(now_ms).min(now_ms).max(since),
+            )
+        },
+        |rest| (rest.since, rest.until),
+    );
+    let on_pause = |pause| progress(Progress::RateLimited(pause));
+    let mut run = Run {
+        reconciler,
+        store,
+        client: Client::new(&reconciler.provider, store, &on_pause),
+        progress,
+        reader: EntryReader {
+            reconciler,
+            log: &api.log,
+            clock: store.clock(),
+            all_effects: options.all_effects,
+            tenant: "",
+        },
+        report: Report {
+            source: source.id.to_string(),
+            since,
+            until,
+            gap: gap(options.since_ms, log_start_ms),
+            ..Report::default()
+        },
+        options,
+        limits: Limits {
+            pages: options.max_pages.unwrap_or(settings.max_pages),
+            time: options.max_time.unwrap_or(settings.max_time.0),
+        },
+        log_start_ms,
+        safe_from_ms: safe_from(reconciler, store, since, now_ms, leased.pruned_until).await?,
+        evidence: Evidence::read(reconciler, store, &(since..=until), now_ms).await?,
+        seen: HashMap::new(),
+        collected: Vec::new(),
+        collected_bytes: 0,
+        has_passed_over: rest.as_ref().is_some_and(|rest| rest.has_passed_over),
+        refused: BTreeSet::new(),
+    };
+    run.evidence.is_confirmed = rest.as_ref().is_some_and(|rest| rest.is_confirmed);
+    let (is_continued, missing_before) =
+        (rest.is_some(), rest.as_ref().map_or(0, |rest| rest.missing));
+    let tenants = tenants(&reconciler.provider, &settings.tenants, store).await?;
+    let left = run.read_logs(&tenants, rest).await?;
+    if run.refused.len() == tenants.len() {
+        return Err(reconciler.provider.error(format!(
+            "refused to list the events of any tenant; api.key needs {}",
+            api.permission
+        )));
+    } else if let Some(objection) = run
+        .evidence
+        .objection(reconciler)
+        .filter(|_| left.is_none())
+    {
+        return Err(reconciler
+            .provider
+            .error(format!("{objection}. Nothing was filled")));
+    }
+    run.settle_collected().await?;
+    let report = run.finish(left.is_some(), is_continued.then_some(missing_before));
+    let left = left.map(|left| Rest {
+        is_confirmed: run.evidence.is_confirmed,
+        has_passed_over: run.has_passed_over,
+        missing: missing_before + report.missing.len() - report.filled(),
+        ..left
+    });
+    // Earlier runs have saved a part of the window's missing events.
+    save(
+        reconciler,
+        store,
+        &report,
+        log_start_ms,
+        !is_continued && left.is_none(),
+    )
+    .await?;
+    Ok((report, left))
+}
+
+/// Lists the tenants that are asked for separately, in order. The empty one is the key's own account.
+pub(crate) async fn tenants(
+    api: &ProviderApi,
+    named: &[String],
+    store: &Store,
+) -> Result<Vec<String>> {
+    let mut tenants = BTreeSet::new();
+    if api.has_tenants() {
+        tenants.extend(store.read(ListTenants(api.source.clone())).await?);
+        tenants.extend(named.iter().cloned());
+    }
+    Ok(if tenants.is_empty() {
+        vec![String::new()]
+    } else {
+        tenants.into_iter().collect()
+    })
+}
+
+/// Stores the missing events for the metric. `is_whole` says whether the report covers its whole window.
+async fn save(
+    reconciler: &Reconciler,
+    store: &Store,
+    report: &Report,
+    log_start_ms: i64,
+    is_whole: bool,
+) -> Result<()> {
+    let (source, since_ms, until_ms) = (reconciler.source.id.clone(), report.since, report.until);
+    let open = report
+        .missing
+        .iter()
+        .filter(|event| event.is_open())
+        .take(MAX_SAVED);
+    let events = open.map(|event| {
+        (
+            EventKey {
+                scope: event.scope.clone(),
+                event_id: event.event_id.clone(),
+            },
+            event.listed_at,
+        )
+    });
+    store
+        .write(SaveMissing {
+            source: source.clone(),
+            replaces: is_whole.then_some(since_ms..=until_ms),
+            log_start_ms,
+            has_schedule: reconciler.settings.every.is_some(),
+            events: events.collect(),
+        })
+        .await?;
+    // An event that is older than the source's first one is missing without counting as such.
+    if report.unknown.is_none()
+        && report
+            .missing
+            .iter()
+            .all(|event| event.obstacle != Some(Obstacle::Older))
+    {
+        if_granted(
+            store
+                .write(SettleCompared {
+                    source,
+                    since_ms,
+                    until_ms,
+                })
+                .await,
+        )?;
+    }
+    Ok(())
+}
+
+/// Returns a warning if the log starts after the window does.
+fn gap(since_ms: i64, log_start_ms: i64) -> Option<String> {
+    /// `--since 3d` on a log of three days is a moment too old by the time it runs.
+    const SLACK_MS: i64 = 60_000;
+    let start = Timestamp::from_second(log_start_ms / 1000).unwrap_or_default();
+    (since_ms < log_start_ms - SLACK_MS)
+        .then(|| format!("the provider's log only goes back to {start}, so events that were lost before then cannot be found"))
+}
+
+impl Run<'_> {
+    /// Reads the log of each tenant. Returns where it stopped, if it reached a limit.
+    async fn read_logs(&mut self, tenants: &[String], rest: Option<Rest>) -> Result<Option<Rest>> {
+        let (since, until, began) = (self.report.since, self.report.until, Instant::now());
+        let (first, mut page) = rest
+            .map(|rest| (rest.tenant, rest.page))
+            .unwrap_or_default();
+        let (mut index, mut count) = (tenants.partition_point(|tenant| *tenant < first), 0);
+        page.take_if(|_| tenants.get(index) != Some(&first));
+        'tenants: while let Some(tenant) = tenants.get(index) {
+            self.client.tenant.clone_from(tenant);
+            let mut log = LogReader::new(
+                &self.reconciler.provider,
+                &self.reconciler.api.log,
+                since..=until,
+                page.take(),
+            )?;
+            while let Some(cursor) = log.pages.cursor() {
+                if count >= self.limits.pages || (count > 0 && began.elapsed() >= self.limits.time)
+                {
+                    let (tenant, page, fill) = (tenant.clone(), Some(cursor), self.options.fill);
+                    return Ok(Some(Rest {
+                        since,
+                        until,
+                        fill,
+                        tenant,
+                        page,
+                        is_confirmed: false,
+                        has_passed_over: false,
+                        missing: 0,
+                    }));
+                }
+                let entries = log.next(&mut self.client).await?.unwrap_or_default();
+                let reader = EntryReader {
+                    tenant,
+                    ..self.reader
+                };
+                self.compare(
+                    entries
+                        .iter()
+                        .flat_map(|entry| reader.read(entry))
+                        .collect(),
+                )
+                .await?;
+                count += 1;
+                (self.progress)(Progress::Compared(self.seen.len()));
+                let is_last = log.pages.cursor().is_none() && index + 1 == tenants.len();
+                if self.has_passed_over
+                    && (self.evidence.is_confirmed || is_last)
+                    && self.evidence.objection(self.reconciler).is_none()
+                {
+                    self.start_over();
+                    index = 0;
+                    continue 'tenants;
+                }
+            }
+            self.refused
+                .extend(log.pages.is_refused().then(|| tenant.clone()));
+            index += 1;
+        }
+        Ok(None)
+    }
+
+    /// Forgets what was read, so that the events that were passed over are found again.
+    fn start_over(&mut self) {
+        (self.has_passed_over, self.collected_bytes) = (false, 0);
+        self.collected.clear();
+        self.seen.clear();
+        (
+            self.report.applied,
+            self.report.pending,
+            self.report.dead_letters,
+        ) = (0, 0, 0);
+    }
+
+    async fn compare(&mut self, mut listed: Vec<Listed>) -> Result<()> {
+        listed.retain(|event| {
+            let is_new = !self.seen.contains_key(&event.keys[0]);
+            let first = self
+                .seen
+                .entry(event.keys[0].clone())
+                .or_insert(event.entry());
+            *first = event.entry().min(*first);
+            is_new
+        });
+        for event in self.keep_missing(listed).await? {
+            for event in self.with_detail(event).await? {
+                self.collected_bytes += event.body_len();
+                self.collected.push(event);
+            }
+            if self.collected.len() >= MAX_COLLECTED_EVENTS
+                || self.collected_bytes >= MAX_COLLECTED_BYTES
+            {
+                self.settle_collected().await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts the stored events and returns the others. Drops types that the endpoint does not subscribe to.
+    async fn keep_missing(&mut self, mut listed: Vec<Listed>) -> Result<Vec<Listed>> {
+        listed.retain(|event| {
+            event
+                .event_type()
+                .is_none_or(|name| self.reconciler.subscribes_to(name))
+        });
+        let mut missing = Vec::new();
+        for (stored, event) in self.statuses(&listed).await?.into_iter().zip(listed) {
+            self.evidence
+                .note(self.reconciler, &event, stored.map(|stored| stored.origin));
+            self.warn_of_version(&event);
+            match stored {
+                Some(stored) => self.report.count_stored(stored.status),
+                None => missing.push(event),
+            }
+        }
+        Ok(missing)
+    }
+
+    fn warn_of_version(&mut self, event: &Listed) {
+        if let Some(version) = self
+            .other_version(event)
+            .filter(|_| self.report.other_version.is_none())
+        {
+            let own = Vec::from_iter(self.evidence.versions.iter().map(String::as_str)).join(", ");
+            self.report.other_version = Some(format!(
+                "the log has events in the API version {}, but this source receives {}; those that lack a field which an effect reads are not filled",
+                version.escape_debug(),
+                own.escape_debug()
+            ));
+        }
+    }
+
+    pub(super) async fn statuses(&self, listed: &[Listed]) -> Result<Vec<Option<StoredEvent>>> {
+        let mut statuses = Vec::with_capacity(listed.len());
+        for batch in listed.chunks(100) {
+            let events = batch.iter().map(|event| event.keys.clone()).collect();
+            statuses.extend(
+                self.store
+                    .read(FindStatuses {
+                        source: self.reconciler.source.id.clone(),
+                        events,
+                    })
+                    .await?,
+            );
+        }
+        Ok(statuses)
+    }
+
+    /// Fetches a payload that the log leaves out. Its mapping may yield another key, so it is looked up again.
+    async fn with_detail(&mut self, event: Listed) -> Result<Vec<Listed>> {
+        // Whether a redelivery is too old shows only later.
+        let entry = FirstEntry {
+            is_redelivery: false,
+            ..event.entry()
+        };
+        let Some(request) = event.detail.as_ref().filter(|_| !self.is_too_old(entry)) else {
+            return Ok(vec![event]);
+        };
+        let response = self.client.call(request).await?;
+        if matches!(response.status(), StatusCode::NOT_FOUND | StatusCode::GONE) {
+            return Ok(vec![event]);
+        }
+        let events = self
+            .reader
+            .with_payload(event, self.client.json(&response)?);
+        self.keep_missing(events).await
+    }
+
+    /// Reports or fills the collected events, unless the log may be another endpoint's.
+    async fn settle_collected(&mut self) -> Result<()> {
+        self.collected_bytes = 0;
+        let collected = std::mem::take(&mut self.collected);
+        // Look them up again, since their webhooks may have arrived while the log was read.
+        let missing = self.keep_missing(collected).await?;
+        if self.has_passed_over || self.evidence.objection(self.reconciler).is_some() {
+            self.has_passed_over |= !missing.is_empty();
+            return Ok(());
+        }
+        self.find_first_entries(&missing).await?;
+        let mut events = Vec::new();
+        for mut event in missing {
+            // A later page may have had an earlier attempt.
+            event.at_ms = self.first_entry(&event).at_ms;
+            match self.obstacle(&event).await? {
+                None if self.options.fill => events.push(event),
+                obstacle => self.report.missing.push(event.as_missing(obstacle)),
+            }
+        }
+        // The sort is stable, so events of one second keep the log's order.
+        events.reverse();
+        events.sort_by_key(|event| event.at_ms);
+        self.fill(events).await
+    }
+
+    /// Completes the report. `missing_before` is what earlier runs found in the window, if this one continued them.
+    fn finish(&mut self, continues: bool, missing_before: Option<usize>) -> Report {
+        let mut report = std::mem::take(&mut self.report);
+        if self.safe_from_ms.is_none()
+            && report
+                .missing
+                .iter()
+                .any(|event| event.obstacle == Some(Obstacle::Older))
+        {
+            report.gap = Some("the provider lists events, but this source has received none; check its webhook, or set reconcile.start".into());
+        }
+        report.listed =
+            report.applied + report.pending + report.dead_letters + report.missing.len();
+        report.missing.sort_by_key(|event| event.listed_at);
+        report.continues = continues;
+        report.unknown = if continues {
+            Some(
+                "the run reached its limit of pages or time, and the next one continues it"
+                    .to_owned(),
+            )
+        } else if let Some(tenant) = self.refused.first() {
+            Some(format!(
+                "the key may not read the log of {}, such as {}",
+                counted(self.refused.len(), "tenant"),
+                tenant.escape_debug()
+            ))
+        } else if let Some(count @ 1..) = missing_before {
+            Some(format!(
+                "this run continued earlier ones, which left {} missing",
+                counted(count, "event")
+            ))
+        } else {
+            (self.seen.is_empty() && !self.evidence.is_confirmed)
+                .then(|| "the log is empty, so nothing shows that it is this endpoint's".to_owned())
+        };
+        report
+    }
+}

@@ -1,0 +1,193 @@
+//! Checks that a log belongs to this endpoint. A key of the test mode, or of another account, reads a log that looks just as valid.
+//!
+//! One listed event that the endpoint has received settles it. Without one, the log must at least not contradict the inbox.
+
+use std::collections::BTreeSet;
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::store::{EventFilter, ReadPast};
+use sekali_model::facts::EventOrigin;
+use sekali_model::text::counted;
+use sekali_status::reports::{EventRow, ListEvents};
+use sekali_verify::Environment;
+use sekali_verify::api::LogKind;
+
+use super::Reconciler;
+use super::listed::Listed;
+use super::log::Window;
+use crate::api::item::Item;
+
+/// How many stored events are read to learn the endpoint's mode and API version.
+const SAMPLE_LEN: usize = 20;
+/// How many pages of stored events are searched for them.
+const MAX_PAGES: usize = 20;
+/// The provider's clock differs from ours, so an event this close to an end of the window may be listed outside of it.
+const EDGE_MS: i64 = 5000;
+/// How long after the window an event that occurred in it is looked for.
+const DELAY_MS: i64 = 3_600_000;
+
+/// What the inbox and the log have shown so far.
+#[derive(Default)]
+pub(super) struct Evidence {
+    /// Whether the log has an event that the endpoint received.
+    pub(super) is_confirmed: bool,
+    /// How many received events the log must have, as far as they were read.
+    awaited: usize,
+    environments: BTreeSet<Environment>,
+    /// The API versions of received events.
+    pub(super) versions: BTreeSet<String>,
+    /// The tenants of received events.
+    tenants: BTreeSet<String>,
+    listed_environments: BTreeSet<Environment>,
+    listed_tenants: BTreeSet<String>,
+    /// Whether a listed event has no id, and so may be a received one under another.
+    has_unnamed: bool,
+}
+
+impl Evidence {
+    /// Reads what the endpoint has received: in the window, or else at any time.
+    pub(super) async fn read(
+        reconciler: &Reconciler,
+        store: &Store,
+        window: &Window,
+        now_ms: i64,
+    ) -> Result<Self> {
+        let (source, log) = (&reconciler.source, &reconciler.api.log);
+        let end = if *window.end() > now_ms - EDGE_MS {
+            *window.end()
+        } else {
+            window.end() - EDGE_MS
+        };
+        let is_listed = |event: &EventRow| {
+            let occurred_at = event.occurred_at_ms.filter(|_| log.kind == LogKind::Events);
+            (window.start() + EDGE_MS..=end).contains(&occurred_at.unwrap_or(event.received_at))
+        };
+        let around = EventFilter {
+            since_ms: Some(*window.start()),
+            until_ms: Some(window.end().saturating_add(DELAY_MS)),
+            ..EventFilter::default()
+        };
+        let mut sample = received(reconciler, store, around, is_listed).await?;
+        let is_in_window = !sample.is_empty();
+        if !is_in_window {
+            sample = received(reconciler, store, EventFilter::default(), |_| true).await?;
+        }
+        let only = source.only_environment();
+        let mut evidence = Self {
+            awaited: if is_in_window { sample.len() } else { 0 },
+            environments: only.into_iter().collect(),
+            tenants: sample.iter().map(|event| event.scope.clone()).collect(),
+            ..Self::default()
+        };
+        let seqs = sample.iter().map(|event| event.seq).collect();
+        for past in store.read(ReadPast { seqs }).await?.0 {
+            match source.environment_of(&past.event) {
+                Some(own) if only.is_some_and(|only| only != own) => {
+                    evidence.awaited = evidence.awaited.saturating_sub(1)
+                }
+                own => evidence.environments.extend(own),
+            }
+            let version =
+                || Item::parse(past.event.body.as_ref()?)?.at(log.api_version.as_ref()?);
+            evidence.versions.extend(version().map(Item::text));
+        }
+        Ok(evidence)
+    }
+
+    /// Notes a listed event. `origin` is how it entered the inbox, if it did.
+    pub(super) fn note(
+        &mut self,
+        reconciler: &Reconciler,
+        event: &Listed,
+        origin: Option<EventOrigin>,
+    ) {
+        if self.is_confirmed {
+            return;
+        }
+        let only = reconciler.source.only_environment();
+        let is_excluded = only
+            .zip(event.environment)
+            .is_some_and(|(only, own)| only != own);
+        // An earlier run may have filled it from the same wrong log.
+        self.is_confirmed =
+            origin.is_some_and(|origin| origin != EventOrigin::Reconciled) && !is_excluded;
+        self.has_unnamed |= !event.has_id && event.delivery.is_some();
+        self.listed_environments.extend(event.environment);
+        self.listed_tenants.insert(event.keys[0].scope.clone());
+    }
+
+    /// Returns why the log cannot be this endpoint's, if that is so.
+    pub(super) fn objection(&self, reconciler: &Reconciler) -> Option<String> {
+        if self.is_confirmed {
+            return None;
+        }
+        if let Some((own, listed)) = self
+            .environments
+            .first()
+            .zip(self.listed_environments.first())
+            && self.environments.is_disjoint(&self.listed_environments)
+        {
+            return Some(format!(
+                "lists {listed} events, but this source has {own} ones; api.key must be a {own} key"
+            ));
+        }
+        // A log of deliveries belongs to one endpoint, whose tenants may change. So may those of a source that has several.
+        let api = &reconciler.api;
+        let has_one_account = api.log.kind == LogKind::Events
+            && api.tenant_header.is_none()
+            && self.tenants.len() == 1;
+        if has_one_account
+            && !self.listed_tenants.is_empty()
+            && self.tenants.is_disjoint(&self.listed_tenants)
+        {
+            return Some(
+                "lists the events of another account than this source has received; check api.key"
+                    .to_owned(),
+            );
+        }
+        (self.awaited > 0 && !self.has_unnamed).then(|| {
+            let more = if self.awaited == SAMPLE_LEN { " or more" } else { "" };
+            format!(
+                "lists nothing that this source received in the window ({}{more}), so its log may be another endpoint's, switched off or \
+                 behind; check api.key and api.settings",
+                counted(self.awaited, "event")
+            )
+        })
+    }
+}
+
+/// Reads the newest delivered events that match a filter, have a type that is compared, and are wanted.
+async fn received(
+    reconciler: &Reconciler,
+    store: &Store,
+    filter: EventFilter,
+    is_wanted: impl Fn(&EventRow) -> bool,
+) -> Result<Vec<EventRow>> {
+    let mut list = ListEvents {
+        filter: EventFilter {
+            source: Some(reconciler.source.id.to_string()),
+            ..filter
+        },
+        before_seq: None,
+        limit: 200,
+    };
+    // A body that could not be read has no id of the provider's.
+    let counts = |event: &EventRow| {
+        event.origin == EventOrigin::Webhook
+            && event.event_type != "unknown"
+            && reconciler.subscribes_to(&event.event_type)
+            && is_wanted(event)
+    };
+    let mut found = Vec::new();
+    for _ in 0..MAX_PAGES {
+        let page = store.read(list.clone()).await?;
+        found.extend(page.events.into_iter().filter(counts));
+        list.before_seq = page.next;
+        if found.len() >= SAMPLE_LEN || page.next.is_none() {
+            break;
+        }
+    }
+    found.truncate(SAMPLE_LEN);
+    Ok(found)
+}

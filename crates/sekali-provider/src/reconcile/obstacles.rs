@@ -1,0 +1,193 @@
+//! Decides whether a missing event is safe to fill.
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::sources::effect::Effect;
+use sekali_model::clock::millis;
+use sekali_model::event::{ClaimedEvent, Delivery};
+use sekali_model::headers;
+use sekali_verify::api::LogKind;
+
+use super::compare::Run;
+use super::listed::Listed;
+use super::log::LogReader;
+use super::{Obstacle, Reconciler};
+use crate::api::state::PRUNED_SKEW_MS;
+use crate::reconcile::store::{FindOldest, IsChangedSince};
+
+/// The earliest entry of an event that has been read. A log of deliveries has one for each attempt.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FirstEntry {
+    pub(super) at_ms: i64,
+    /// Whether the log says that an earlier one exists.
+    pub(super) is_redelivery: bool,
+}
+
+/// Returns the time before which a listed event may have been applied, although the inbox lacks it. Returns `None` if the source has
+/// received no event and has no `reconcile.start`. Then that is true of every listed event.
+pub(super) async fn safe_from(
+    reconciler: &Reconciler,
+    store: &Store,
+    since_ms: i64,
+    now_ms: i64,
+    pruned_until: Option<i64>,
+) -> Result<Option<i64>> {
+    let by_occurrence = reconciler.api.log.kind == LogKind::Events;
+    let start = match reconciler.settings.start {
+        Some(start) => Some(start.as_millisecond()),
+        None => {
+            // The first attempt at a delivery may be long before the window.
+            let since_ms = if by_occurrence {
+                since_ms
+            } else {
+                now_ms - 2 * millis(reconciler.api.keeps)
+            };
+            store
+                .read(FindOldest {
+                    source: reconciler.source.id.clone(),
+                    since_ms,
+                    by_occurrence,
+                })
+                .await?
+        }
+    };
+    // An old dead letter outlives the keys around it, so the oldest event does not show what was pruned.
+    let expired_until = reconciler.keys_kept_ms.map_or(0, |kept| now_ms - kept);
+    let pruned_until = pruned_until.map_or(0, |at| at + PRUNED_SKEW_MS);
+    // Most logs have whole seconds.
+    Ok(start.map(|start| (start / 1000 * 1000).max(expired_until).max(pruned_until)))
+}
+
+impl Run<'_> {
+    /// Reads the log before the window, if one of these events may have had its first attempt when it was not safe.
+    pub(super) async fn find_first_entries(&mut self, events: &[Listed]) -> Result<()> {
+        let (api, Some(safe_from)) = (&self.reconciler.api, self.safe_from_ms) else {
+            return Ok(());
+        };
+        let is_doubtful = |event: &Listed| match api.log.redelivery {
+            Some(_) => {
+                self.first_entry(event).is_redelivery && self.is_too_old(self.first_entry(event))
+            }
+            None => safe_from > self.log_start_ms && !self.is_too_old(self.first_entry(event)),
+        };
+        if api.log.kind == LogKind::Events
+            || self.includes(Obstacle::Older)
+            || !events.iter().any(is_doubtful)
+        {
+            return Ok(());
+        }
+        let until = if api.log.redelivery.is_some() {
+            self.report.until
+        } else {
+            safe_from
+        };
+        let mut log = LogReader::new(
+            &self.reconciler.provider,
+            &api.log,
+            self.log_start_ms..=until,
+            None,
+        )?;
+        while let Some(entries) = log.next(&mut self.client).await? {
+            for event in entries.iter().flat_map(|entry| self.reader.read(entry)) {
+                if let Some(first) = self.seen.get_mut(&event.keys[0]) {
+                    *first = event.entry().min(*first);
+                }
+            }
+            if log.pages.count() >= self.limits.pages.max(MAX_EARLIER_PAGES) {
+                return Err(self.reconciler.provider.error("has too many pages to find out whether missing events are redeliveries; raise reconcile.max_pages"));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn first_entry(&self, event: &Listed) -> FirstEntry {
+        self.seen
+            .get(&event.keys[0])
+            .copied()
+            .unwrap_or(event.entry())
+    }
+
+    fn includes(&self, obstacle: Obstacle) -> bool {
+        self.options.include.contains(&obstacle)
+    }
+
+    pub(super) fn is_too_old(&self, entry: FirstEntry) -> bool {
+        // Only a delivery that is still in the log can be redelivered.
+        let first_ms = if entry.is_redelivery {
+            self.log_start_ms - millis(self.reconciler.api.keeps)
+        } else {
+            entry.at_ms
+        };
+        self.safe_from_ms.is_none_or(|safe| first_ms < safe) && !self.includes(Obstacle::Older)
+    }
+
+    pub(super) async fn obstacle(&self, event: &Listed) -> Result<Option<Obstacle>> {
+        if self.is_too_old(self.first_entry(event)) {
+            return Ok(Some(Obstacle::Older));
+        }
+        let Some(delivery) = &event.delivery else {
+            return Ok(Some(Obstacle::NoPayload));
+        };
+        Ok(if event.is_redacted && !self.includes(Obstacle::Redacted) {
+            Some(Obstacle::Redacted)
+        } else if self.other_version(event).is_some()
+            && !self.includes(Obstacle::OtherVersion)
+            && self.lacks_field(delivery)
+        {
+            Some(Obstacle::OtherVersion)
+        } else if !self.includes(Obstacle::Overtaken)
+            && self.would_overwrite(delivery, event.at_ms).await?
+        {
+            Some(Obstacle::Overtaken)
+        } else {
+            None
+        })
+    }
+
+    /// Returns an event's API version, if the received events have others.
+    pub(super) fn other_version<'e>(&self, event: &'e Listed) -> Option<&'e str> {
+        let own = &self.evidence.versions;
+        event
+            .api_version
+            .as_deref()
+            .filter(|version| !own.is_empty() && !own.contains(*version))
+    }
+
+    /// Returns whether an event lacks a field that a matching effect reads.
+    fn lacks_field(&self, delivery: &Delivery) -> bool {
+        let (source, event) = (&self.reconciler.source, &delivery.event);
+        let stored = ClaimedEvent::new(event, &source.id, 0, None, delivery.received_at);
+        source
+            .mapping
+            .look(&headers::read(&event.headers), &event.body, |lookup| {
+                let mut fields = source
+                    .effects_for(&event.event_type)
+                    .flat_map(Effect::body_fields);
+                fields.any(|(_, value)| !value.is_present(&stored, &lookup))
+            })
+    }
+
+    /// Returns whether filling an event would overwrite a change made after `listed_at_ms`. An event without a time or
+    /// version is ordered by its arrival, so it would count as the newest.
+    async fn would_overwrite(&self, delivery: &Delivery, listed_at_ms: i64) -> Result<bool> {
+        let source = &self.reconciler.source;
+        let is_ordered_by_arrival = !delivery.event.position.is_placed()
+            && source.mapping.sequence.is_none()
+            && source
+                .effects_for(&delivery.event.event_type)
+                .any(Effect::needs_position);
+        if is_ordered_by_arrival && let Some(entity) = delivery.entity() {
+            self.store
+                .read(IsChangedSince {
+                    entity,
+                    at_ms: listed_at_ms,
+                })
+                .await
+        } else {
+            Ok(false)
+        }
+    }
+}
+
+/// The search for first attempts cannot be continued later, so a low `max_pages` does not limit it.
+const MAX_EARLIER_PAGES: u32 = 1000;

@@ -1,0 +1,88 @@
+//! Validates a source's `api` and `reconcile` settings, without calling the provider.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::Result;
+use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::source::{Source, SourceDefinition};
+use sekali_verify::api::Log;
+
+use super::log::with_window;
+use super::{ReadSecret, Reconciler};
+use crate::api::{Access, ProviderApi, first_unset, require_settings, templates_of};
+
+impl Reconciler {
+    /// Validates the settings. `keys_kept_ms` is the retention of the source's keys.
+    #[doc(hidden)]
+    pub fn from_definition<E>(
+        source: Arc<Source>,
+        config: &SourceDefinition<E>,
+        keys_kept_ms: Option<i64>,
+        read_secret: ReadSecret,
+    ) -> Result<Self> {
+        let mut api = config.log_api().cloned().ok_or_else(|| {
+            config.error("api", "Sekali knows no log of events for this provider; if it has one, write api.description")
+        })?;
+        if let Some(Fetch::Thin(_)) = source.fetch() {
+            return Err(config.error("fetch", "the provider's log has no thin events, so it cannot be reconciled; `sekali import` finds wrong rows"));
+        }
+        let provider = ProviderApi::new(&source, config, Access::of_log(&api), read_secret)?;
+        let mut settings = config.reconcile.clone().unwrap_or_default();
+        settings.types = source.mapping.rules.with_actions(&settings.types);
+        if settings.max_pages == 0 {
+            return Err(config.error("reconcile.max_pages", "write 1 or more"));
+        } else if !settings.tenants.is_empty() && api.tenant_header.is_none() {
+            return Err(config.error(
+                "reconcile.tenants",
+                "this provider has one log for all tenants; remove the key",
+            ));
+        }
+        if settings
+            .every
+            .is_some_and(|every| every.0 < Duration::from_secs(1) || every.0 >= api.keeps.0)
+        {
+            return Err(config.error(
+                "reconcile.every",
+                "must be at least 1s, and shorter than the provider keeps its log",
+            ));
+        }
+        if settings.types.is_empty() {
+            return Err(config.error(
+                "reconcile.types",
+                "name at least one type, or leave the key out",
+            ));
+        }
+        let values = with_window(&provider.values, &(0..=0));
+        require_settings(config, templates_of_log(&api.log), &values)?;
+        api.resend = api.resend.filter(|resend| {
+            let templates = resend
+                .log
+                .iter()
+                .flat_map(templates_of_log)
+                .chain(templates_of(&resend.request));
+            settings.resend && first_unset(templates, &values).is_none()
+        });
+
+        Ok(Self {
+            source,
+            api,
+            settings,
+            provider,
+            keys_kept_ms,
+        })
+    }
+}
+
+fn templates_of_log(log: &Log) -> impl Iterator<Item = &str> {
+    let others = log
+        .only
+        .keys()
+        .chain(log.only.values())
+        .chain(log.header.values());
+    log.detail
+        .iter()
+        .chain([&log.request])
+        .flat_map(templates_of)
+        .chain(others.map(String::as_str))
+}

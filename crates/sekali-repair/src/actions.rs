@@ -1,0 +1,208 @@
+//! The actions on one event, destination or replay that both the console and the commands offer.
+//!
+//! Each pairs a change with its action code and subject, so that the audit log reads the same for both. An action that
+//! only one of them offers calls [`Actor::commit`] itself.
+
+use std::sync::Arc;
+
+use sekali_access::actor::Actor;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::admit::identify::restore;
+use sekali_engine::admit::readmit::{Readmit, Readmitted};
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
+use sekali_model::clock::Clock;
+use sekali_model::reason::ReplayStatus;
+use sekali_status::findings::unhandled::DismissUnhandled;
+use sekali_status::health::{Health, HealthSettings, SourceProblem};
+use sekali_status::outages::SettleLost;
+use sekali_status::reports::EventRow;
+use sekali_status::watch::event_types::DismissCauses;
+use sekali_status::watch::fields::{DismissFields, FieldFault};
+
+use crate::corrections::{AcceptVariant, DismissEvent};
+use crate::pauses::{PauseDestination, ResumeDestination};
+use crate::retry::RetryEvents;
+
+/// Retries whichever parts of these events have failed, and returns the number of events that had one.
+pub async fn retry_events(
+    store: &Store,
+    actor: &Actor,
+    seqs: Vec<i64>,
+    note: Option<String>,
+) -> Result<usize> {
+    let numbers: Vec<String> = seqs.iter().map(|seq| format!("#{seq}")).collect();
+    let change = RetryEvents { seqs, note };
+    actor
+        .commit(store, "event.redrive", &numbers.join(", "), change)
+        .await
+}
+
+/// Applies one event again, and adds the note to its history. A finished event needs `force`.
+pub async fn replay_event(
+    store: &Store,
+    actor: &Actor,
+    seq: i64,
+    force: bool,
+    note: String,
+) -> Result<()> {
+    let action = if force {
+        "event.replay"
+    } else {
+        "event.redrive"
+    };
+    let change = Redrive {
+        seqs: vec![seq],
+        force,
+        note: Some(note),
+    };
+    actor
+        .commit(store, action, &format!("#{seq}"), change)
+        .await?;
+    Ok(())
+}
+
+/// Reads an unusable event again under the current configuration, and queues it.
+pub async fn readmit_event(
+    store: &Store,
+    actor: &Actor,
+    sources: &Sources,
+    seq: i64,
+) -> Result<Readmitted> {
+    let change = Readmit {
+        sources: sources.clone(),
+        seq,
+        note: actor.note("read again and redriven"),
+    };
+    actor
+        .commit(store, "event.redrive", &format!("#{seq}"), change)
+        .await
+}
+
+/// Dismisses a dead letter, or those among its messages. The actor must give a reason.
+pub async fn dismiss_event(store: &Store, actor: &Actor, seq: i64) -> Result<()> {
+    let change = DismissEvent {
+        seq,
+        note: actor.note("dismissed"),
+    };
+    actor
+        .commit(store, "event.dismiss", &format!("#{seq}"), change)
+        .await
+}
+
+/// The event that a variant has become.
+#[derive(Debug)]
+pub struct AcceptedVariant {
+    /// Its sequence number.
+    pub seq: i64,
+    /// Its event id.
+    pub event_id: String,
+}
+
+/// Stores a variant of an event as a separate event.
+pub async fn accept_variant(
+    store: &Store,
+    actor: &Actor,
+    source: &Arc<Source>,
+    event: &EventRow,
+    variant: &VariantRow,
+) -> Result<AcceptedVariant> {
+    let delivery = restore(source, variant, &Clock::System)?;
+    let event_id = delivery.event.event_id.clone();
+    let subject = format!("variant {} of {}", variant.id, event.event_id);
+    let change = AcceptVariant {
+        id: variant.id,
+        event: Box::new(delivery),
+    };
+    let seq = actor
+        .commit(store, "variant.accept", &subject, change)
+        .await?;
+    Ok(AcceptedVariant { seq, event_id })
+}
+
+/// Takes a source's lost deliveries out of the verdict, and returns how many there were.
+pub async fn settle_lost(store: &Store, actor: &Actor, source: &str) -> Result<i64> {
+    let change = SettleLost {
+        source: source.into(),
+    };
+    actor.commit(store, "refusals.settle", source, change).await
+}
+
+/// Takes an intended problem of a source out of the verdict. Fails if the source does not have it.
+pub async fn dismiss_problem(
+    store: &Store,
+    actor: &Actor,
+    settings: &HealthSettings,
+    source: &str,
+    problem: SourceProblem,
+) -> Result<()> {
+    const ACTION: &str = "source.dismiss";
+    if !settings.source_ids().iter().any(|id| id == source) {
+        let (what, name) = ("source", source.to_owned());
+        return Err(Error::NotFound { what, name });
+    }
+    let health = Health::read_all(store, settings).await?;
+    let subject = format!("{problem} of {source}");
+    let fields = |fault| DismissFields {
+        source: source.to_owned(),
+        fault,
+    };
+    let is_active = health.has(problem.kind(), source);
+    match (problem, health.ignored.get(source)) {
+        (SourceProblem::EventsIgnored, Some(ignored)) => {
+            let change = DismissCauses { source: source.to_owned(), causes: ignored.causes.clone() };
+            actor.commit(store, ACTION, &subject, change).await
+        }
+        (SourceProblem::FieldMissing, _) if is_active => {
+            actor.commit(store, ACTION, &subject, fields(FieldFault::Vanished)).await
+        }
+        (SourceProblem::FieldChanged, _) if is_active => {
+            actor.commit(store, ACTION, &subject, fields(FieldFault::Changed)).await
+        }
+        (SourceProblem::OrderLost, _) if is_active => {
+            let change = DismissCauses { source: source.to_owned(), causes: health.lost_parts(source) };
+            actor.commit(store, ACTION, &subject, change).await
+        }
+        (SourceProblem::PaymentUnhandled, _) if is_active => {
+            actor.commit(store, ACTION, &subject, DismissUnhandled(source.to_owned())).await
+        }
+        _ if let Some(causes) = health.dismissals.get(&(problem.kind(), source.to_owned())) => {
+            let change = DismissCauses { source: source.to_owned(), causes: causes.clone() };
+            actor.commit(store, ACTION, &subject, change).await
+        }
+        // The same request may have dismissed it a moment ago.
+        _ => actor.stored_result(store).await?.ok_or(Error::Conflict {
+            problem: format!("source {source} has no problem {problem}, so nothing was dismissed; `sekali status` names the problems"),
+        }),
+    }
+}
+
+/// Pauses delivery to a destination.
+pub async fn pause_destination(store: &Store, actor: &Actor, id: &str) -> Result<()> {
+    let change = PauseDestination {
+        id: id.to_owned(),
+        reason: actor.why.clone(),
+    };
+    actor.commit(store, "destination.pause", id, change).await
+}
+
+/// Resumes delivery to a destination.
+pub async fn resume_destination(store: &Store, actor: &Actor, id: &str) -> Result<()> {
+    let change = ResumeDestination { id: id.to_owned() };
+    actor.commit(store, "destination.resume", id, change).await
+}
+
+/// Pauses, resumes or cancels a replay.
+pub async fn change_replay(store: &Store, actor: &Actor, id: &str, to: ReplayStatus) -> Result<()> {
+    let action = match to {
+        ReplayStatus::Paused => "replay.pause",
+        ReplayStatus::Running => "replay.resume",
+        ReplayStatus::Cancelled | ReplayStatus::Done => "replay.cancel",
+    };
+    let change = ChangeReplay {
+        id: id.to_owned(),
+        to,
+    };
+    actor.commit(store, action, id, change).await
+}

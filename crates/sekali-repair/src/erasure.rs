@@ -1,0 +1,225 @@
+//! Deletes one person: finds the entities that hold a text, and erases entities, a customer or a tenant from all of Sekali's tables.
+//!
+//! An erasure is many short transactions. The marks come first, so that no delivery brings back what is gone. An entity's own
+//! row goes last, so an interrupted erasure finds the entity again when it is repeated.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use sekali_access::actor::Actor;
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::sources::source::Sources;
+use sekali_model::erased::mentions;
+use sekali_model::event::EntityKey;
+use sekali_status::reports::{EventRow, ReadClock};
+use serde::Serialize;
+
+mod customer;
+mod kept;
+mod linked;
+mod notes;
+mod origins;
+mod plan;
+mod search;
+mod steps;
+mod words;
+
+pub use customer::{
+    CountForgotten, CountUnreadable, CustomerIdsLeft, HasTenants, other_events, select_customer,
+};
+pub use linked::linked_events;
+pub use plan::{FindEntities, Plan, Selection, StoredEvent, plan};
+pub use search::{Found, FoundEntity, search};
+pub use sekali_status::matching::{Hits, Matching};
+
+use kept::{DeleteKept, find_kept};
+use notes::scrub_notes;
+use origins::{Lists, find_origins, mask_origins};
+use plan::{HasOtherEvents, IndexedEvents};
+use steps::{EraseEvents, HideEntity, ObtainKey, SaveMarks};
+
+/// The deadline of a query that has to read a whole table.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// How many events or marks one transaction changes. On SQLite, deliveries wait for it.
+const BATCH_LEN: usize = 50;
+
+/// What an erasure did.
+#[derive(Clone, Debug, Default, Serialize)]
+#[non_exhaustive]
+pub struct Erased {
+    /// The entities of which only a mask remains.
+    pub entities: usize,
+    /// The events whose content is gone.
+    pub events: usize,
+    /// The kept requests that were deleted.
+    pub kept_requests: usize,
+    /// The numbers of the events that were left, because they are unfinished or arrived meanwhile. Their entities keep their ids.
+    pub skipped: Vec<i64>,
+    /// The numbers of the erased events that keep their customer id, because the database role may not clear it.
+    pub customer_ids_left: Vec<i64>,
+}
+
+/// Erases what is selected. With `force`, that includes unfinished events, which then never run.
+pub async fn erase(
+    store: &Store,
+    sources: &Sources,
+    actor: &Actor,
+    selection: &Selection,
+    force: bool,
+    progress: impl Fn(usize, usize),
+) -> Result<Erased> {
+    let key = store.write(ObtainKey).await?;
+    let before = plan(store, sources, selection).await?;
+    // Undecodable origins cannot be masked. That must fail while a second run can still find the entities.
+    find_origins(store, &before.entities).await?;
+    actor
+        .record(store, "entities.erase", &before.subject(&key))
+        .await?;
+    // All marks get one time, by which a repeated erasure of a customer finds its entities.
+    let erased_at = Some(store.read(ReadClock).await?);
+    for marks in before.marks(&key).chunks(BATCH_LEN) {
+        store
+            .write(SaveMarks {
+                marks: marks.to_vec(),
+                erased_at,
+            })
+            .await?;
+    }
+    // Deliveries that arrived before the marks were stored are not in the first plan.
+    let plan = plan(store, sources, selection).await?;
+    let mut erased = Erased::default();
+    let (events, skipped): (Vec<_>, Vec<_>) = plan
+        .events
+        .iter()
+        .cloned()
+        .partition(|event| force || event.is_finished);
+    let mut unfinished: BTreeSet<EntityKey> =
+        skipped.iter().filter_map(StoredEvent::entity).collect();
+    erased.skipped.extend(skipped.iter().map(|event| event.seq));
+    // Once an event is masked, its id is no longer known.
+    scrub_notes(
+        store,
+        &key,
+        &(&plan.entities - &unfinished),
+        &events,
+        &selection.words,
+    )
+    .await?;
+    for batch in events.chunks(BATCH_LEN) {
+        let hides = |event: &StoredEvent| {
+            event.entity().is_some_and(|entity| {
+                plan.entities.contains(&entity) && !unfinished.contains(&entity)
+            })
+        };
+        let events = batch
+            .iter()
+            .map(|event| (event.clone(), hides(event)))
+            .collect();
+        let running = store
+            .write(EraseEvents {
+                key: key.clone(),
+                events,
+            })
+            .await?;
+        erased.events += batch.len() - running.len();
+        unfinished.extend(running.iter().filter_map(StoredEvent::entity));
+        erased.skipped.extend(running.iter().map(|event| event.seq));
+        progress(erased.events, plan.events.len());
+    }
+    let entities = &plan.entities - &unfinished;
+    mask_origins(store, &key, &entities, Lists::Forget, |_| {}).await?;
+    erased.kept_requests = store.write(DeleteKept(plan.kept_requests)).await?;
+    for entity in entities {
+        let hide = HideEntity {
+            key: key.clone(),
+            events: IndexedEvents { entity, also: None },
+        };
+        erased.entities += usize::from(store.write(hide).await?);
+    }
+    // A delivery may have read the marks before they were stored, and committed after the plan was read.
+    let planned: BTreeSet<i64> = plan.events.iter().map(|event| event.seq).collect();
+    let after = self::plan(store, sources, selection).await?;
+    let arrived = after
+        .events
+        .iter()
+        .filter(|event| event.entity().is_some() && !planned.contains(&event.seq));
+    erased.skipped.extend(arrived.map(|event| event.seq));
+    erased.customer_ids_left = store.read(CustomerIdsLeft(Vec::from_iter(planned))).await?;
+    Ok(erased)
+}
+
+/// What [`hide_if_last`] did with an entity's id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hidden {
+    /// Nothing. The event has no entity, or that has other events.
+    HasOtherEvents,
+    /// It is gone.
+    Everywhere,
+    /// It remains where the entity's other events need it: in the keys of a list's rows, or in the origin of a shared row if the
+    /// event has no time.
+    ExceptInOrder,
+}
+
+/// Hides the id of an erased event's entity, if no other event of it has content. Its events still apply when they arrive.
+pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) -> Result<Hidden> {
+    let entity = EntityKey {
+        source: event.source.as_str().into(),
+        scope: event.scope.clone(),
+        entity_type: event.entity_type.clone(),
+        entity_id: event.entity_id.clone(),
+    };
+    if plan::is_absent_or_masked(&entity.entity_id)
+        || store.read(HasOtherEvents(entity.clone())).await?
+    {
+        return Ok(Hidden::HasOtherEvents);
+    }
+    let entities = BTreeSet::from([entity.clone()]);
+    let is_origin = !find_origins(store, &entities).await?.is_empty();
+    let key = store.write(ObtainKey).await?;
+    let marks = vec![(key.entity(&entity).entity_id, None)];
+    store
+        .write(SaveMarks {
+            marks,
+            erased_at: None,
+        })
+        .await?;
+    let events = IndexedEvents {
+        entity,
+        also: Some(event.seq),
+    };
+    let kept = find_kept(store, sources, &Selection::default(), &entities).await?;
+    store.write(DeleteKept(kept.to_delete)).await?;
+    scrub_notes(
+        store,
+        &key,
+        &entities,
+        &store.read(events.clone()).await?,
+        &BTreeSet::new(),
+    )
+    .await?;
+    if !store
+        .write(HideEntity {
+            key: key.clone(),
+            events,
+        })
+        .await?
+    {
+        return Ok(Hidden::HasOtherEvents);
+    }
+    let mut remains = false;
+    if event.occurred_at.is_some() {
+        mask_origins(store, &key, &entities, Lists::Keep, |json| {
+            remains |= mentions(json, &event.entity_id)
+        })
+        .await?;
+    } else {
+        remains = is_origin;
+    }
+    Ok(if remains {
+        Hidden::ExceptInOrder
+    } else {
+        Hidden::Everywhere
+    })
+}

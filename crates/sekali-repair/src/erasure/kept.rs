@@ -1,0 +1,188 @@
+//! Finds and deletes the kept requests of a person. They were never verified, so no entity or customer is stored with them.
+
+use std::collections::{BTreeSet, HashSet};
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::admit::identify::Subject;
+use sekali_engine::sources::source::Sources;
+use sekali_model::erased::parts;
+use sekali_model::event::EntityKey;
+use sekali_status::matching::{Hits, is_whole, readings};
+use sekali_status::reports::FindRejected;
+
+use super::plan::Selection;
+use super::words::{Words, is_distinctive};
+use crate::corrections::overwrite_deleted;
+use crate::refusals::subjects_of;
+
+/// The kept requests that concern an erasure, by number.
+#[derive(Default)]
+pub(super) struct Kept {
+    pub(super) to_delete: Vec<i64>,
+    /// The batches that also have other people's events, which would be lost with them.
+    pub(super) shared: Vec<i64>,
+}
+
+/// Finds the kept requests that hold the text that was searched for, or that are about the entities, the customer or the tenant.
+pub(super) async fn find_kept(
+    store: &Store,
+    sources: &Sources,
+    selection: &Selection,
+    entities: &BTreeSet<EntityKey>,
+) -> Result<Kept> {
+    let wanted = Wanted::new(selection, entities)?;
+    let mut kept = Kept::default();
+    for request in store.read(ReadKept).await? {
+        let whole = [request.head.as_bytes(), &request.body].concat();
+        let search = selection.search.as_ref();
+        if search.is_some_and(|(text, matching)| matching.takes(&Hits::find(&whole, text))) {
+            kept.to_delete.push(request.id);
+            continue;
+        }
+        let Some(row) = store.read(FindRejected { id: request.id }).await? else {
+            continue;
+        };
+        let source = sources.get(&request.source);
+        let is_taken: Vec<bool> = match source.and_then(|source| subjects_of(source, &row)) {
+            Some(subjects) => subjects
+                .iter()
+                .map(|subject| wanted.takes(subject, &request.head))
+                .collect(),
+            None => vec![wanted.is_named(&request.source, None, &whole)],
+        };
+        match (is_taken.contains(&true), is_taken.contains(&false)) {
+            (true, false) => kept.to_delete.push(request.id),
+            (true, true) => kept.shared.push(request.id),
+            (false, _) => {}
+        }
+    }
+    Ok(kept)
+}
+
+/// What an erasure looks for in kept requests.
+struct Wanted<'s> {
+    selection: &'s Selection,
+    entities: &'s BTreeSet<EntityKey>,
+    /// The distinctive ids in lower case, each after its source and tenant.
+    ids: Vec<(&'s str, &'s str, String)>,
+    /// Their parts.
+    words: Words,
+}
+
+impl<'s> Wanted<'s> {
+    fn new(selection: &'s Selection, entities: &'s BTreeSet<EntityKey>) -> Result<Self> {
+        let tenant = selection
+            .tenant
+            .iter()
+            .map(|(source, scope)| (&**source, &**scope, scope));
+        let customer = selection
+            .customer
+            .iter()
+            .map(|customer| (&*customer.source, &*customer.scope, &customer.id));
+        let ids: Vec<_> = entities
+            .iter()
+            .map(|entity| (&*entity.source, &*entity.scope, &entity.entity_id))
+            .chain(tenant)
+            .chain(customer)
+            .filter(|(.., id)| parts(id).any(is_distinctive))
+            .map(|(source, scope, id)| (source, scope, id.to_ascii_lowercase()))
+            .collect();
+        let words = Words::new(ids.iter().flat_map(|(.., id)| parts(id)))?;
+        Ok(Self {
+            selection,
+            entities,
+            ids,
+            words,
+        })
+    }
+
+    /// Decides about one event of a request. For customer `2`, it takes `{"buyer": 2}` and leaves `{"buyer": 9, "quantity": 2}`.
+    fn takes(&self, subject: &Subject, head: &str) -> bool {
+        let (source, scope) = (&*subject.entity.source, &*subject.entity.scope);
+        if let (Some(customer), Some(id)) = (&self.selection.customer, &subject.customer_id) {
+            return (&*customer.source, &*customer.scope, &customer.id) == (source, scope, id);
+        }
+        let tenant = self.selection.tenant.as_ref();
+        tenant.is_some_and(|tenant| (&*tenant.0, &*tenant.1) == (source, scope))
+            || self.entities.contains(&subject.entity)
+            || self.is_named(
+                source,
+                Some(scope),
+                &[head.as_bytes(), &subject.body].concat(),
+            )
+    }
+
+    /// Returns whether some content has all parts of a distinctive id of its source, and of its tenant if that is known.
+    fn is_named(&self, source: &str, scope: Option<&str>, content: &[u8]) -> bool {
+        let content = readings(content).join("\n").to_ascii_lowercase();
+        let found: HashSet<&str> = self
+            .words
+            .find(&content)
+            .filter(|found| is_whole(&content, found))
+            .map(|found| &content[found])
+            .collect();
+        self.ids.iter().any(|(its_source, its_scope, id)| {
+            *its_source == source
+                && scope.is_none_or(|scope| scope == *its_scope)
+                && parts(id).all(|part| found.contains(part))
+        })
+    }
+}
+
+pub(super) struct KeptRequest {
+    pub(super) id: i64,
+    pub(super) source: String,
+    /// Its URL and headers.
+    pub(super) head: String,
+    pub(super) body: Vec<u8>,
+}
+
+/// Reads all kept requests. Each source has only a few.
+pub(super) struct ReadKept;
+
+impl Transaction for ReadKept {
+    type Output = Vec<KeptRequest>;
+    const STEP: &'static str = "read the kept requests";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const ALL: &str =
+            "select id, source, url, headers, body from webhook_rejected_requests order by id";
+        conn.query(ALL, &[], |row| {
+            let head = format!(
+                "{}\n{}\n",
+                row.get::<String>("url")?,
+                row.get::<String>("headers")?
+            );
+            Ok(KeptRequest {
+                id: row.get("id")?,
+                source: row.get("source")?,
+                head,
+                body: row.get("body")?,
+            })
+        })
+        .await
+        .step(Self::STEP)
+    }
+}
+
+/// Deletes kept requests.
+pub(super) struct DeleteKept(pub(super) Vec<i64>);
+
+impl Transaction for DeleteKept {
+    type Output = usize;
+    const STEP: &'static str = "delete kept requests";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
+        overwrite_deleted(conn).await?;
+        for id in &self.0 {
+            conn.execute(
+                "delete from webhook_rejected_requests where id = ?",
+                &[(*id).into()],
+            )
+            .await
+            .step(Self::STEP)?;
+        }
+        Ok(self.0.len())
+    }
+}

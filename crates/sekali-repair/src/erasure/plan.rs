@@ -1,0 +1,512 @@
+//! Finds out what an erasure would remove.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::{Conn, NamedRow, Store, Transaction, Value};
+use sekali_engine::sources::source::Sources;
+use sekali_engine::store::entities::{columns, read_entity};
+use sekali_engine::store::erasures::ErasureKey;
+use sekali_model::erased::MASK_PREFIX;
+use sekali_model::event::{CustomerKey, EntityKey};
+use sekali_model::text::counted;
+pub(in crate::erasure::plan) use sekali_status::matching::{Hits, Matching};
+
+use super::SCAN_TIMEOUT;
+use super::kept::find_kept;
+
+const STEP: &str = "find what to erase";
+
+/// How many ids one statement names.
+const IDS_PER_QUERY: usize = 500;
+
+const EVENTS: &str = "select seq, source, scope, event_id, entity_type, entity_id, source_version, \
+    processing_status = 'erased' as is_erased, \
+    processing_status not in ('received', 'processing', 'failed', 'dead_letter') and not exists (select 1 from webhook_outbox o \
+    where o.inbox_seq = i.seq and o.processing_status not in ('processed', 'discarded')) as is_finished, \
+    (select count(*) from webhook_outbox o where o.inbox_seq = i.seq) as messages, \
+    (select count(*) from webhook_variants v where v.inbox_seq = i.seq) as variants from webhook_inbox i";
+
+/// What to erase.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    pub(super) entities: BTreeSet<EntityKey>,
+    /// A source and one of its tenants.
+    pub(super) tenant: Option<(String, String)>,
+    pub(super) customer: Option<CustomerKey>,
+    /// The entities that keep their ids and their other events, because they also have events of another customer.
+    pub shared: BTreeSet<EntityKey>,
+    /// The numbers of other customers' events that stay, although a variant names this customer.
+    pub shared_variants: Vec<i64>,
+    /// The numbers of events that have no entity, or a shared one.
+    pub(super) events: Vec<i64>,
+    /// The text by which the rest was found.
+    pub(super) search: Option<(String, Matching)>,
+    /// That text, and the addresses and ids that it matched.
+    pub(super) words: BTreeSet<String>,
+}
+
+impl Selection {
+    /// Selects entities.
+    pub fn of_entities(entities: BTreeSet<EntityKey>) -> Self {
+        Self {
+            entities,
+            ..Self::default()
+        }
+    }
+
+    /// Selects all events and entities of a tenant.
+    pub fn of_tenant(source: String, scope: String) -> Self {
+        Self {
+            tenant: Some((source, scope)),
+            ..Self::default()
+        }
+    }
+
+    /// Selects what a search for `text` has found.
+    pub fn of_search(text: &str, found: &super::Found, matching: Matching) -> Self {
+        let mut words = BTreeSet::from([text.to_owned()]);
+        let mut take = |hits: &Hits| {
+            let is_taken = matching.takes(hits);
+            if is_taken {
+                words.extend(hits.words().iter().cloned());
+            }
+            is_taken
+        };
+        Self {
+            entities: found
+                .entities
+                .iter()
+                .filter(|(_, entity)| take(&entity.hits))
+                .map(|(key, _)| key.clone())
+                .collect(),
+            events: found
+                .other_events
+                .iter()
+                .filter(|(_, hits)| take(hits))
+                .map(|(seq, _)| *seq)
+                .collect(),
+            search: Some((text.to_owned(), matching)),
+            words,
+            ..Self::default()
+        }
+    }
+}
+
+/// An event, with what an erasure has to know about it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct StoredEvent {
+    /// Its number in the inbox.
+    pub seq: i64,
+    /// The sender's id of it.
+    pub event_id: String,
+    /// Its entity. The id is empty if it has none.
+    pub about: EntityKey,
+    pub(super) version: Option<i64>,
+    pub(super) is_erased: bool,
+    /// Whether nothing is left to do for it and its messages. A dead letter is not finished.
+    pub is_finished: bool,
+    /// How many messages it has.
+    pub messages: usize,
+    /// How many variants it has.
+    pub variants: usize,
+}
+
+impl StoredEvent {
+    /// Returns its entity, unless it has none or that is masked.
+    pub fn entity(&self) -> Option<EntityKey> {
+        (!is_absent_or_masked(&self.about.entity_id)).then(|| self.about.clone())
+    }
+
+    pub(super) async fn by_seq(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<Self>> {
+        let mut events = Vec::new();
+        for seqs in seqs.chunks(IDS_PER_QUERY) {
+            let values: Vec<_> = seqs.iter().copied().map(Value::Int).collect();
+            events.extend(
+                Self::read(
+                    conn,
+                    &format!("seq in ({})", placeholders(seqs.len())),
+                    &values,
+                )
+                .await?,
+            );
+        }
+        Ok(events)
+    }
+
+    /// Reads the events that have a customer's id stored. That includes those which an earlier release has erased.
+    pub(super) async fn of_customer(
+        conn: &mut Conn<'_>,
+        customer: &CustomerKey,
+    ) -> Result<Vec<Self>> {
+        let values =
+            [&customer.id, &customer.source, &customer.scope].map(|text| Value::Text(text));
+        Self::read(
+            conn,
+            "customer_id = ? and customer_id <> '' and source = ? and scope = ?",
+            &values,
+        )
+        .await
+    }
+
+    /// Reads the events for which a condition holds.
+    async fn read(conn: &mut Conn<'_>, condition: &str, values: &[Value<'_>]) -> Result<Vec<Self>> {
+        let count = |row: &NamedRow<'_>, name| {
+            row.get::<i64>(name)
+                .map(|count| usize::try_from(count).unwrap_or(0))
+        };
+        let sql = format!("{EVENTS} where {condition}");
+        conn.query(&sql, values, |row| {
+            Ok(Self {
+                seq: row.get("seq")?,
+                event_id: row.get("event_id")?,
+                about: entity_of(row)?,
+                version: row.get("source_version")?,
+                is_erased: row.get("is_erased")?,
+                is_finished: row.get("is_finished")?,
+                messages: count(row, "messages")?,
+                variants: count(row, "variants")?,
+            })
+        })
+        .await
+        .step(STEP)
+    }
+}
+
+pub(super) fn is_absent_or_masked(entity_id: &str) -> bool {
+    entity_id.is_empty() || entity_id.starts_with(MASK_PREFIX)
+}
+
+pub(super) fn entity_of(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
+    Ok(EntityKey {
+        source: row.get::<String>("source")?.into(),
+        scope: row.get("scope")?,
+        entity_type: row.get("entity_type")?,
+        entity_id: row.get("entity_id")?,
+    })
+}
+
+/// What an erasure removes.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The entities.
+    pub entities: BTreeSet<EntityKey>,
+    /// The events, oldest first.
+    pub events: Vec<StoredEvent>,
+    /// The numbers of the kept requests.
+    pub kept_requests: Vec<i64>,
+    /// The numbers of the kept requests that stay, because they are batches with other people's events too.
+    pub shared_requests: Vec<i64>,
+    tenant: Option<(String, String)>,
+    customer: Option<CustomerKey>,
+    /// The highest version of each entity that has one.
+    versions: BTreeMap<EntityKey, i64>,
+}
+
+impl Plan {
+    /// Returns whether it removes the event with this number.
+    pub fn has_event(&self, seq: i64) -> bool {
+        self.events
+            .binary_search_by_key(&seq, |event| event.seq)
+            .is_ok()
+    }
+
+    /// Returns the mask and the highest version of the tenant, the customer and each entity.
+    pub(super) fn marks(&self, key: &ErasureKey) -> Vec<(String, Option<i64>)> {
+        let tenant = self
+            .tenant
+            .iter()
+            .map(|(source, scope)| (key.tenant(source, scope), None));
+        let customer = self
+            .customer
+            .iter()
+            .map(|CustomerKey { source, scope, id }| (key.customer(source, scope, id), None));
+        let entities = self.entities.iter().map(|entity| {
+            (
+                key.entity(entity).entity_id,
+                self.versions.get(entity).copied(),
+            )
+        });
+        tenant.chain(customer).chain(entities).collect()
+    }
+
+    /// Describes it for the audit log, without an id.
+    pub(super) fn subject(&self, key: &ErasureKey) -> String {
+        let what = match (&self.tenant, &self.marks(key)[..]) {
+            (Some((source, scope)), _) => format!("tenant {scope} of {source}"),
+            (None, [(mask, _), ..]) if self.customer.is_some() => format!("customer {mask}"),
+            (None, [(mask, _)]) => mask.clone(),
+            (None, marks) => format!("{} entities", marks.len()),
+        };
+        format!("{what}, with {}", counted(self.events.len(), "event"))
+    }
+
+    fn add(&mut self, entity: EntityKey, version: Option<i64>) {
+        if let Some(version) = version {
+            let highest = self.versions.entry(entity.clone()).or_insert(version);
+            *highest = version.max(*highest);
+        }
+        self.entities.insert(entity);
+    }
+}
+
+/// Finds what erasing a selection would remove. It reads all events of the sources concerned, since queued and imported events
+/// are in no index by entity.
+pub async fn plan(store: &Store, sources: &Sources, selection: &Selection) -> Result<Plan> {
+    let mut plan = store.read(ReadPlan(selection.clone())).await?;
+    let kept = find_kept(store, sources, selection, &plan.entities).await?;
+    (plan.kept_requests, plan.shared_requests) = (kept.to_delete, kept.shared);
+    Ok(plan)
+}
+
+struct ReadPlan(Selection);
+
+impl Transaction for ReadPlan {
+    type Output = Plan;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Plan> {
+        let Selection {
+            entities,
+            tenant,
+            customer,
+            shared,
+            events,
+            ..
+        } = &self.0;
+        let mut plan = Plan {
+            tenant: tenant.clone(),
+            customer: customer.clone(),
+            ..Plan::default()
+        };
+        let mut conditions = Vec::new();
+        if let Some((source, scope)) = tenant {
+            conditions.push((
+                "source = ? and scope = ?".to_owned(),
+                vec![Value::Text(source), Value::Text(scope)],
+            ));
+        }
+        let key = ErasureKey::read(conn).await?;
+        for entity in entities {
+            let hidden = match &key {
+                Some(key) => read_entity(conn, &key.entity(entity)).await?.position,
+                None => None,
+            };
+            plan.add(entity.clone(), hidden.and_then(|position| position.version));
+        }
+        let entities: Vec<&EntityKey> = entities.iter().collect();
+        for alike in entities.chunk_by(|one, next| {
+            (&one.source, &one.scope, &one.entity_type)
+                == (&next.source, &next.scope, &next.entity_type)
+        }) {
+            for some in alike.chunks(IDS_PER_QUERY) {
+                let mut values = columns(some[0])[..3].to_vec();
+                values.extend(some.iter().map(|entity| Value::Text(&entity.entity_id)));
+                let ids = placeholders(some.len());
+                conditions.push((
+                    format!(
+                        "source = ? and scope = ? and entity_type = ? and entity_id in ({ids})"
+                    ),
+                    values,
+                ));
+            }
+        }
+        for (condition, values) in &conditions {
+            plan.events
+                .extend(StoredEvent::read(conn, condition, values).await?);
+            let sql = format!(
+                "select source, scope, entity_type, entity_id, version from webhook_entities where {condition}"
+            );
+            let stored = conn
+                .query(&sql, values, |row| {
+                    Ok((entity_of(row)?, row.get("version")?))
+                })
+                .await
+                .step(STEP)?;
+            for (entity, version) in stored
+                .into_iter()
+                .filter(|(entity, _)| !is_absent_or_masked(&entity.entity_id))
+            {
+                plan.add(entity, version);
+            }
+        }
+        plan.events.extend(StoredEvent::by_seq(conn, events).await?);
+        if let Some(customer) = customer {
+            plan.events
+                .extend(StoredEvent::of_customer(conn, customer).await?);
+        }
+        plan.events.sort_unstable_by_key(|event| event.seq);
+        plan.events.dedup_by_key(|event| event.seq);
+        let named: Vec<_> = plan
+            .events
+            .iter()
+            .filter_map(|event| Some((event.entity()?, event.version)))
+            .filter(|(entity, _)| !shared.contains(entity))
+            .collect();
+        for (entity, version) in named {
+            plan.add(entity, version);
+        }
+        Ok(plan)
+    }
+}
+
+fn placeholders(len: usize) -> String {
+    vec!["?"; len].join(", ")
+}
+
+/// Finds the entities of a tenant that have one of these ids, whatever their type.
+#[derive(Clone, Debug)]
+pub struct FindEntities {
+    /// The source's stable id.
+    pub source: String,
+    /// The tenant.
+    pub scope: String,
+    /// The ids.
+    pub ids: Vec<String>,
+}
+
+impl Transaction for FindEntities {
+    type Output = BTreeSet<EntityKey>;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let mut found = BTreeSet::new();
+        for ids in self.ids.chunks(IDS_PER_QUERY) {
+            let values: Vec<_> = [&self.source, &self.scope]
+                .into_iter()
+                .chain(ids)
+                .map(|text| Value::Text(text))
+                .collect();
+            for table in ["webhook_entities", "webhook_inbox"] {
+                let sql = format!(
+                    "select distinct source, scope, entity_type, entity_id from {table} where source = ? and scope = ? and entity_id in ({})",
+                    placeholders(ids.len())
+                );
+                found.extend(conn.query(&sql, &values, entity_of).await.step(STEP)?);
+            }
+        }
+        found.retain(|entity| !is_absent_or_masked(&entity.entity_id));
+        found.extend(self.hidden(conn).await?);
+        Ok(found)
+    }
+}
+
+impl FindEntities {
+    /// Finds those of which `events erase` has hidden the id. Their other events would still be applied.
+    async fn hidden(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityKey>> {
+        const TYPES: &str =
+            "select distinct entity_type from webhook_entities where source = ? and scope = ?";
+        const IS_HIDDEN: &str =
+            "select 1 from webhook_erasures where digest = ? and erased_at is null";
+        let mut found = Vec::new();
+        let Some(key) = ErasureKey::read(conn).await? else {
+            return Ok(found);
+        };
+        for entity_type in conn
+            .query_column::<String>(
+                TYPES,
+                &[Value::Text(&self.source), Value::Text(&self.scope)],
+            )
+            .await
+            .step(STEP)?
+        {
+            for id in &self.ids {
+                let entity = EntityKey {
+                    source: self.source.as_str().into(),
+                    scope: self.scope.clone(),
+                    entity_type: entity_type.clone(),
+                    entity_id: id.clone(),
+                };
+                let hidden = conn
+                    .fetch_one(
+                        IS_HIDDEN,
+                        &[Value::Text(&key.entity(&entity).entity_id)],
+                        |_| Ok(()),
+                    )
+                    .await
+                    .step(STEP)?;
+                found.extend(hidden.map(|()| entity));
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Asks whether an entity has an event that is not erased.
+pub(super) struct HasOtherEvents(pub(super) EntityKey);
+
+impl Transaction for HasOtherEvents {
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const OTHER: &str = "select 1 from webhook_inbox where processing_status <> 'erased' and source = ? and scope = ? \
+            and entity_type = ? and entity_id = ?";
+        const INDEXED: &str = "select 1 from webhook_positions p join webhook_inbox i on i.seq = p.seq where p.source = ? and p.scope = ? \
+            and p.entity_type = ? and p.entity_id = ? and i.processing_status <> 'erased' limit 1";
+        const OLDEST_CHUNK: &str =
+            "select seqs from webhook_parcels where source = ? order by id limit 1";
+        let key = columns(&self.0);
+        let mut queries = vec![
+            INDEXED.to_owned(),
+            format!("{OTHER} and next_attempt_at is not null limit 1"),
+        ];
+        // An event that no worker has had is not in the index. Nodes commit out of order, hence the margin.
+        let oldest = conn
+            .query_value::<String>(OLDEST_CHUNK, &key[..1])
+            .await
+            .step(STEP)?;
+        if let Some(first) = oldest.and_then(|seqs| {
+            sekali_engine::store::chunks::parse_seqs(&seqs)
+                .into_iter()
+                .min()
+        }) {
+            queries.push(format!("{OTHER} and seq >= {} limit 1", first - 10_000));
+        }
+        for sql in queries {
+            if conn
+                .fetch_one(&sql, &key, |_| Ok(()))
+                .await
+                .step(STEP)?
+                .is_some()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Reads an entity's events from the index of positions.
+#[derive(Clone)]
+pub(super) struct IndexedEvents {
+    pub(super) entity: EntityKey,
+    /// An event that may be missing from the index, because it was erased before a worker had it.
+    pub(super) also: Option<i64>,
+}
+
+impl Transaction for IndexedEvents {
+    type Output = Vec<StoredEvent>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const INDEXED: &str = "select seq from webhook_positions where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        let mut seqs = conn
+            .query_column::<i64>(INDEXED, &columns(&self.entity))
+            .await
+            .step(STEP)?;
+        seqs.extend(self.also.filter(|seq| !seqs.contains(seq)));
+        StoredEvent::by_seq(conn, &seqs).await
+    }
+}

@@ -1,0 +1,310 @@
+//! Searches everything that Sekali has stored about events for a text.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::sources::source::hide_body_secret;
+use sekali_engine::store::payloads::StoredBody;
+use sekali_model::event::EntityKey;
+use sekali_status::matching::Hits;
+
+use super::SCAN_TIMEOUT;
+use super::kept::ReadKept;
+use super::plan::{StoredEvent, entity_of, is_absent_or_masked};
+
+const STEP: &str = "search for a text";
+
+/// How many rows one query reads.
+const PAGE_LEN: usize = 200;
+
+/// A table that has content of events.
+struct Place {
+    /// Its rows, as `t`.
+    from: &'static str,
+    id: &'static str,
+    /// The event's number.
+    seq: &'static str,
+    texts: &'static [&'static str],
+    /// Selects its bytes as [`StoredBody`] reads them.
+    body: &'static str,
+}
+
+const NO_BODY: &str = "null as body";
+
+/// The note on an applied or late event is left out. It names the newer event, which may be another person's.
+static PLACES: [Place; 6] = [
+    Place {
+        from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
+        id: "seq",
+        seq: "t.seq",
+        texts: &["headers", "context"],
+        body: "t.body, t.encoding, t.raw_bytes, i.payload_hash",
+    },
+    Place {
+        from: "(select seq, event_id, entity_id, customer_id, source_url, producer, response, case when processing_status \
+            not in ('processed', 'ignored_out_of_order') then error_message end as error_message from webhook_inbox) t",
+        id: "seq",
+        seq: "t.seq",
+        texts: &[
+            "event_id",
+            "entity_id",
+            "customer_id",
+            "source_url",
+            "producer",
+            "error_message",
+        ],
+        body: "t.response as body, null as encoding, null as payload_hash",
+    },
+    Place {
+        from: "webhook_variants t",
+        id: "id",
+        seq: "t.inbox_seq",
+        texts: &["event_id", "headers"],
+        body: "t.body, null as encoding, t.payload_hash",
+    },
+    Place {
+        from: "(select id, inbox_seq, case when attempt = 0 or status not in ('processed', 'ignored_out_of_order') \
+            then message end as message from webhook_attempts) t",
+        id: "id",
+        seq: "t.inbox_seq",
+        texts: &["message"],
+        body: NO_BODY,
+    },
+    Place {
+        from: "webhook_outbox t",
+        id: "seq",
+        seq: "t.inbox_seq",
+        texts: &["topic", "error_message"],
+        body: "t.body, null as encoding, null as payload_hash",
+    },
+    Place {
+        from: "webhook_outbox_attempts t join webhook_outbox o on o.seq = t.message_seq",
+        id: "id",
+        seq: "o.inbox_seq",
+        texts: &["message"],
+        body: NO_BODY,
+    },
+];
+
+/// What holds a text.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Found {
+    /// The entities.
+    pub entities: BTreeMap<EntityKey, FoundEntity>,
+    /// The events that have no entity, by number.
+    pub other_events: BTreeMap<i64, Hits>,
+    /// The numbers of all events that hold the whole text.
+    pub events: Vec<i64>,
+    /// The kept requests, by number.
+    pub kept_requests: BTreeMap<i64, Hits>,
+    /// The events with a damaged body, which was not searched.
+    pub damaged: BTreeSet<i64>,
+}
+
+/// Where an entity holds a text.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct FoundEntity {
+    /// How many of its events hold it. That is 0 if only the entity's id does.
+    pub events: usize,
+    /// The hits in its id and its events.
+    pub hits: Hits,
+}
+
+struct Query {
+    text: String,
+    secret_fields: Vec<String>,
+}
+
+impl Query {
+    /// Searches a body and the texts beside it. A hit is widened to its word, so `token=f` would spell out a secret.
+    fn find(&self, body: &[u8], beside: &str) -> Hits {
+        let find = |body: &[u8]| Hits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
+        let mut hits = find(body);
+        if !hits.is_empty() {
+            hits.mask_all_but(&find(&hide_body_secret(
+                body,
+                None,
+                self.secret_fields.iter(),
+            )));
+        }
+        hits
+    }
+}
+
+/// Reads all stored content, and finds what holds `text`. `progress` gets the number of rows so far.
+///
+/// No hit shows the value of one of the `secret_fields`, or of a preset's.
+pub async fn search(
+    store: &Store,
+    text: &str,
+    secret_fields: Vec<String>,
+    progress: impl Fn(usize),
+) -> Result<Found> {
+    let query = Arc::new(Query {
+        text: text.to_owned(),
+        secret_fields,
+    });
+    let mut events = BTreeMap::<i64, Hits>::new();
+    let mut damaged = BTreeSet::new();
+    let mut rows = 0;
+    for place in &PLACES {
+        let mut after = Some(0);
+        while let Some(from) = after {
+            let page = store
+                .read(SearchPage {
+                    place,
+                    after: from,
+                    query: query.clone(),
+                })
+                .await?;
+            after = page.last().map(|row| row.id);
+            rows += page.len();
+            damaged.extend(page.iter().filter(|row| row.is_damaged).map(|row| row.seq));
+            for row in page.into_iter().filter(|row| !row.hits.is_empty()) {
+                events.entry(row.seq).or_default().merge(row.hits);
+            }
+            progress(rows);
+        }
+    }
+    let mut found = store
+        .read(Resolve {
+            events,
+            query: query.clone(),
+        })
+        .await?;
+    found.damaged = damaged;
+    let kept = store.read(ReadKept).await?;
+    found.kept_requests = kept
+        .iter()
+        .map(|request| (request.id, query.find(&request.body, &request.head)))
+        .filter(|(_, hits)| !hits.is_empty())
+        .collect();
+    Ok(found)
+}
+
+struct SearchedRow {
+    id: i64,
+    /// The number of its event.
+    seq: i64,
+    is_damaged: bool,
+    hits: Hits,
+}
+
+struct SearchPage {
+    place: &'static Place,
+    after: i64,
+    query: Arc<Query>,
+}
+
+impl Transaction for SearchPage {
+    type Output = Vec<SearchedRow>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let Place {
+            from,
+            id,
+            seq,
+            texts,
+            body,
+        } = self.place;
+        let sql = format!(
+            "select t.{id} as row_id, {seq} as event_seq, t.{}, {body} from {from} where t.{id} > ? order by t.{id} limit {PAGE_LEN}",
+            texts.join(", t.")
+        );
+        conn.query(&sql, &[self.after.into()], |row| {
+            let stored = if *body == NO_BODY {
+                None
+            } else {
+                StoredBody::read(row)?
+            };
+            let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
+            // The damage may have turned another person's address into this one.
+            let body = stored.and_then(StoredBody::intact).unwrap_or_default();
+            let mut beside = Vec::new();
+            for name in *texts {
+                beside.extend(row.get::<Option<String>>(name)?);
+            }
+            Ok(SearchedRow {
+                id: row.get("row_id")?,
+                seq: row.get("event_seq")?,
+                is_damaged,
+                hits: self.query.find(&body, &beside.join("\n")),
+            })
+        })
+        .await
+        .step(STEP)
+    }
+}
+
+/// Finds the entities of events, and those whose id holds the text. An entity outlives its events.
+struct Resolve {
+    events: BTreeMap<i64, Hits>,
+    query: Arc<Query>,
+}
+
+impl Transaction for Resolve {
+    type Output = Found;
+    const STEP: &'static str = STEP;
+
+    fn within(&self) -> Duration {
+        SCAN_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Found> {
+        const ENTITIES: &str = "select source, scope, entity_type, entity_id from webhook_entities";
+        let mut found = Found::default();
+        conn.query(ENTITIES, &[], |row| {
+            let id: String = row.get("entity_id")?;
+            let hits = Hits::find(id.as_bytes(), &self.query.text);
+            if !is_absent_or_masked(&id) && !hits.is_empty() {
+                found
+                    .entities
+                    .insert(entity_of(row)?, FoundEntity { events: 0, hits });
+            }
+            Ok(())
+        })
+        .await
+        .step(STEP)?;
+        let seqs: Vec<i64> = self.events.keys().copied().collect();
+        for event in StoredEvent::by_seq(conn, &seqs).await? {
+            let hits = self.events[&event.seq].clone();
+            if !hits.is_partial() {
+                found.events.push(event.seq);
+            }
+            if let Some(entity) = event.entity() {
+                let entity = found.entities.entry(entity).or_default();
+                entity.events += 1;
+                entity.hits.merge(hits);
+            } else {
+                found.other_events.insert(event.seq, hits);
+            }
+        }
+        Ok(found)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hit_does_not_spell_out_a_secret() {
+        let query = Query {
+            text: "fak".to_owned(),
+            secret_fields: vec!["own".to_owned()],
+        };
+        for body in [
+            "name=fakhri&token=fake-secret",
+            r#"{"name": "fakhri", "own": "fake-secret"}"#,
+        ] {
+            let hits = query.find(body.as_bytes(), "");
+            assert_eq!(Vec::from_iter(hits.words()), ["***", "fakhri"]);
+        }
+    }
+}

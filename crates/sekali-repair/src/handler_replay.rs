@@ -1,0 +1,374 @@
+//! Runs one handler for the stored events that were handled before it existed.
+//!
+//! The command calls the application itself, and queues nothing. A node of 0.1.2 would send such a message to all handlers.
+//! The application's receipts are the only state, so the command may be interrupted and repeated.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use sekali_access::actor::Actor;
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::apply::recall::{Recall, Recalled, Unsendable};
+use sekali_engine::sources::app::{Action, AppEvent, TooOld};
+use sekali_engine::sources::source::Sources;
+use sekali_engine::store::{PastEvent, ReadPast};
+use sekali_model::handled::{Handled, HandlerKind, HandlerReport, Registration};
+use sekali_model::reason::Reason;
+use sekali_status::handlers::{HandlerLog, record_listing};
+use sekali_status::test_delivery::AppClient;
+use tokio::time::{Interval, MissedTickBehavior};
+
+mod history;
+mod verdict;
+
+use history::NoteRun;
+use verdict::Verdict;
+pub use verdict::{FormerNames, LeftOut};
+
+/// The most events that one read returns.
+const BATCH_LEN: usize = 200;
+
+/// A replay of one handler.
+pub struct HandlerReplay<'r> {
+    store: &'r Store,
+    sources: &'r Sources,
+    handler: &'r str,
+    targets: Vec<Target>,
+    pace: Interval,
+}
+
+/// An application with the handlers that it has listed.
+struct Target {
+    client: AppClient,
+    registered: Vec<Registration>,
+}
+
+/// What a replay would do.
+#[derive(Default)]
+pub struct Plan {
+    /// The events to send, oldest first, each with what its receipt said.
+    due: Vec<(i64, HandlerReport)>,
+    /// How many of those have had the handler, and only wait for calls of tasks.
+    pub with_pending_calls: usize,
+    /// How many of those are too old for Sekali to know whether a forced replay has run the handler.
+    pub with_pruned_history: usize,
+    /// How many events of the handler's types are not sent, by reason.
+    pub left_out: BTreeMap<LeftOut, usize>,
+    /// The handlers that are gone without an explanation, and how many of the due events have had each.
+    pub gone: BTreeMap<String, usize>,
+    /// The events that could not be inspected.
+    pub failures: Vec<EventFailure>,
+}
+
+impl Plan {
+    /// Returns the number of events to send.
+    pub fn count(&self) -> usize {
+        self.due.len()
+    }
+
+    /// Returns whether it is known of every event whether it lacks the handler.
+    pub fn is_whole(&self) -> bool {
+        let unknown = [
+            LeftOut::NotMatched,
+            LeftOut::Unsendable(Unsendable::Damaged),
+        ];
+        self.failures.is_empty() && !unknown.iter().any(|why| self.left_out.contains_key(why))
+    }
+}
+
+/// What a replay has done.
+#[derive(Default)]
+pub struct Tally {
+    /// For how many events the handler ran.
+    pub ran: usize,
+    /// How many were late for a `latest` handler.
+    pub late: usize,
+    /// For how many only pending calls of tasks ran.
+    pub calls_finished: usize,
+    /// The events that failed, wait or were rejected.
+    pub failures: Vec<EventFailure>,
+    /// Why the remaining events were not sent.
+    pub stopped: Option<Error>,
+}
+
+/// An event that the application did not finish.
+pub struct EventFailure {
+    /// Its number in the inbox.
+    pub seq: i64,
+    /// Its id.
+    pub event_id: String,
+    /// The reason, without private values.
+    pub problem: String,
+}
+
+impl<'r> HandlerReplay<'r> {
+    /// Asks the applications for their handlers. Fails unless one of them has an `each` or `latest` handler of this name.
+    pub async fn connect(
+        store: &'r Store,
+        sources: &'r Sources,
+        clients: Vec<AppClient>,
+        handler: &'r str,
+        per_second: u32,
+    ) -> Result<Self> {
+        let mut targets = Vec::new();
+        for client in clients {
+            let (reply, id) = (client.probe().await, &client.application.id);
+            if let Some(failure) = reply.failure() {
+                return Err(unreachable(&client, &failure.message));
+            }
+            record_listing(store, id, &reply.report).await?;
+            let mut registered = reply
+                .report
+                .handlers
+                .ok_or_else(|| unreachable(&client, TooOld))?;
+            registered.retain(|one| client.application.gets(&one.source));
+            targets.push(Target { client, registered });
+        }
+        check_handler(
+            handler,
+            targets.iter().flat_map(|target| &target.registered),
+        )?;
+        let mut pace = tokio::time::interval(Duration::from_secs(1) / per_second.max(1));
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        Ok(Self {
+            store,
+            sources,
+            handler,
+            targets,
+            pace,
+        })
+    }
+
+    /// Inspects the receipts of these events, and changes nothing. `progress` gets the number of events so far.
+    pub async fn plan(
+        &mut self,
+        seqs: &[i64],
+        former: &FormerNames,
+        progress: impl Fn(usize),
+    ) -> Result<Plan> {
+        let (mut plan, mut done) = (Plan::default(), 0);
+        while done < seqs.len() {
+            let seqs = seqs[done..].iter().take(BATCH_LEN).copied().collect();
+            let (events, consumed) = self.store.read(ReadPast { seqs }).await?;
+            for past in events {
+                self.plan_event(past, former, &mut plan).await?;
+            }
+            done += consumed;
+            progress(done);
+        }
+        Ok(plan)
+    }
+
+    async fn plan_event(
+        &mut self,
+        past: PastEvent,
+        former: &FormerNames,
+        plan: &mut Plan,
+    ) -> Result<()> {
+        let (seq, Some(index)) = (past.event.seq, self.target_of(&past)) else {
+            return Ok(());
+        };
+        let Recalled {
+            mut event,
+            forced_at,
+            is_history_pruned,
+        } = match self.recall(past, index).await? {
+            Ok(recalled) => recalled,
+            Err(why) => {
+                *plan.left_out.entry(LeftOut::Unsendable(why)).or_default() += 1;
+                return Ok(());
+            }
+        };
+        // A library of 0.1.2 does not add the handlers of a forced replay to the first receipt.
+        let mut receipts = Vec::new();
+        for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
+            event.placed.replayed_at = replayed_at;
+            match self.ask(index, &event, &Action::Inspect).await? {
+                (report, None) => receipts.push(report),
+                (_, Some(problem)) => {
+                    plan.failures.push(failure(seq, &event, problem));
+                    return Ok(());
+                }
+            }
+        }
+        let (first, message) = (receipts.remove(0), &event.message);
+        let is_registered = |name: &str| {
+            let mut registered = self.targets[index].registered.iter();
+            registered
+                .any(|one| one.name == name && one.matches(&message.source, &message.event_type))
+        };
+        match Verdict::of(self.handler, &first, &receipts, former, is_registered) {
+            Verdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
+            Verdict::FinishCalls => {
+                plan.with_pending_calls += 1;
+                plan.due.push((seq, first));
+            }
+            Verdict::Run { gone } => {
+                plan.with_pruned_history += usize::from(is_history_pruned);
+                for name in gone {
+                    *plan.gone.entry(name).or_default() += 1;
+                }
+                plan.due.push((seq, first));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends the events of a plan, one at a time. `progress` gets the number of events so far.
+    pub async fn run(&mut self, plan: Plan, actor: &Actor, progress: impl Fn(usize)) -> Tally {
+        let (mut tally, log) = (Tally::default(), HandlerLog::default());
+        for (done, (seq, receipt)) in plan.due.into_iter().enumerate() {
+            progress(done);
+            if let Err(error) = self.run_event(seq, receipt, actor, &log, &mut tally).await {
+                tally.stopped = Some(error);
+                break;
+            }
+        }
+        let recorded = log.record(self.store).await;
+        tally.stopped = tally.stopped.or(recorded.err());
+        tally
+    }
+
+    async fn run_event(
+        &mut self,
+        seq: i64,
+        receipt: HandlerReport,
+        actor: &Actor,
+        log: &HandlerLog,
+        tally: &mut Tally,
+    ) -> Result<()> {
+        // The event is read again, since it may have been erased, or have got a higher sort key.
+        let changed = || Error::Conflict {
+            problem: format!("the event #{seq} was erased, pruned or queued again meanwhile"),
+        };
+        let (mut events, _) = self.store.read(ReadPast { seqs: vec![seq] }).await?;
+        let past = events.pop().ok_or_else(changed)?;
+        let (status, index) = (past.status, self.target_of(&past).ok_or_else(changed)?);
+        let event = self
+            .recall(past, index)
+            .await?
+            .map_err(|_| changed())?
+            .event;
+        let action = Action::Only(self.handler.to_owned());
+        let (report, problem) = self.ask(index, &event, &action).await?;
+        // A duplicate's names are the stored ones. Another replay may have added this one since the plan.
+        let is_new = !report.duplicate
+            && !receipt.has_finished(self.handler)
+            && report.has_finished(self.handler);
+        let is_late = report.late.iter().any(|name| name == self.handler);
+        match problem {
+            Some(problem) => tally.failures.push(failure(seq, &event, problem)),
+            None if is_new && is_late => tally.late += 1,
+            None if is_new => tally.ran += 1,
+            None if receipt.has_finished(self.handler) => tally.calls_finished += 1,
+            None if report.has_finished(self.handler) => {}
+            None => {
+                let problem = format!(
+                    "the application did not run {}; its handlers or receipts have changed",
+                    self.handler
+                );
+                tally.failures.push(failure(seq, &event, problem));
+            }
+        }
+        if !is_new {
+            return Ok(());
+        }
+        let (id, message) = (&self.targets[index].client.application.id, &event.message);
+        log.observe(Handled {
+            destination: id.forward_of.is_none().then_some(&id.destination),
+            source: &message.source,
+            event_type: &message.event_type,
+            is_for_all: false,
+            is_done: true,
+            report: &report,
+        });
+        let note = NoteRun {
+            seq,
+            status,
+            destination: id.destination.clone(),
+            handler: self.handler.to_owned(),
+            is_late,
+            receipt,
+            by: actor.note("replayed"),
+        };
+        self.store.write(note).await
+    }
+
+    /// Returns the index of the application in which the handler takes this event.
+    fn target_of(&self, PastEvent { event, .. }: &PastEvent) -> Option<usize> {
+        let takes = |one: &Registration| {
+            one.name == self.handler && one.matches(&event.source, &event.event_type)
+        };
+        self.targets
+            .iter()
+            .position(|target| target.registered.iter().any(takes))
+    }
+
+    async fn recall(&self, past: PastEvent, index: usize) -> Result<Result<Recalled, Unsendable>> {
+        let destination = self.targets[index].client.destination.as_ref();
+        Ok(match Recall::new(past, self.sources, destination) {
+            Ok(recall) => Ok(self.store.read(recall).await?),
+            Err(why) => Err(why),
+        })
+    }
+
+    /// Returns the library's report, and the problem of this event. Fails if other events would fail too.
+    async fn ask(
+        &mut self,
+        index: usize,
+        event: &AppEvent,
+        action: &Action,
+    ) -> Result<(HandlerReport, Option<String>)> {
+        self.pace.tick().await;
+        let client = &self.targets[index].client;
+        let reply = client.handlers.ask(event, action).await;
+        let reply = reply.map_err(|too_old| unreachable(client, too_old))?;
+        let Some(failure) = reply.failure() else {
+            return Ok((reply.report, None));
+        };
+        let source = self.sources.get(&event.message.source);
+        let private = source.map(|source| source.private_values(&event.message.body));
+        let problem = private.unwrap_or_default().left_out_of(&failure.message);
+        if failure.reason == Reason::DestinationUnavailable {
+            return Err(unreachable(client, problem));
+        }
+        Ok((reply.report, Some(problem)))
+    }
+}
+
+fn failure(seq: i64, event: &AppEvent, problem: String) -> EventFailure {
+    EventFailure {
+        seq,
+        event_id: event.message.event_id.clone(),
+        problem,
+    }
+}
+
+fn unreachable(client: &AppClient, problem: impl std::fmt::Display) -> Error {
+    Error::config(client.application.id.to_string(), problem.to_string())
+}
+
+fn check_handler<'a>(name: &str, registered: impl Iterator<Item = &'a Registration>) -> Result<()> {
+    let (after, others): (Vec<_>, Vec<_>) =
+        registered.partition(|one| one.kind == HandlerKind::After);
+    if others.iter().any(|one| one.name == name) {
+        return Ok(());
+    }
+    let problem = if after.iter().any(|one| one.name == name) {
+        format!(
+            "{name} is an `after` handler; a replay without --handler runs it for the events that lack it, and repeats no other handler"
+        )
+    } else if others.is_empty() {
+        format!(
+            "the application has no handler {name}, and no other `each` or `latest` handler for these sources"
+        )
+    } else {
+        let known = BTreeSet::from_iter(others.iter().map(|one| &*one.name));
+        format!(
+            "the application has no handler {name}; it has {}",
+            Vec::from_iter(known).join(", ")
+        )
+    };
+    Err(Error::config("--handler", problem))
+}

@@ -1,0 +1,267 @@
+//! Lists refused deliveries, and admits a kept request once it verifies.
+
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue};
+use sekali_access::actor::Actor;
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::{Conn, Store, Transaction};
+use sekali_engine::admit::identify::{Arrival, Subject, identify, subjects};
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::store::Admit;
+use sekali_model::event::{Delivery, InitialState, NewEvent};
+use sekali_status::reports::{FindRejected, RejectedRow};
+use sekali_verify::{NoDocuments, Rejection, Request};
+use serde::Serialize;
+
+/// How many deliveries one page looks at.
+const SCAN_LEN: i64 = 20_000;
+
+/// A delivery that stored no event.
+#[derive(Clone, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct RefusedRow {
+    /// Its number among all deliveries.
+    pub id: i64,
+    /// The source's stable id.
+    pub source: String,
+    /// When it arrived, in milliseconds UTC.
+    pub received_at: i64,
+    /// The outcome's code.
+    pub outcome: String,
+    /// The reason's code.
+    pub reason: Option<String>,
+    /// The status that it was answered with.
+    pub http_status: i64,
+    /// The sender's address.
+    pub remote_address: Option<String>,
+}
+
+/// Lists refused deliveries, newest first.
+#[derive(Clone, Debug)]
+pub struct ListRefused {
+    /// Only those of this source.
+    pub source: Option<String>,
+    /// Only those below this number.
+    pub before: Option<i64>,
+    /// The most results.
+    pub limit: i64,
+}
+
+impl Transaction for ListRefused {
+    /// The rows, and `before` for the next page if there are older deliveries.
+    type Output = (Vec<RefusedRow>, Option<i64>);
+    const STEP: &'static str = "list refused deliveries";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const LOWEST: &str =
+            "select id from webhook_deliveries where id < ? order by id desc limit 1 offset ?";
+        // `coalesce` keeps the planner from reading every refusal through the index on `inbox_seq`.
+        const REFUSED: &str = "select id, source, received_at, outcome, reason, http_status, remote_address from webhook_deliveries \
+            where id >= ? and id < ? and coalesce(inbox_seq, 0) = 0 and (? is null or source = ?) order by id desc limit ?";
+        let (before, source) = (self.before.unwrap_or(i64::MAX), self.source.as_deref());
+        let lowest = conn
+            .query_value::<i64>(LOWEST, &[before.into(), SCAN_LEN.into()])
+            .await
+            .step(Self::STEP)?;
+        let values = [
+            lowest.unwrap_or(0).into(),
+            before.into(),
+            source.into(),
+            source.into(),
+            self.limit.into(),
+        ];
+        let rows = conn
+            .query(REFUSED, &values, |row| {
+                Ok(RefusedRow {
+                    id: row.get("id")?,
+                    source: row.get("source")?,
+                    received_at: row.get("received_at")?,
+                    outcome: row.get("outcome")?,
+                    reason: row.get("reason")?,
+                    http_status: row.get("http_status")?,
+                    remote_address: row.get("remote_address")?,
+                })
+            })
+            .await
+            .step(Self::STEP)?;
+        let next = rows
+            .last()
+            .filter(|_| rows.len() as i64 == self.limit)
+            .map(|last| last.id)
+            .or(lowest);
+        Ok((rows, next))
+    }
+}
+
+/// Verifies a kept request with today's settings, stores its events, and returns their numbers.
+///
+/// Its signed time is judged by when it arrived. An event that the sender has repeated meanwhile is a duplicate.
+pub async fn admit(
+    store: &Store,
+    actor: &Actor,
+    sources: &Sources,
+    public_url: Option<&str>,
+    id: i64,
+) -> Result<Vec<i64>> {
+    if let Some(admitted) = actor.stored_result(store).await? {
+        return Ok(admitted);
+    }
+    let kept = store
+        .read(FindRejected { id })
+        .await?
+        .ok_or_else(|| not_kept(id))?;
+    let source = sources.get(&kept.source).ok_or_else(|| Error::NotFound {
+        what: "source",
+        name: kept.source.clone(),
+    })?;
+    let events = with_request(source, &kept, public_url, |request, arrival| {
+        events_of(source, &kept, request, arrival)
+    })
+    .map_err(|why| Error::Conflict {
+        problem: format!("request {id} cannot be admitted: {why}"),
+    })?;
+    let delivery = |mut event: NewEvent| {
+        if let InitialState::Leased(_) = event.initial_state {
+            // No request waits for it, so a worker applies it.
+            event.initial_state = InitialState::Due;
+        }
+        Delivery {
+            source: source.sender.clone(),
+            event,
+            received_at: store.clock().now_ms(),
+            started: Instant::now(),
+            remote_address: None,
+            only_if_known: None,
+        }
+    };
+    let change = AdmitKept {
+        id,
+        admit: Admit {
+            deliveries: events.into_iter().map(delivery).collect(),
+            lease: None,
+        },
+    };
+    actor
+        .commit(
+            store,
+            "refusals.admit",
+            &format!("request {id} of {}", kept.source),
+            change,
+        )
+        .await
+}
+
+/// Rebuilds a kept request, and passes it to `read`.
+fn with_request<T>(
+    source: &Source,
+    kept: &RejectedRow,
+    public_url: Option<&str>,
+    read: impl FnOnce(Request<'_>, Arrival<'_>) -> T,
+) -> T {
+    let pairs: Vec<(String, String)> = serde_json::from_str(&kept.headers).unwrap_or_default();
+    let header = |(name, value): &(String, String)| {
+        HeaderName::try_from(name)
+            .ok()
+            .zip(HeaderValue::try_from(value).ok())
+    };
+    let headers: HeaderMap = pairs.iter().filter_map(header).collect();
+    // The URL is rebuilt, since a wrong `public_url` may have been the reason for the refusal.
+    let path = format!("/hooks/{}", source.path);
+    let (base, rest) = kept.url.split_once(&path).unwrap_or((&kept.url, ""));
+    let url = match (&source.public_url, public_url) {
+        (Some(own), _) if kept.url.starts_with(own) => kept.url.clone(),
+        (Some(own), _) => format!("{own}{rest}"),
+        (None, fixed) => format!("{}{path}{rest}", fixed.unwrap_or(base)),
+    };
+    let request = Request {
+        method: &kept.method.parse().unwrap_or_default(),
+        url: &url,
+        tail: rest
+            .split('?')
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches('/'),
+        headers: &headers,
+        body: &Bytes::from(kept.body.clone()),
+    };
+    let arrival = Arrival {
+        headers: &headers,
+        url: Some(request),
+        now_ms: kept.at_ms,
+    };
+    read(request, arrival)
+}
+
+/// Reads whom the events of a kept request concern. Returns `None` if its source's mapping cannot tell.
+pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<Subject>> {
+    with_request(source, kept, None, |request, arrival| {
+        subjects(source, request.body, arrival)
+    })
+}
+
+fn events_of(
+    source: &Source,
+    kept: &RejectedRow,
+    request: Request<'_>,
+    arrival: Arrival<'_>,
+) -> Result<Vec<NewEvent>, String> {
+    let verifier = source
+        .verifier()
+        .ok_or("its source no longer checks signatures")?;
+    if verifier.handshake(&source.handshakes, &request).is_some() {
+        return Err("it is a handshake, and not an event; have the provider repeat it".to_owned());
+    }
+    let verified = source
+        .verify(&request, kept.at_ms, &NoDocuments)
+        .map_err(|rejection| match rejection {
+            Rejection::KeyNeeded(_) => {
+                "its key has to be fetched, which only a delivery does; have the provider resend it"
+                    .to_owned()
+            }
+            _ if verifier.schemes().iter().all(|scheme| !scheme.signs_text()) => {
+                "it was sent with a token, and tokens are not kept; have the provider resend it"
+                    .to_owned()
+            }
+            _ => format!(
+                "it still does not verify ({}); `sekali verify --rejected {}` says why",
+                rejection.code(),
+                kept.id
+            ),
+        })?;
+    identify(source, &verified, arrival).map_err(|refusal| refusal.reason.sentence().to_owned())
+}
+
+fn not_kept(id: i64) -> Error {
+    Error::NotFound {
+        what: "kept request",
+        name: id.to_string(),
+    }
+}
+
+/// Replaces a kept request with its events.
+struct AdmitKept {
+    id: i64,
+    admit: Admit,
+}
+
+impl Transaction for AdmitKept {
+    type Output = Vec<i64>;
+    const STEP: &'static str = "admit a kept request";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
+        const DELETE: &str = "delete from webhook_rejected_requests where id = ?";
+        conn.wake_nodes().await?;
+        if conn
+            .execute(DELETE, &[self.id.into()])
+            .await
+            .step(Self::STEP)?
+            != 1
+        {
+            return Err(not_kept(self.id));
+        }
+        let receipts = self.admit.run(conn).await?.receipts;
+        Ok(receipts.iter().filter_map(|receipt| receipt.seq).collect())
+    }
+}

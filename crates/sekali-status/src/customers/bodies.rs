@@ -1,0 +1,317 @@
+//! Reads stored bodies, newest first, until a budget is spent. Bodies have no index, so this walks the inbox by its numbers.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Kind, Rows, Select};
+use sekali_db::{Conn, Store, Transaction, Value};
+use sekali_engine::sources::source::Sources;
+use sekali_engine::store::payloads::StoredBody;
+use sekali_model::event::CustomerKey;
+use serde::Serialize;
+
+use crate::reports::ReadEvents;
+
+const STEP: &str = "look for a customer in bodies";
+
+/// The most events that one query passes, and the most bodies that one reads.
+const WINDOW_LEN: i64 = 10_000;
+const BODIES_PER_QUERY: usize = 100;
+
+/// An event that is not erased, with what tells its customer.
+pub struct EventBody {
+    pub seq: i64,
+    pub(super) source: String,
+    scope: String,
+    /// The column `customer_id`.
+    pub(super) stored_id: Option<String>,
+    pub(super) headers: String,
+    /// `None` if it was pruned or is damaged.
+    pub body: Option<Bytes>,
+    is_damaged: bool,
+}
+
+impl EventBody {
+    /// Returns the customer that admission stored. If it did not look for one, the body decides.
+    pub fn customer(&self, sources: &Sources) -> Option<CustomerKey> {
+        match &self.stored_id {
+            Some(id) if id.is_empty() => None,
+            Some(id) => Some(self.key(id.clone())),
+            None => self.customer_in_body(sources),
+        }
+    }
+
+    /// Returns the customer that today's configuration reads from the body.
+    pub fn customer_in_body(&self, sources: &Sources) -> Option<CustomerKey> {
+        let mapping = &sources.get(&self.source)?.mapping;
+        let id = mapping.stored_customer_id(&self.headers, self.body.as_ref()?)?;
+        Some(self.key(id))
+    }
+
+    fn key(&self, id: String) -> CustomerKey {
+        CustomerKey {
+            source: self.source.clone(),
+            scope: self.scope.clone(),
+            id,
+        }
+    }
+}
+
+/// Reads some events with their bodies.
+pub(super) struct ReadBodies(ReadEvents);
+
+impl ReadBodies {
+    /// Reads the first of these events, as many as one query takes.
+    pub(super) fn first_of(seqs: &[i64]) -> Self {
+        Self(ReadEvents {
+            seqs: seqs.iter().copied().take(BODIES_PER_QUERY).collect(),
+        })
+    }
+}
+
+impl Transaction for ReadBodies {
+    /// The events, and how many of the numbers were consumed.
+    type Output = (Vec<EventBody>, usize);
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        static BODIES: Select = Select::new(
+            "i.source, i.scope, i.customer_id, p.headers, p.body, p.encoding, p.raw_bytes, i.payload_hash",
+            "webhook_inbox i left join webhook_payloads p on p.seq = i.seq",
+            "i.seq = {0} and i.processing_status <> 'erased'",
+            &[Kind::Int],
+        );
+        if self.0.seqs.is_empty() {
+            return Ok((Vec::new(), 0));
+        }
+        let seqs = &self.0.seqs[..self.0.fitting(conn).await?];
+        let rows: Rows<'_> = seqs.iter().copied().collect();
+        let events = conn.select_all(&BODIES, &rows, |index, row| {
+            let headers: Option<String> = row.get("headers")?;
+            let body = StoredBody::read(row)?;
+            Ok(EventBody {
+                seq: seqs[index],
+                source: row.get("source")?,
+                scope: row.get("scope")?,
+                stored_id: row.get("customer_id")?,
+                headers: headers.unwrap_or_default(),
+                is_damaged: body.as_ref().is_some_and(StoredBody::is_damaged),
+                body: body.and_then(StoredBody::intact).map(Bytes::from),
+            })
+        });
+        Ok((events.await.step(STEP)?, seqs.len()))
+    }
+}
+
+/// How much a scan may read.
+#[derive(Clone, Copy, Debug)]
+pub struct Budget {
+    /// The events that it passes, whether it reads their bodies or not.
+    events: i64,
+    bodies: usize,
+    bytes: usize,
+}
+
+impl Budget {
+    /// For a page that has to answer at once.
+    pub(super) const GLANCE: Self = Self {
+        events: 10_000,
+        bodies: 300,
+        bytes: 2 << 20,
+    };
+    /// For a user who has asked for a search, and waits a few seconds.
+    pub(super) const SEARCH: Self = Self {
+        events: 1_000_000,
+        bodies: 10_000,
+        bytes: 64 << 20,
+    };
+    /// For a command, which may take as long as it needs.
+    pub const UNLIMITED: Self = Self {
+        events: i64::MAX,
+        bodies: usize::MAX,
+        bytes: usize::MAX,
+    };
+
+    /// Counts a pruned or damaged body too, since looking for it costs as much.
+    fn spend(&mut self, events: &[EventBody]) {
+        let bodies = events.iter().filter_map(|event| event.body.as_ref());
+        self.bytes = self.bytes.saturating_sub(bodies.map(Bytes::len).sum());
+        self.bodies = self.bodies.saturating_sub(events.len());
+    }
+
+    fn is_spent(self) -> bool {
+        self.events <= 0 || self.bodies == 0 || self.bytes == 0
+    }
+}
+
+/// Where a look into bodies stopped before their end.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LookedBack {
+    /// The events from this number on were looked at.
+    pub seq: i64,
+    /// When the first of them was received, in milliseconds UTC.
+    pub received_at: i64,
+}
+
+/// The bodies to read.
+#[derive(Clone, Debug)]
+pub struct Scan {
+    pub sources: Vec<String>,
+    /// The tenant, or `None` for all.
+    pub scope: Option<String>,
+    pub reads: Reads,
+    pub seqs: Range<i64>,
+}
+
+/// The events whose bodies a scan reads.
+#[derive(Clone, Copy, Debug)]
+pub enum Reads {
+    /// Those for which admission has not looked for a customer.
+    Unknown,
+    /// Also those in which it found none.
+    WithoutId,
+    All,
+}
+
+/// The result of a scan.
+pub struct Scanned<T> {
+    pub found: Vec<T>,
+    /// `None` if it has read all bodies.
+    pub(crate) looked_back: Option<LookedBack>,
+    /// The events without a stored id whose bodies are damaged.
+    pub damaged: Vec<i64>,
+}
+
+impl Scan {
+    /// Passes each event to `find`, and collects what that returns.
+    pub async fn run<T: Send + 'static>(
+        mut self,
+        store: &Store,
+        mut budget: Budget,
+        find: impl Fn(&EventBody) -> Option<T> + Send + Sync + 'static,
+    ) -> Result<Scanned<T>> {
+        let mut scanned = Scanned {
+            found: Vec::new(),
+            looked_back: None,
+            damaged: Vec::new(),
+        };
+        if self.sources.is_empty() {
+            return Ok(scanned);
+        }
+        let find = Arc::new(find);
+        while !budget.is_spent() {
+            let Some(Window { start, len, seqs }) = store.read(NextWindow(self.clone())).await?
+            else {
+                return Ok(scanned);
+            };
+            let mut rest = &seqs[..];
+            while !rest.is_empty() && !budget.is_spent() {
+                let (events, read_len) = store.read(ReadBodies::first_of(rest)).await?;
+                rest = &rest[read_len..];
+                budget.spend(&events);
+                let damaged = events
+                    .iter()
+                    .filter(|event| event.is_damaged && event.stored_id.is_none());
+                scanned.damaged.extend(damaged.map(|event| event.seq));
+                // Parsing bodies is slow, and must not block deliveries on this thread.
+                let find = find.clone();
+                let found = tokio::task::spawn_blocking(move || {
+                    events.iter().filter_map(&*find).collect::<Vec<_>>()
+                });
+                scanned.found.extend(
+                    found
+                        .await
+                        .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())),
+                );
+            }
+            budget.events -= len;
+            self.seqs.end = rest.first().map_or(start, |unread| unread + 1);
+        }
+        scanned.looked_back = store.read(ReadStop(self.seqs)).await?;
+        Ok(scanned)
+    }
+}
+
+/// Returns the number of the newest event in a range that still has a body.
+async fn newest_body(conn: &mut Conn<'_>, seqs: &Range<i64>) -> Result<Option<i64>> {
+    const NEWEST: &str = "select seq from webhook_payloads where seq < ? order by seq desc limit 1";
+    let newest = conn.query_value(NEWEST, &[seqs.end.into()]).await;
+    Ok(newest.step(STEP)?.filter(|seq| seqs.contains(seq)))
+}
+
+/// Some neighbouring events.
+struct Window {
+    /// The lowest number.
+    start: i64,
+    len: i64,
+    /// Those whose bodies a scan reads, newest first.
+    seqs: Vec<i64>,
+}
+
+/// Reads the newest window of a scan, unless no body is left.
+struct NextWindow(Scan);
+
+impl Transaction for NextWindow {
+    type Output = Option<Window>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let Scan {
+            sources,
+            scope,
+            reads,
+            seqs,
+        } = &self.0;
+        let Some(newest) = newest_body(conn, seqs).await? else {
+            return Ok(None);
+        };
+        let start = seqs.start.max(newest + 1 - WINDOW_LEN);
+        // The expressions keep planners from the other indexes, in which these events are not neighbours.
+        let mut sql = format!(
+            "select seq from webhook_inbox where seq >= ? and seq <= ? and coalesce(source, '') in ({})",
+            vec!["?"; sources.len()].join(", ")
+        );
+        let mut values = vec![Value::Int(start), Value::Int(newest)];
+        values.extend(sources.iter().chain(scope).map(|text| Value::Text(text)));
+        if scope.is_some() {
+            sql.push_str(" and coalesce(scope, '') = ?");
+        }
+        sql.push_str(match reads {
+            Reads::Unknown => " and length(customer_id) is null",
+            Reads::WithoutId => " and coalesce(length(customer_id), 0) = 0",
+            Reads::All => "",
+        });
+        sql.push_str(" and processing_status <> 'erased' order by seq desc");
+        let seqs = conn.query_column(&sql, &values).await.step(STEP)?;
+        Ok(Some(Window {
+            start,
+            len: newest + 1 - start,
+            seqs,
+        }))
+    }
+}
+
+/// Says where a scan stopped, given the events that it has not reached. It has not stopped early if those have no body.
+struct ReadStop(Range<i64>);
+
+impl Transaction for ReadStop {
+    type Output = Option<LookedBack>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        const FIRST: &str =
+            "select received_at from webhook_inbox where seq >= ? order by seq limit 1";
+        if newest_body(conn, &self.0).await?.is_none() {
+            return Ok(None);
+        }
+        let seq = self.0.end;
+        let received_at = conn.query_value(FIRST, &[seq.into()]).await.step(STEP)?;
+        Ok(Some(LookedBack {
+            seq,
+            received_at: received_at.unwrap_or_default(),
+        }))
+    }
+}

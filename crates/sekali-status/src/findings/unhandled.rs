@@ -1,0 +1,219 @@
+//! The payments that a provider has, and no event has reported. One stops counting when its event comes, or it is dismissed.
+
+use std::sync::Arc;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::{Conn, Kind, Transaction, Value};
+
+use sekali_engine::store::entities::columns;
+use sekali_model::event::EntityKey;
+
+const STEP: &str = "look for payments that were never handled";
+
+/// A payment that an import has not written.
+pub(crate) struct Unhandled {
+    pub(crate) entity: EntityKey,
+    /// The entity's last event at that time, or 0.
+    after_seq: i64,
+    /// The event types that can report it.
+    awaited: Vec<String>,
+    pub(crate) found_at: i64,
+}
+
+/// An event that could run all of its effects.
+pub struct SentEvent {
+    pub seq: i64,
+    pub event_type: String,
+}
+
+static SENT: Select = Select::new(
+    "i.seq, i.event_type",
+    "webhook_positions p join webhook_inbox i on i.seq = p.seq",
+    "p.source = {0} and p.scope = {1} and p.entity_type = {2} and p.entity_id = {3} and i.allowed_effects is null \
+     and coalesce(i.status_detail, '') not in ('signature_contradicted', 'full_event')",
+    &[Kind::Key, Kind::Key, Kind::Key, Kind::Key],
+);
+
+/// Lists those events of each entity, as far as workers have taken them up.
+async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec<Vec<SentEvent>>> {
+    let mut rows = Rows::with_capacity(4, entities.len());
+    entities
+        .iter()
+        .for_each(|entity| rows.push(columns(entity)));
+    let found = conn.select_all(&SENT, &rows, |index, row| {
+        Ok((
+            index,
+            SentEvent {
+                seq: row.get("seq")?,
+                event_type: row.get("event_type")?,
+            },
+        ))
+    });
+    let mut events = Vec::from_iter(entities.iter().map(|_| Vec::new()));
+    for (index, event) in found.await.step(STEP)? {
+        events[index].push(event);
+    }
+    Ok(events)
+}
+
+/// Reads the events of each entity that could run all of their effects.
+pub struct ReadSent(pub Vec<EntityKey>);
+
+impl Transaction for ReadSent {
+    type Output = Vec<Vec<SentEvent>>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        sent_events(conn, &Vec::from_iter(&self.0)).await
+    }
+}
+
+/// Records a payment. [`Unhandled`] describes the fields.
+pub struct SaveUnhandled {
+    pub entity: EntityKey,
+    pub after_seq: i64,
+    pub awaited: Vec<String>,
+}
+
+impl Transaction for SaveUnhandled {
+    type Output = ();
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        static SAVE: Insert = Insert::new(
+            "webhook_unhandled",
+            &[
+                ("source", Kind::Key),
+                ("scope", Kind::Key),
+                ("entity_type", Kind::Key),
+                ("entity_id", Kind::Key),
+                ("after_seq", Kind::Int),
+                ("awaited", Kind::Text),
+                ("found_at", Kind::Int),
+            ],
+            OnConflict::Update {
+                key: "source, scope, entity_type, entity_id",
+                columns: &["after_seq", "awaited"],
+            },
+        );
+        let awaited = serde_json::json!(self.awaited).to_string();
+        let mut rows = Rows::with_capacity(7, 1);
+        rows.push_both(
+            columns(&self.entity),
+            [
+                self.after_seq.into(),
+                Value::Text(&awaited),
+                conn.now_ms().await.step(STEP)?.into(),
+            ],
+        );
+        conn.change(BulkWrite::insert(&SAVE, rows))
+            .await
+            .step(STEP)
+            .map(drop)
+    }
+}
+
+/// Reads whether an operator has dismissed an entity's payment.
+pub struct IsDismissed(pub EntityKey);
+
+impl Transaction for IsDismissed {
+    type Output = bool;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const READ: &str = "select dismissed from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+        Ok(conn
+            .query_value::<i64>(READ, &columns(&self.0))
+            .await
+            .step(STEP)?
+            == Some(1))
+    }
+}
+
+/// Reads a source's payments that are neither handled by now nor dismissed.
+pub(crate) struct ReadUnhandled(pub(crate) Arc<str>);
+
+impl Transaction for ReadUnhandled {
+    type Output = Vec<Unhandled>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
+        let all = not_dismissed(conn, &self.0).await?.into_iter();
+        Ok(all
+            .filter_map(|(one, has_come)| (!has_come).then_some(one))
+            .collect())
+    }
+}
+
+/// Lists a source's payments that are not dismissed, each with whether its event has come since.
+async fn not_dismissed(conn: &mut Conn<'_>, source: &Arc<str>) -> Result<Vec<(Unhandled, bool)>> {
+    const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled where source = ? and dismissed = 0";
+
+    let all = conn
+        .query(OPEN, &[Value::Text(source)], |row| {
+            let entity = EntityKey {
+                source: source.clone(),
+                scope: row.get("scope")?,
+                entity_type: row.get("entity_type")?,
+                entity_id: row.get("entity_id")?,
+            };
+            Ok(Unhandled {
+                entity,
+                after_seq: row.get("after_seq")?,
+                awaited: serde_json::from_str(&row.get::<String>("awaited")?).unwrap_or_default(),
+                found_at: row.get("found_at")?,
+            })
+        })
+        .await
+        .step(STEP)?;
+    let mut have_come = Vec::new();
+    for some in all.chunks(500) {
+        let events = sent_events(conn, &Vec::from_iter(some.iter().map(|one| &one.entity))).await?;
+        for (one, events) in some.iter().zip(events) {
+            have_come.push(
+                events.iter().any(|event| {
+                    event.seq > one.after_seq && one.awaited.contains(&event.event_type)
+                }),
+            );
+        }
+    }
+    Ok(all.into_iter().zip(have_come).collect())
+}
+
+/// Forgets the payments whose events have come. Once those are pruned, they would count again.
+pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
+    if conn.may("select", "webhook_unhandled").await.step(STEP)? {
+        for (payment, has_come) in not_dismissed(conn, &source.into()).await? {
+            if has_come {
+                forget(conn, &payment.entity).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Dismisses a source's unhandled payments, so that the next import writes their rows.
+pub struct DismissUnhandled(pub String);
+
+impl Transaction for DismissUnhandled {
+    type Output = ();
+    const STEP: &'static str = "dismiss a problem";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        const DISMISS: &str = "update webhook_unhandled set dismissed = 1 where source = ?";
+        conn.execute(DISMISS, &[Value::Text(&self.0)])
+            .await
+            .step(Self::STEP)
+            .map(drop)
+    }
+}
+
+/// Forgets an entity's payment.
+pub async fn forget(conn: &mut Conn<'_>, entity: &EntityKey) -> Result<()> {
+    const DELETE: &str = "delete from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
+    conn.execute(DELETE, &columns(entity))
+        .await
+        .step(STEP)
+        .map(drop)
+}

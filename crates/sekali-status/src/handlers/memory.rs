@@ -1,0 +1,625 @@
+//! What an application's answers have shown about its handlers. Pure.
+//!
+//! Each fact is the latest time at which something was seen. So two memories merge by taking the later times, and it does not
+//! matter which node saw an answer, or which one writes first. The serialized names are stored.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sekali_engine::sources::app::similar_pattern;
+use sekali_model::handled::{Handled, HandlerReport, Registration};
+use sekali_model::limits::MAX_KEY_BYTES;
+use sekali_model::timings;
+use serde::{Deserialize, Serialize};
+
+use crate::watch::traffic::HOUR_MS;
+
+/// The most event types of a source that are remembered. Senders choose the types.
+const MAX_TYPES: usize = 250;
+/// A handler may write beside its transaction for only some events. So it counts as mended if it runs this much later without.
+const BESIDE_LASTS_MS: i64 = HOUR_MS;
+
+/// A handler that has come and gone for this long is missing, since a rolling deploy would be over.
+const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
+/// It has stopped doing so after this long without a loss.
+const STEADY_AFTER_MS: i64 = 60_000;
+
+/// What is known about one application. All times are in milliseconds UTC.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Memory {
+    pub(super) listing: Option<Listing>,
+    named_sources: Option<NamedSources>,
+    /// The sources that have sent it events.
+    pub(super) sources: BTreeMap<String, SourceMemory>,
+    /// The unknown sources that an operator has dismissed.
+    dismissed_sources: BTreeSet<String>,
+}
+
+/// The last list of handlers. A library of 0.1.2 sends none.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Listing {
+    pub(super) at: i64,
+    pub(super) handlers: Vec<Registration>,
+    strict: bool,
+}
+
+/// The sources that the application last said it has handlers for.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+struct NamedSources {
+    at: i64,
+    ids: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SourceMemory {
+    /// When an answer last showed that the source has handlers.
+    had_handlers_at: i64,
+    pub(super) types: BTreeMap<String, TypeMemory>,
+    /// When each handler last wrote beside its transaction.
+    beside: BTreeMap<String, i64>,
+    /// The handlers that may do so.
+    dismissed_beside: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct TypeMemory {
+    /// When the application last finished an event of the type.
+    pub(super) seen_at: i64,
+    /// When an answer or a list last showed all handlers of the type.
+    checked_at: i64,
+    /// Whether any of its events had a handler.
+    pub(super) has_matched: bool,
+    /// The pattern that missed the last event narrowly.
+    similar: Option<String>,
+    pub(super) handlers: BTreeMap<String, Sighting>,
+}
+
+/// What is known about one handler and one type.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Sighting {
+    /// When it was last known to take the type.
+    matched_at: i64,
+    ran_at: Option<i64>,
+    losses: Option<Losses>,
+    /// When an event last went without it, after it had run for the type.
+    bypassed_at: Option<i64>,
+}
+
+/// The first and the last time at which a handler was lost, without a steady time between them.
+///
+/// If only one of two processes has the handler, it runs every moment, and still misses half of the events.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct Losses {
+    first_at: i64,
+    last_at: i64,
+}
+
+impl Losses {
+    fn join(self, other: Self) -> Self {
+        let (earlier, later) = if self.last_at <= other.last_at {
+            (self, other)
+        } else {
+            (other, self)
+        };
+        if later.first_at - earlier.last_at > STEADY_AFTER_MS {
+            return later;
+        }
+        Self {
+            first_at: earlier.first_at.min(later.first_at),
+            ..later
+        }
+    }
+
+    fn outlast_a_deploy(self) -> bool {
+        self.last_at - self.first_at >= LONGEST_DEPLOY_MS
+    }
+}
+
+impl Sighting {
+    fn matched(matched_at: i64) -> Self {
+        Self {
+            matched_at,
+            ..Self::default()
+        }
+    }
+
+    fn add_losses(&mut self, losses: Option<Losses>) {
+        self.losses = self.losses.into_iter().chain(losses).reduce(Losses::join);
+    }
+
+    /// `checked_at` is when all handlers of the type were last shown.
+    fn is_missing(self, checked_at: i64, now_ms: i64) -> bool {
+        let is_gone = self.matched_at < checked_at
+            && now_ms - self.matched_at >= timings::HANDLER_MISSING_AFTER.ms();
+        is_gone
+            || self.losses.is_some_and(|losses| {
+                losses.outlast_a_deploy() && now_ms - losses.last_at <= STEADY_AFTER_MS
+            })
+    }
+}
+
+/// A handler that has run for a type, and no longer takes it.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Missing<'m> {
+    pub(crate) source: &'m str,
+    pub(crate) event_type: &'m str,
+    pub(crate) handler: &'m str,
+    /// When it was last known to take the type.
+    pub(crate) matched_at: i64,
+    pub(crate) ran_at: i64,
+}
+
+/// A handler that writes beside its transaction.
+pub(crate) struct Beside<'m> {
+    pub(crate) source: &'m str,
+    pub(crate) handler: &'m str,
+    /// When it last did.
+    pub(crate) at: i64,
+}
+
+impl Memory {
+    /// Adds what an answer says about all handlers, whatever its event was.
+    pub(super) fn observe_listing(&mut self, report: &HandlerReport, now_ms: i64) {
+        let ids = match &report.handlers {
+            Some(handlers) => {
+                self.listing = Some(Listing {
+                    at: now_ms,
+                    handlers: handlers.clone(),
+                    strict: report.strict,
+                });
+                handlers.iter().map(|one| one.source.clone()).collect()
+            }
+            None if report.sources.is_empty() => return,
+            None => report.sources.iter().cloned().collect(),
+        };
+        self.named_sources = Some(NamedSources { at: now_ms, ids });
+    }
+
+    /// Adds the answer to an event.
+    pub(super) fn observe(&mut self, handled: Handled<'_>, now_ms: i64) {
+        let report = handled.report;
+        self.observe_listing(report, now_ms);
+        let source = self.sources.entry(handled.source.to_owned()).or_default();
+        let beside = report.beside.iter().map(|name| (name.clone(), now_ms));
+        source.beside.extend(beside);
+        // A failed attempt does not name all handlers, and its `ran` may be a stored one.
+        if !handled.is_done {
+            return;
+        }
+        if report.sources.is_empty() {
+            source.had_handlers_at = now_ms;
+        }
+        if handled.event_type.len() <= MAX_KEY_BYTES {
+            let of_type = source.types.entry(handled.event_type.to_owned());
+            of_type.or_default().observe(handled, now_ms);
+            source.limit_types();
+        }
+    }
+
+    /// Adds another memory of the same application.
+    pub(super) fn merge(&mut self, other: Self) {
+        let listings = self.listing.take().into_iter().chain(other.listing);
+        self.listing = listings.max_by_key(|listing| listing.at);
+        let named = self
+            .named_sources
+            .take()
+            .into_iter()
+            .chain(other.named_sources);
+        self.named_sources = named.max_by_key(|named| named.at);
+        for (id, theirs) in other.sources {
+            self.sources.entry(id).or_default().merge(theirs);
+        }
+        if let Some(listing) = &self.listing {
+            for (id, source) in &mut self.sources {
+                source.apply_listing(id, listing);
+            }
+        }
+    }
+
+    /// Lists the handlers that have run for a type, and that its events now miss.
+    pub(crate) fn missing(&self, now_ms: i64) -> Vec<Missing<'_>> {
+        let mut missing = Vec::new();
+        for (source, memory) in &self.sources {
+            for (event_type, of_type) in &memory.types {
+                missing.extend(of_type.handlers.iter().filter_map(|(handler, seen)| {
+                    Some(Missing {
+                        source,
+                        event_type,
+                        handler,
+                        matched_at: seen.matched_at,
+                        ran_at: seen
+                            .ran_at
+                            .filter(|_| seen.is_missing(of_type.checked_at, now_ms))?,
+                    })
+                }));
+            }
+        }
+        missing
+    }
+
+    /// Returns the pattern that misses a type narrowly. A list that is newer than the type's last event has today's patterns.
+    pub(crate) fn typo_of(&self, source: &str, event_type: &str) -> Option<String> {
+        let of_type = self.sources.get(source)?.types.get(event_type)?;
+        match &self.listing {
+            Some(listing) if listing.at > of_type.seen_at => {
+                let handlers = listing.handlers.iter().filter(|one| one.source == source);
+                let patterns: Vec<_> = handlers.flat_map(|one| one.types.clone()).collect();
+                similar_pattern(&patterns, event_type).cloned()
+            }
+            _ => of_type.similar.clone(),
+        }
+    }
+
+    /// Lists the handlers that are back after events have gone without them, each with its source and the time of the last such event.
+    pub(crate) fn returned(&self) -> Vec<(&str, &str, i64)> {
+        let mut returned = Vec::new();
+        for (source, memory) in &self.sources {
+            for of_type in memory.types.values() {
+                let handlers = of_type.handlers.iter();
+                let present = handlers.filter(|(_, seen)| seen.matched_at >= of_type.checked_at);
+                returned.extend(present.filter_map(|(handler, seen)| {
+                    Some((&**source, &**handler, seen.bypassed_at?))
+                }));
+            }
+        }
+        returned
+    }
+
+    /// Lists the handlers that write beside their transaction, unless an operator has dismissed that.
+    pub(crate) fn beside(&self) -> Vec<Beside<'_>> {
+        let mut found = Vec::new();
+        for (source, memory) in &self.sources {
+            let open = memory.beside.iter().filter(|(handler, at)| {
+                let is_mended = memory.ran_at(handler) > Some(*at + BESIDE_LASTS_MS);
+                !is_mended && !memory.dismissed_beside.contains(*handler)
+            });
+            found.extend(open.map(|(handler, &at)| Beside {
+                source,
+                handler,
+                at,
+            }));
+        }
+        found
+    }
+
+    /// Lists the sources that have handlers and are not configured, with the time of that report.
+    pub(crate) fn unknown_sources(&self, exists: impl Fn(&str) -> bool) -> Vec<(&str, i64)> {
+        // A library of 0.1.2 names its sources only for an event of another one. Once that one has handlers, it says no more.
+        let is_current = |named: &&NamedSources| {
+            let mut sources = self.sources.iter();
+            sources.all(|(id, source)| named.ids.contains(id) || source.had_handlers_at <= named.at)
+        };
+        let Some(named) = self.named_sources.as_ref().filter(is_current) else {
+            return Vec::new();
+        };
+        let open = named.ids.difference(&self.dismissed_sources);
+        open.filter(|id| !exists(id))
+            .map(|id| (&**id, named.at))
+            .collect()
+    }
+
+    /// Ends the problems of the handler or the unknown source with this name. Returns whether there were any.
+    pub(super) fn dismiss(&mut self, name: &str, exists: impl Fn(&str) -> bool) -> bool {
+        let before = self.clone();
+        if before
+            .unknown_sources(exists)
+            .iter()
+            .any(|(id, _)| *id == name)
+        {
+            self.dismissed_sources.insert(name.to_owned());
+        }
+        for beside in before.beside().iter().filter(|one| one.handler == name) {
+            let source = self.sources.entry(beside.source.to_owned()).or_default();
+            source.dismissed_beside.insert(name.to_owned());
+        }
+        for of_type in self
+            .sources
+            .values_mut()
+            .flat_map(|source| source.types.values_mut())
+        {
+            let is_kept = |handler: &String, seen: &mut Sighting| {
+                handler != name
+                    || seen.matched_at >= of_type.checked_at
+                        && !seen.losses.is_some_and(Losses::outlast_a_deploy)
+            };
+            of_type.handlers.retain(is_kept);
+            if let Some(seen) = of_type.handlers.get_mut(name) {
+                seen.bypassed_at = None;
+            }
+        }
+        *self != before
+    }
+}
+
+impl SourceMemory {
+    /// Returns when a handler last ran, for any type.
+    pub(super) fn ran_at(&self, handler: &str) -> Option<i64> {
+        let types = self.types.values();
+        types
+            .filter_map(|of_type| of_type.handlers.get(handler)?.ran_at)
+            .max()
+    }
+
+    fn merge(&mut self, other: Self) {
+        self.had_handlers_at = self.had_handlers_at.max(other.had_handlers_at);
+        for (handler, at) in other.beside {
+            let own = self.beside.entry(handler).or_default();
+            *own = at.max(*own);
+        }
+        for (event_type, theirs) in other.types {
+            self.types.entry(event_type).or_default().merge(theirs);
+        }
+        self.limit_types();
+    }
+
+    /// Takes a list as an answer about every known type. So a handler is missed before the next event of its type is.
+    fn apply_listing(&mut self, id: &str, listing: &Listing) {
+        for (event_type, of_type) in &mut self.types {
+            of_type.checked_at = of_type.checked_at.max(listing.at);
+            for handler in listing
+                .handlers
+                .iter()
+                .filter(|one| one.matches(id, event_type))
+            {
+                of_type.sight(&handler.name, Sighting::matched(listing.at));
+            }
+            let is_of_interest = |_: &String, seen: &mut Sighting| {
+                seen.ran_at.is_some() || seen.matched_at >= of_type.checked_at
+            };
+            of_type.handlers.retain(is_of_interest);
+        }
+        let is_listed = |name: &str| {
+            listing
+                .handlers
+                .iter()
+                .any(|one| one.source == id && one.name == name)
+        };
+        self.beside
+            .retain(|name, at| *at >= listing.at || !listing.strict && is_listed(name));
+    }
+
+    /// Forgets the oldest types, and first those without a handler.
+    fn limit_types(&mut self) {
+        while self.types.len() > MAX_TYPES {
+            let types = self.types.iter();
+            let least =
+                types.min_by_key(|(_, of_type)| (!of_type.handlers.is_empty(), of_type.seen_at));
+            let name = least.map(|(name, _)| name.clone()).unwrap_or_default();
+            self.types.remove(&name);
+        }
+    }
+}
+
+impl TypeMemory {
+    fn observe(&mut self, handled: Handled<'_>, now_ms: i64) {
+        let report = handled.report;
+        let matched = Sighting::matched(now_ms);
+        for name in report.skipped.iter().chain(&report.missed) {
+            self.sight(name, matched);
+        }
+        // The other names of a duplicate are from the time of its receipt.
+        if !report.duplicate {
+            for name in &report.late {
+                self.sight(name, matched);
+            }
+            for name in &report.ran {
+                self.sight(
+                    name,
+                    Sighting {
+                        ran_at: Some(now_ms),
+                        ..matched
+                    },
+                );
+            }
+            if handled.is_for_all {
+                self.checked_at = now_ms;
+                self.note_losses();
+            }
+        }
+        self.seen_at = now_ms;
+        self.has_matched |= report.duplicate || !self.handlers.is_empty();
+        self.similar = similar_pattern(&report.types, handled.event_type).cloned();
+    }
+
+    fn sight(&mut self, handler: &str, seen: Sighting) {
+        let own = self.handlers.entry(handler.to_owned()).or_default();
+        own.matched_at = own.matched_at.max(seen.matched_at);
+        own.ran_at = own.ran_at.max(seen.ran_at);
+        own.add_losses(seen.losses);
+    }
+
+    /// Notes each handler that is absent. A loss has the time of the last match, so a long absence counts once.
+    fn note_losses(&mut self) {
+        for seen in self.handlers.values_mut() {
+            let at = seen.matched_at;
+            seen.add_losses((at < self.checked_at).then_some(Losses {
+                first_at: at,
+                last_at: at,
+            }));
+        }
+    }
+
+    fn merge(&mut self, other: Self) {
+        if other.seen_at >= self.seen_at {
+            (self.seen_at, self.similar) = (other.seen_at, other.similar);
+        }
+        self.checked_at = self.checked_at.max(other.checked_at);
+        self.has_matched |= other.has_matched;
+        for (handler, seen) in other.handlers {
+            self.sight(&handler, seen);
+        }
+        // A node's memory has this time from an event's answer. Lists are applied after the merge.
+        for seen in self.handlers.values_mut() {
+            if seen.ran_at.is_some() && seen.matched_at < other.checked_at {
+                seen.bypassed_at = seen.bypassed_at.max(Some(other.checked_at));
+            }
+        }
+        self.note_losses();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const LATER: i64 = HOUR_MS;
+
+    /// Merges answers about one type, each from a node of its own. The result must not depend on which node writes first.
+    fn after(answers: &[Value]) -> Memory {
+        let of_node = |(answer, at): (&Value, i64)| {
+            let handled = Handled {
+                destination: Some("app"),
+                source: "shop",
+                event_type: "paid",
+                is_for_all: answer["latest_only"].is_null(),
+                is_done: answer["result"].is_null(),
+                report: &serde_json::from_value(answer.clone()).unwrap(),
+            };
+            let mut memory = Memory::default();
+            memory.observe(handled, answer["at"].as_i64().unwrap_or(at));
+            memory
+        };
+        let nodes: Vec<Memory> = answers.iter().zip(1..).map(of_node).collect();
+        let (mut forwards, mut backwards) = (Memory::default(), Memory::default());
+        nodes.iter().for_each(|node| forwards.merge(node.clone()));
+        nodes
+            .into_iter()
+            .rev()
+            .for_each(|node| backwards.merge(node));
+        assert_eq!(
+            forwards.missing(LATER).len(),
+            backwards.missing(LATER).len()
+        );
+        assert_eq!(forwards.beside().len(), backwards.beside().len());
+        forwards
+    }
+
+    fn listing(source: &str, event_type: &str) -> Value {
+        json!([{ "name": "pay", "kind": "each", "source": source, "types": [event_type] }])
+    }
+
+    #[test]
+    fn only_an_answer_about_all_handlers_shows_that_one_is_missing() {
+        let ran = json!({ "ran": ["pay", "keep"] });
+        for (next, is_missing) in [
+            (json!({ "ran": ["keep"] }), true),
+            (
+                json!({ "result": "failed", "handlers": listing("shop", "refunded") }),
+                true,
+            ),
+            (
+                json!({ "result": "failed", "handlers": listing("shop", "pa*") }),
+                false,
+            ),
+            (json!({ "result": "failed" }), false),
+            (json!({ "ran": ["keep"], "duplicate": true }), false),
+            (json!({ "ran": ["keep"], "latest_only": true }), false),
+            (json!({ "ran": ["keep"], "late": ["pay"] }), false),
+            (json!({ "ran": ["keep"], "skipped": ["pay"] }), false),
+        ] {
+            let memory = after(&[ran.clone(), next.clone()]);
+            let has_pay = memory.missing(LATER).iter().any(|one| one.handler == "pay");
+            assert_eq!(has_pay, is_missing, "{next}");
+        }
+    }
+
+    #[test]
+    fn a_handler_that_only_some_processes_have_is_missing_once_a_deploy_would_be_over() {
+        let is_missing = |mixed_for_ms: i64, then_ms: i64| {
+            let mut memory = Memory::default();
+            for at in (1..mixed_for_ms).step_by(5000) {
+                memory.merge(after(&[json!({ "at": at })]));
+                memory.merge(after(&[json!({ "ran": ["pay"], "at": at + 1 })]));
+            }
+            !memory.missing(mixed_for_ms + then_ms).is_empty()
+        };
+        assert!(!is_missing(LONGEST_DEPLOY_MS / 2, 0));
+        assert!(is_missing(2 * LONGEST_DEPLOY_MS, 0));
+        assert!(!is_missing(2 * LONGEST_DEPLOY_MS, STEADY_AFTER_MS));
+    }
+
+    #[test]
+    fn a_stored_outcome_does_not_bring_a_handler_back() {
+        let (ran, none) = (json!({ "ran": ["pay"] }), json!({}));
+        for (last, missing) in [
+            (json!({ "ran": ["pay"], "duplicate": true }), 1),
+            (json!({ "ran": ["pay"], "result": "failed" }), 1),
+            (json!({ "missed": ["pay"], "duplicate": true }), 0),
+            (ran.clone(), 0),
+        ] {
+            let memory = after(&[ran.clone(), none.clone(), last.clone()]);
+            assert_eq!(memory.missing(LATER).len(), missing, "{last}");
+        }
+    }
+
+    #[test]
+    fn a_write_beside_the_transaction_outlasts_the_next_clean_run() {
+        let beside = json!({ "result": "failed", "beside": ["pay"] });
+        for (next, open) in [
+            (
+                json!({ "ran": ["pay"], "handlers": listing("shop", "*") }),
+                1,
+            ),
+            (json!({ "ran": ["pay"], "at": 2 * BESIDE_LASTS_MS }), 0),
+            (
+                json!({ "handlers": listing("shop", "*"), "strict": true }),
+                0,
+            ),
+            (json!({ "handlers": [] }), 0),
+        ] {
+            assert_eq!(
+                after(&[beside.clone(), next.clone()]).beside().len(),
+                open,
+                "{next}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_mistyped_source_is_unknown_until_the_real_one_has_handlers() {
+        let unknown = |answers: &[Value]| after(answers).unknown_sources(|id| id == "shop").len();
+        let mistyped = json!({ "sources": ["shpo"] });
+        assert_eq!(unknown(&[json!({ "handlers": listing("shpo", "*") })]), 1);
+        assert_eq!(unknown(&[mistyped.clone(), json!({ "result": "wait" })]), 1);
+        assert_eq!(unknown(&[mistyped, json!({ "ran": ["pay"] })]), 0);
+    }
+
+    #[test]
+    fn a_typo_ends_with_its_handler() {
+        let mistyped = json!({ "types": ["payd"] });
+        for (next, typo) in [
+            (json!({ "result": "failed" }), Some("payd")),
+            (
+                json!({ "result": "failed", "handlers": listing("shop", "piad") }),
+                Some("piad"),
+            ),
+            (json!({ "result": "failed", "handlers": [] }), None),
+        ] {
+            let memory = after(&[mistyped.clone(), next.clone()]);
+            assert_eq!(memory.typo_of("shop", "paid").as_deref(), typo, "{next}");
+        }
+    }
+
+    #[test]
+    fn a_flood_of_types_does_not_displace_one_with_a_handler() {
+        let mut memory = after(&[json!({ "ran": ["pay"] }), json!({})]);
+        for number in 0..2 * MAX_TYPES {
+            let handled = Handled {
+                destination: Some("app"),
+                source: "shop",
+                event_type: &number.to_string(),
+                is_for_all: true,
+                is_done: true,
+                report: &HandlerReport::default(),
+            };
+            memory.observe(handled, 10);
+        }
+        assert_eq!(memory.sources["shop"].types.len(), MAX_TYPES);
+        assert_eq!(memory.missing(LATER).len(), 1);
+    }
+}

@@ -1,0 +1,260 @@
+//! Notices that a table has lost its stored order, because it, its key or a column was renamed.
+//!
+//! The order is stored under those names, and nothing records a rename. So this module looks for its traces:
+//!
+//! 1. `suspects` reads a sample of the stored order, and keeps the events that are recorded under names which no effect has any more.
+//!    `statements` adds those that ran before their effect had an order.
+//! 2. `probe` asks what those events write today. If the table has such a row or value, and its order does not know the event, that
+//!    order is lost.
+//! 3. If none of those events can be read, `new_names` looks for values without an order.
+//!
+//! A dropped column or table ends at step 2, since its events write nothing new. So does a rename after a rebuild.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use sekali_db::Store;
+use sekali_db::error::{Result, if_granted};
+use sekali_engine::apply::find_table_lock;
+use sekali_engine::sources::source::Sources;
+use sekali_model::text::shell_word;
+use sekali_model::warning::{Warning, WarningCode};
+
+use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
+use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed};
+
+mod new_names;
+mod probe;
+mod statements;
+mod suspects;
+
+use new_names::FindNewNames;
+use probe::{Loss, Part};
+use statements::{FindUnordered, ordered_statements};
+use suspects::FindSuspects;
+
+/// For how long a process relies on a search that found nothing. Former names stay stored, so each search may read events.
+const RECHECK: Duration = Duration::from_secs(60);
+
+/// A table whose order one source has lost.
+#[derive(Clone, Debug)]
+pub struct LostOrder {
+    source: Arc<str>,
+    table: String,
+    parts: BTreeSet<Part>,
+    remedy: Remedy,
+}
+
+/// What brings an order back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Remedy {
+    Rebuild,
+    /// The events cannot be read, so the loss is only a guess.
+    FormerName,
+}
+
+impl LostOrder {
+    /// Finds the tables, except those for which an operator has accepted the loss. It reads a bounded sample.
+    pub async fn find(store: &Store, sources: &Sources) -> Result<Vec<Self>> {
+        let losses = find_losses(store, sources).await?;
+        if losses.is_empty() {
+            return Ok(Vec::new());
+        }
+        let dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
+        let mut by_table = BTreeMap::<_, BTreeSet<Part>>::new();
+        for (
+            Loss {
+                source,
+                table,
+                part,
+            },
+            remedy,
+        ) in losses
+        {
+            let accepted = dismissed.get(&*source);
+            if accepted.is_none_or(|all| !all.contains(&part.dismissal(&table))) {
+                by_table
+                    .entry((source, table, remedy))
+                    .or_default()
+                    .insert(part);
+            }
+        }
+        let lost = by_table
+            .into_iter()
+            .map(|((source, table, remedy), parts)| Self {
+                remedy,
+                source,
+                table,
+                parts,
+            });
+        Ok(lost.collect())
+    }
+
+    /// Returns the warning of `check` and `reload`.
+    pub fn warning(&self) -> Warning {
+        let message = format!("{}; {}", self.text(), advice(&[self]));
+        Warning::new(WarningCode::OrderLost, message).of_source(&self.source)
+    }
+
+    fn text(&self) -> String {
+        let parts: BTreeSet<String> = self.parts.iter().map(Part::describe).collect();
+        let has = match self.remedy {
+            Remedy::Rebuild => "has",
+            Remedy::FormerName => "may have",
+        };
+        format!(
+            "table {} {has} lost the stored order of {}, as after a rename or a change of its effects",
+            self.table,
+            Vec::from_iter(parts).join(" and ")
+        )
+    }
+}
+
+impl Part {
+    fn describe(&self) -> String {
+        match self {
+            Self::Rows { .. } => "its rows".to_owned(),
+            Self::List { .. } => "its lists".to_owned(),
+            Self::Column { name } => format!("the column {name}"),
+        }
+    }
+
+    /// Names it by today's names, so that a further rename is reported again.
+    fn dismissal(&self, table: &str) -> Dismissal {
+        Dismissal::LostOrder(match self {
+            Self::Rows { key } => format!("{table}({key})"),
+            Self::List { name } => format!("{table}[{name}]"),
+            Self::Column { name } => format!("{table}.{name}"),
+        })
+    }
+}
+
+async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Remedy)>> {
+    let Some(mut suspects) = if_granted(store.read(FindSuspects(sources.clone())).await)? else {
+        return Ok(Vec::new());
+    };
+    let with_statements: Vec<_> = sources
+        .iter()
+        .filter(|source| !ordered_statements(source).is_empty())
+        .cloned()
+        .collect();
+    // The next steps read users' tables, and must not wait for a migration.
+    if (suspects.is_empty() && with_statements.is_empty())
+        || matches!(find_table_lock(store, sources).await, Ok(Some(_)))
+    {
+        return Ok(Vec::new());
+    }
+    // If one of them fails, an effect does not fit its table, which is a problem of its own.
+    for source in with_statements {
+        let find = FindUnordered {
+            sources: sources.clone(),
+            source,
+        };
+        suspects.extend(store.read(find).await.unwrap_or_default());
+    }
+    let found = probe::run(store, sources, suspects).await;
+    let mut losses =
+        BTreeMap::from_iter(found.losses.into_iter().map(|loss| (loss, Remedy::Rebuild)));
+    for (id, table) in found.unread {
+        let Some(source) = sources.get(&id).cloned() else {
+            continue;
+        };
+        for loss in store
+            .read(FindNewNames { source, table })
+            .await
+            .unwrap_or_default()
+        {
+            losses.entry(loss).or_insert(Remedy::FormerName);
+        }
+    }
+    Ok(Vec::from_iter(losses))
+}
+
+fn advice(tables: &[&LostOrder]) -> String {
+    let steps = tables.iter().map(|lost| match lost.remedy {
+        Remedy::Rebuild => format!(
+            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which writes none of your rows",
+            shell_word(&lost.table)
+        ),
+        Remedy::FormerName => format!(
+            "If you have renamed {} or a part of it, only the former name restores that order, because its events are pruned or have no entity",
+            lost.table
+        ),
+    });
+    format!(
+        "a late event or a worse payment attempt can overwrite newer values, and rows that leave a list stay. {}",
+        Vec::from_iter(steps).join(". ")
+    )
+}
+
+/// The sources whose order is watched. Clones share the time of the last search.
+#[derive(Clone, Debug)]
+pub struct WatchedOrder {
+    sources: Sources,
+    /// When a search last found nothing.
+    intact_at: Arc<Mutex<Option<Instant>>>,
+}
+
+impl WatchedOrder {
+    /// Watches the tables of these sources.
+    pub fn new(sources: Sources) -> Self {
+        Self {
+            sources,
+            intact_at: Arc::default(),
+        }
+    }
+
+    async fn find(&self, store: &Store) -> Result<Vec<LostOrder>> {
+        let intact_at = || {
+            self.intact_at
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        if intact_at().is_some_and(|at| at.elapsed() < RECHECK) {
+            return Ok(Vec::new());
+        }
+        let mut lost = LostOrder::find(store, &self.sources).await?;
+        // A guess may arise from pruning alone, and must raise no alert.
+        lost.retain(|lost| lost.remedy == Remedy::Rebuild);
+        *intact_at() = lost.is_empty().then(Instant::now);
+        Ok(lost)
+    }
+}
+
+impl Health {
+    pub(super) async fn judge_order(&mut self, store: &Store, settings: &HealthSettings) {
+        let Some(watched) = &settings.order else {
+            return;
+        };
+        // A damaged table of Sekali's stalls the workers too. That problem names the cause, and must not be hidden.
+        self.lost_order = watched.find(store).await.unwrap_or_default();
+        for of_source in self
+            .lost_order
+            .chunk_by(|one, other| one.source == other.source)
+        {
+            let (id, tables) = (&of_source[0].source, Vec::from_iter(of_source));
+            let text = Vec::from_iter(tables.iter().map(|lost| lost.text())).join("; ");
+            let detail = format!(
+                "{}. {}",
+                advice(&tables),
+                SourceProblem::OrderLost.how_to_dismiss(id)
+            );
+            let count = tables.len() as i64;
+            let problem =
+                HealthProblem::new(ProblemKind::OrderLost, id, count, self.traffic.now_ms, text);
+            self.problems.push(problem.with_detail(detail));
+        }
+    }
+
+    /// Returns what a dismissal of a source's lost order accepts.
+    pub fn lost_parts(&self, source: &str) -> Dismissed {
+        let tables = self
+            .lost_order
+            .iter()
+            .filter(|lost| *lost.source == *source);
+        tables
+            .flat_map(|lost| lost.parts.iter().map(|part| part.dismissal(&lost.table)))
+            .collect()
+    }
+}

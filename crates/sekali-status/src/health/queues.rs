@@ -1,0 +1,404 @@
+//! The problems of events and messages that are stored, but not applied or delivered.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sekali_db::Store;
+use sekali_db::error::Result;
+use sekali_engine::store::Stall;
+use sekali_model::clock::millis;
+use sekali_model::pattern::matches_pattern;
+use sekali_model::reason::Reason;
+use sekali_model::text::{counted, duration};
+use sekali_model::timings;
+
+use super::{
+    Cause, Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, unreachable_since,
+};
+use crate::handlers::ApplicationId;
+use crate::reports::{
+    AlertCondition, AlertConditions, Failing, LastFailure, LastFailures, QueueDepth,
+    ReadLastFailures,
+};
+use crate::watch::traffic::Series;
+
+/// Five failed attempts make a destination a problem sooner, if it has not answered for this long. Failures alone are not
+/// enough, because a busy destination always has a few retries waiting.
+const RECENT_ANSWER_MS: i64 = 5_000;
+
+/// A source's events, or a destination's messages.
+#[derive(Clone, Copy)]
+enum Queue<'q> {
+    Events(&'q str),
+    Messages(&'q str),
+}
+
+impl<'q> Queue<'q> {
+    fn id(self) -> &'q str {
+        let (Self::Events(id) | Self::Messages(id)) = self;
+        id
+    }
+
+    /// Returns the words for its owner and for one of its items.
+    fn words(self) -> [&'static str; 2] {
+        match self {
+            Self::Events(_) => ["source", "event"],
+            Self::Messages(_) => ["destination", "message"],
+        }
+    }
+
+    fn application(self) -> ApplicationId {
+        match self {
+            Self::Events(id) => ApplicationId::of_forward(id),
+            Self::Messages(id) => ApplicationId::of_destination(id),
+        }
+    }
+
+    /// Returns the options that select its events with this result.
+    fn filter(self, result: &str) -> String {
+        match self {
+            Self::Events(id) => format!("--source {id} --result {result}"),
+            Self::Messages(_) => format!("--result {result}"),
+        }
+    }
+}
+
+impl Health {
+    /// Reads the errors that explain outages and dead letters.
+    pub(super) async fn read_last_failures(
+        &self,
+        store: &Store,
+        settings: &HealthSettings,
+        conditions: &AlertConditions,
+    ) -> Result<LastFailures> {
+        let with_dead_letters = |queues: &BTreeMap<String, QueueDepth>| {
+            let dead = queues.iter().filter(|(_, queue)| queue.dead_letters > 0);
+            dead.map(|(id, _)| id.clone()).collect()
+        };
+        let is_down = |id: &&String| {
+            self.down_since(id, conditions.unreachable.get(*id))
+                .is_some()
+        };
+        let read = ReadLastFailures {
+            outages: settings
+                .destinations
+                .iter()
+                .filter(is_down)
+                .cloned()
+                .collect(),
+            dead_events: with_dead_letters(&self.depth.sources),
+            dead_messages: with_dead_letters(&self.depth.destinations),
+        };
+        store.read(read).await
+    }
+
+    pub(super) fn judge_queues(
+        &mut self,
+        settings: &HealthSettings,
+        conditions: &AlertConditions,
+        [events, messages]: [Vec<Failing>; 2],
+        last: &LastFailures,
+        is_alerted: IsAlerted<'_>,
+    ) {
+        let now_ms = self.traffic.now_ms;
+        self.problems
+            .extend(self.queue_problems(settings, last, is_alerted));
+        self.problems
+            .extend(self.stalls.iter().map(|stall| stalled(stall, now_ms)));
+        for (id, failure) in &last.outages {
+            if let Some(cause) = self.cause(Queue::Messages(id), failure) {
+                self.causes.insert(id.clone(), cause);
+            }
+            let retried = conditions.unreachable.get(id);
+            self.problems
+                .extend(self.outage(id, retried, failure, is_alerted));
+        }
+        for failing in &events {
+            let queue = Queue::Events(&failing.subject);
+            self.problems
+                .push(self.keeps_failing(ProblemKind::EventFailing, queue, failing));
+        }
+        for failing in &messages {
+            let id = &failing.subject;
+            let is_paused = self.paused.iter().any(|row| row.id == *id);
+            let is_sent = !is_paused && settings.destinations.contains(id);
+            if is_sent && !self.has(ProblemKind::DestinationUnavailable, id) {
+                let queue = Queue::Messages(id);
+                self.problems
+                    .push(self.keeps_failing(ProblemKind::MessageFailing, queue, failing));
+                self.partial_outages
+                    .extend(failing.is_partial_outage.then(|| id.clone()));
+            }
+        }
+    }
+
+    /// Returns the cause of a failure. A timeout names the handlers that take its event.
+    fn cause(&self, queue: Queue<'_>, failure: &LastFailure) -> Option<Cause> {
+        let cause = Cause::of(failure.reason?, failure.error.as_deref()?)?;
+        let (Cause::Timeout(_), Some((source, event_type))) = (&cause, &failure.event) else {
+            return Some(cause);
+        };
+        let id = queue.application();
+        let application = self.handlers.iter().filter(|overview| overview.id == id);
+        let takers = application
+            .flat_map(|overview| &overview.handlers)
+            .filter(|line| {
+                let mut patterns = line.types.iter();
+                line.source == *source && patterns.any(|one| matches_pattern(one, event_type))
+            });
+        let names = BTreeSet::from_iter(takers.map(|line| line.name.clone()));
+        Some(Cause::Timeout(Vec::from_iter(names)))
+    }
+
+    fn queue_problems(
+        &self,
+        settings: &HealthSettings,
+        last: &LastFailures,
+        is_alerted: IsAlerted<'_>,
+    ) -> Vec<HealthProblem> {
+        let events = self.depth.sources.iter();
+        let events = events.map(|(id, depth)| (Queue::Events(id), depth));
+        let messages = self.depth.destinations.iter();
+        let messages = messages.map(|(id, depth)| (Queue::Messages(id), depth));
+        let mut problems = Vec::new();
+        for (queue, depth) in events.chain(messages) {
+            let dead = self.dead_letters(queue, depth, last);
+            let backlog = self.backlog(queue, depth, millis(settings.backlog), is_alerted);
+            match queue {
+                Queue::Messages(id) if !settings.destinations.iter().any(|to| to == id) => {
+                    let is_retired = settings.retired.iter().any(|to| to == id);
+                    let remedy = removed_remedy(id, is_retired);
+                    problems.extend(dead.map(|problem| problem.with_detail(&remedy)));
+                    problems.extend(if is_retired {
+                        backlog
+                    } else {
+                        stranded(id, depth).map(|problem| problem.with_detail(&remedy))
+                    });
+                }
+                _ => problems.extend(dead.into_iter().chain(backlog)),
+            }
+        }
+        problems
+    }
+
+    fn dead_letters(
+        &self,
+        queue: Queue<'_>,
+        depth: &QueueDepth,
+        last: &LastFailures,
+    ) -> Option<HealthProblem> {
+        let (kind, failure) = match queue {
+            Queue::Events(id) => (ProblemKind::EventDeadLetter, last.dead_events.get(id)?),
+            Queue::Messages(id) => (ProblemKind::MessageDeadLetter, last.dead_messages.get(id)?),
+        };
+        let (id, [owner, _], filter) = (queue.id(), queue.words(), queue.filter("failed"));
+        let text = format!(
+            "{owner} {id} has {}",
+            counted(depth.dead_letters, "dead letter")
+        );
+        let retry = match queue {
+            Queue::Events(_) => format!("sekali events redrive {filter}"),
+            // The other destinations may not want their dead letters.
+            Queue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
+        };
+        let cause = self.cause(queue, failure);
+        let detail = match &cause {
+            Some(cause) => format!(
+                "the last one failed at {} because {cause}; {}. `sekali events list {filter}` lists them, and `{retry}` retries them",
+                queue.application(),
+                cause.advice()
+            ),
+            None => format!(
+                "`sekali events list {filter}` says why; remove the cause, and run `{retry}`"
+            ),
+        };
+        let at = depth.last_dead_at.unwrap_or_default();
+        Some(HealthProblem {
+            error: cause.and(failure.error.clone()),
+            ..HealthProblem::new(kind, id, depth.dead_letters, at, text).with_detail(detail)
+        })
+    }
+
+    fn backlog(
+        &self,
+        queue: Queue<'_>,
+        depth: &QueueDepth,
+        max_wait_ms: i64,
+        is_alerted: IsAlerted<'_>,
+    ) -> Option<HealthProblem> {
+        let (kind, list) = match queue {
+            Queue::Events(id) => (
+                ProblemKind::EventBacklog,
+                format!("sekali events list --source {id} --status received"),
+            ),
+            Queue::Messages(id) if self.paused.iter().any(|row| row.id == id) => return None,
+            Queue::Messages(id) => (
+                ProblemKind::MessageBacklog,
+                format!("sekali messages list --to {id}"),
+            ),
+        };
+        let (id, [owner, item]) = (queue.id(), queue.words());
+        // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
+        let limit = if is_alerted(kind, id) {
+            max_wait_ms / 2
+        } else {
+            max_wait_ms
+        };
+        let oldest = depth
+            .oldest_received_at
+            .filter(|oldest| *oldest < self.traffic.now_ms - limit)?;
+        let text = format!(
+            "{owner} {id} has a backlog of {}",
+            counted(depth.pending, item)
+        );
+        let detail = format!(
+            "the oldest has waited for {}; `{list}` says what for",
+            duration(self.traffic.now_ms - oldest)
+        );
+        Some(HealthProblem::new(kind, id, depth.pending, oldest, text).with_detail(detail))
+    }
+
+    /// Returns when a destination began to fail. `retried` is set if the waiting messages have failed five times.
+    fn down_since(&self, id: &str, retried: Option<&AlertCondition>) -> Option<i64> {
+        // Without recorded history, the failed attempts may be too old to be seen.
+        let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
+        unreachable_since(&self.traffic, id).or(retried
+            .filter(|_| is_unknown)
+            .map(|messages| messages.latest_at))
+    }
+
+    /// An outage lasts until the destination answers again, even if all its messages have become dead letters.
+    fn outage(
+        &self,
+        id: &str,
+        retried: Option<&AlertCondition>,
+        last: &LastFailure,
+        is_alerted: IsAlerted<'_>,
+    ) -> Option<HealthProblem> {
+        let kind = ProblemKind::DestinationUnavailable;
+        let since = self.down_since(id, retried)?;
+        let lasted = self.traffic.now_ms - since;
+        let answered_at = self.traffic.last_at(Series::Reached, id);
+        let keeps_failing =
+            retried.is_some() && answered_at < Some(self.traffic.now_ms - RECENT_ANSWER_MS);
+        if lasted < timings::UNREACHABLE_AFTER.ms() && !keeps_failing && !is_alerted(kind, id) {
+            return None;
+        }
+        let (cause, lasted) = (self.causes.get(id), duration(lasted));
+        let text = match cause {
+            Some(cause) if cause.is_unreachable() => {
+                format!("{id} unreachable for {lasted}: {cause}")
+            }
+            Some(cause) => format!("{id} has taken no message for {lasted}: {cause}"),
+            None => format!("{id} has taken no message for {lasted}"),
+        };
+        let waiting = self.depth.destinations.get(id);
+        let waiting = waiting.map_or(0, |queue| queue.pending);
+        let advice = cause.map_or("check that it runs and accepts Sekali", Cause::advice);
+        let detail = if waiting > 0 {
+            format!(
+                "{} waiting; {advice}. Then `sekali events redrive --result retrying` retries at once",
+                counted(waiting, "message")
+            )
+        } else {
+            format!(
+                "{advice}, and check with `sekali destinations test {id}`. Nothing waits for it, so this ends when it takes the next message"
+            )
+        };
+        let at = retried.map_or(since, |messages| messages.latest_at);
+        Some(HealthProblem {
+            error: last.error.clone(),
+            cause: cause.cloned(),
+            ..HealthProblem::new(kind, id, waiting, at, text).with_detail(detail)
+        })
+    }
+
+    fn keeps_failing(
+        &self,
+        kind: ProblemKind,
+        queue: Queue<'_>,
+        failing: &Failing,
+    ) -> HealthProblem {
+        let Failing {
+            count, since, last, ..
+        } = failing;
+        let (id, [owner, item], filter) = (queue.id(), queue.words(), queue.filter("retrying"));
+        let keep = if *count == 1 { "keeps" } else { "keep" };
+        let text = format!(
+            "{owner} {id} has {} that {keep} failing",
+            counted(count, item)
+        );
+        let cause = self.cause(queue, last);
+        let (text, advice) = match (&cause, queue) {
+            (Some(cause), Queue::Events(_)) => (
+                format!("{text} at its application: {cause}"),
+                format!("{}.", cause.advice()),
+            ),
+            (Some(cause), Queue::Messages(_)) => {
+                (format!("{text}: {cause}"), format!("{}.", cause.advice()))
+            }
+            (None, _) => (text, last.reason.map_or("", Reason::sentence).to_owned()),
+        };
+        let detail = format!(
+            "{advice} `sekali events list {filter}` lists them; remove the cause before their attempts run out, and `sekali events redrive {filter}` retries them at once"
+        );
+        HealthProblem {
+            error: last.error.clone(),
+            cause,
+            ..HealthProblem::new(kind, id, *count, *since, text).with_detail(detail.trim())
+        }
+    }
+}
+
+/// Returns a problem if messages wait for a destination that is neither configured nor retired. No node sends them.
+fn stranded(id: &str, depth: &QueueDepth) -> Option<HealthProblem> {
+    let text = format!(
+        "destination {id} is not configured, but has {} waiting",
+        counted(depth.pending, "message")
+    );
+    let (kind, oldest) = (ProblemKind::MessageBacklog, depth.oldest_received_at?);
+    Some(HealthProblem::new(kind, id, depth.pending, oldest, text))
+}
+
+/// Returns what to do with the unsent messages of a destination that is not configured.
+fn removed_remedy(id: &str, is_retired: bool) -> String {
+    let retire = if is_retired {
+        String::new()
+    } else {
+        format!("add \"{id}\" to `retired` in the config file, run `sekali reload`, and then ")
+    };
+    format!(
+        "to send its messages, configure it again and run `sekali reload`. To give them up, {retire}run `sekali messages discard --all --to {id}`"
+    )
+}
+
+fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
+    let text = format!("source {} is stalled", stall.source);
+    let (text, detail) = match &stall.error {
+        Some(lock) if stall.waits_for_lock => (
+            format!("{text}: {lock}"),
+            format!(
+                "{} waiting, without using up attempts; they go on by themselves once that session ends its transaction or is ended",
+                counted(stall.events, "event")
+            ),
+        ),
+        _ if stall.waits_for_provider => (
+            text,
+            format!("{stall}; they go on by themselves once the provider answers"),
+        ),
+        _ if stall.waits_for_table => (
+            text,
+            format!(
+                "{stall}; change the table, or correct the effect and run `sekali reload`, and they go on by themselves"
+            ),
+        ),
+        _ => (text, stall.to_string()),
+    };
+    HealthProblem::new(
+        ProblemKind::Stalled,
+        &stall.source,
+        stall.events,
+        now_ms,
+        text,
+    )
+    .with_detail(detail)
+}

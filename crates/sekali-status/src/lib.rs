@@ -1,0 +1,21 @@
+//! What operators ask: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
+//!
+//! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`] and [`findings`] collect its evidence.
+//! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.
+//!
+//! Nothing here changes an event, a message or a user's table. That is the job of `sekali_repair`.
+//!
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
+//! Programs depend on `sekali`.
+
+pub mod customers;
+pub mod display;
+pub mod findings;
+pub mod handlers;
+pub mod health;
+pub mod matching;
+pub mod nodes;
+pub mod outages;
+pub mod reports;
+pub mod test_delivery;
+pub mod watch;

@@ -1,0 +1,342 @@
+//! Finds a text in content, ignoring case and the usual encodings, and tells a whole address or id from a part of a longer one. Pure.
+//!
+//! | text              | is whole in               | is only a part of                                                   |
+//! | ----------------- | ------------------------- | ------------------------------------------------------------------- |
+//! | `ann@example.com` | `Ask <ann@example.com>.`  | `joann@example.com`, `mary.ann@example.com`, `ann@example.com.au`   |
+//! | `@example.com`    | `joann@example.com`       | `ann@example.community`                                             |
+//! | `cus_1`           | `/customers/cus_1/cards`  | `cus_12`, `cus_1-b`                                                 |
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use percent_encoding::percent_decode_str;
+
+/// How far a hit is followed in each direction, in characters. The part of an address before its `@` is no longer.
+const MAX_REACH: usize = 64;
+/// How HTML writes the apostrophe of `o'neil@example.com`.
+const HTML_APOSTROPHES: [&str; 4] = ["&#39;", "&#039;", "&#x27;", "&apos;"];
+
+/// The addresses, ids and words in which a text was found, in lower case.
+#[derive(Clone, Debug, Default)]
+pub struct Hits {
+    whole: BTreeSet<String>,
+    partial: BTreeSet<String>,
+}
+
+impl Hits {
+    /// Searches content for a text.
+    pub fn find(content: &[u8], text: &str) -> Self {
+        let text = text.to_lowercase();
+        let spellings = BTreeSet::from([text.replace(' ', "+"), text]);
+        let mut hits = Self::default();
+        for reading in readings(content) {
+            let reading = reading.to_lowercase();
+            let mut partial = BTreeSet::new();
+            for (start, text) in spellings
+                .iter()
+                .flat_map(|text| reading.match_indices(text))
+            {
+                let hit = start..start + text.len();
+                let word = reading[word_around(&reading, &hit)].to_owned();
+                if is_whole(&reading, &hit) {
+                    hits.whole.insert(word);
+                } else {
+                    partial.insert(word);
+                }
+            }
+            // A later reading has fewer escapes left in its words.
+            if !partial.is_empty() {
+                hits.partial = partial;
+            }
+        }
+        hits
+    }
+
+    /// Replaces each word that `shown` lacks with `***`.
+    pub fn mask_all_but(&mut self, shown: &Self) {
+        for (words, shown) in [
+            (&mut self.whole, &shown.whole),
+            (&mut self.partial, &shown.partial),
+        ] {
+            if !words.is_subset(shown) {
+                words.retain(|word| shown.contains(word));
+                words.insert("***".to_owned());
+            }
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.whole.is_empty() && self.partial.is_empty()
+    }
+
+    /// Returns whether the text was found, but only as a part of longer addresses or ids.
+    pub fn is_partial(&self) -> bool {
+        self.whole.is_empty() && !self.partial.is_empty()
+    }
+
+    /// Returns the whole matches, or else the longer addresses and ids.
+    pub fn words(&self) -> &BTreeSet<String> {
+        if self.is_partial() {
+            &self.partial
+        } else {
+            &self.whole
+        }
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        self.whole.extend(other.whole);
+        self.partial.extend(other.partial);
+    }
+}
+
+/// Which hits of a search are erased.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Matching {
+    /// Only whole addresses, ids and words.
+    Whole,
+    /// Also those that only contain the text.
+    Partial,
+}
+
+impl Matching {
+    /// Returns whether something with these hits is erased.
+    pub fn takes(self, hits: &Hits) -> bool {
+        match self {
+            Self::Whole => !hits.whole.is_empty(),
+            Self::Partial => !hits.is_empty(),
+        }
+    }
+}
+
+/// Returns whether a hit is a whole address, id or word, or the whole domain of an address.
+pub fn is_whole(content: &str, hit: &Range<usize>) -> bool {
+    let word = word_around(content, hit);
+    let is_domain = content[hit.clone()].starts_with('@');
+    // The escape may be another letter. The reading in which it is undone decides.
+    let meets_escape = content[hit.end..]
+        .trim_start_matches(is_joiner)
+        .starts_with("\\u");
+    (is_domain || word.start == hit.start) && word.end == hit.end && !meets_escape
+}
+
+/// Widens a hit to the address or id that contains it.
+fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
+    let text = &content[hit.clone()];
+    let is_inner = |character| is_letter(character) || is_joiner(character);
+    let mut word = hit.clone();
+    if text.starts_with(is_inner) {
+        // An apostrophe joins `o'neil`, but `neil's` is still about Neil.
+        let joins = |character: &char| match character {
+            '\'' | '’' => true,
+            // It joins `jo&ann@a.test`, but separates the fields of `id=1&to=ann@a.test`.
+            '&' => text.contains('@') && !text.contains('='),
+            other => is_inner(*other),
+        };
+        word.start -= reach(content[..hit.start].chars().rev().take_while(joins));
+        let before_entity = HTML_APOSTROPHES
+            .iter()
+            .find_map(|entity| content[..word.start].strip_suffix(entity));
+        if let Some(before) = before_entity
+            && before.ends_with(is_letter)
+        {
+            word.start = before.len() - reach(before.chars().rev().take_while(joins));
+        }
+    }
+    if text.ends_with(is_inner) {
+        let after = content[hit.end..].chars();
+        word.end += reach(after.take_while(|character| is_inner(*character)));
+    }
+    word
+}
+
+/// Counts the bytes up to the last letter, so that the full stop of a sentence is left out.
+fn reach(characters: impl Iterator<Item = char>) -> usize {
+    let run: String = characters.take(MAX_REACH).collect();
+    run.trim_end_matches(|character| !is_letter(character))
+        .len()
+}
+
+/// Digits, underscores and combining accents count as letters.
+fn is_letter(character: char) -> bool {
+    character.is_alphanumeric() || matches!(character, '_' | '\u{300}'..='\u{36f}')
+}
+
+fn is_joiner(character: char) -> bool {
+    matches!(character, '.' | '-' | '+' | '@' | '%')
+}
+
+/// Returns content as it is, and with JSON's escapes, percent-encoding and base64 undone.
+pub fn readings(content: &[u8]) -> Vec<String> {
+    let mut readings = vec![String::from_utf8_lossy(content).into_owned()];
+    // A form may have JSON in a field, JSON may have base64 of more JSON, and that may have a URL.
+    for decode in [
+        from_form,
+        without_escapes,
+        from_base64,
+        without_escapes,
+        without_percents,
+    ] {
+        for index in 0..readings.len() {
+            let decoded = decode(&readings[index]);
+            readings.extend(decoded.filter(|decoded| !readings.contains(decoded)));
+        }
+    }
+    readings
+}
+
+fn from_form(text: &str) -> Option<String> {
+    let with_spaces = |field: &str| {
+        // A form would have encoded the `@`, so the `+` of `to=jo+ann@example.com` is no space.
+        if field.contains('=') && !field.contains('@') && !field.contains("\\u0040") {
+            field.replace('+', " ")
+        } else {
+            field.to_owned()
+        }
+    };
+    if !text.contains('+') {
+        return without_percents(text);
+    }
+    let spaced: String = text
+        .split_inclusive(['&', '"', ' ', '\n'])
+        .map(with_spaces)
+        .collect();
+    without_percents(&spaced).or(Some(spaced))
+}
+
+fn without_percents(text: &str) -> Option<String> {
+    text.contains('%')
+        .then(|| percent_decode_str(text).decode_utf8_lossy().into_owned())
+}
+
+/// Several backslashes count as one, which also undoes the escapes of JSON within JSON.
+fn without_escapes(text: &str) -> Option<String> {
+    let (first, escaped) = text.split_once('\\')?;
+    let mut units: Vec<u16> = first.encode_utf16().collect();
+    for part in escaped.split('\\') {
+        let code = part
+            .strip_prefix('u')
+            .and_then(|rest| u16::from_str_radix(rest.get(..4)?, 16).ok());
+        let rest = if let Some(code) = code {
+            units.push(code);
+            &part[5..]
+        } else if let Some(rest) = part.strip_prefix(['n', 'r', 't', 'b', 'f']) {
+            units.push(b'\n'.into());
+            rest
+        } else {
+            part
+        };
+        units.extend(rest.encode_utf16());
+    }
+    Some(String::from_utf16_lossy(&units))
+}
+
+fn from_base64(text: &str) -> Option<String> {
+    let runs = text
+        .split(|character: char| !character.is_ascii_alphanumeric() && !"+/-_".contains(character));
+    let decode = |run: &str| {
+        String::from_utf8(
+            STANDARD_NO_PAD
+                .decode(run.replace('-', "+").replace('_', "/"))
+                .ok()?,
+        )
+        .ok()
+    };
+    let decoded: Vec<String> = runs
+        .filter(|run| run.len() >= 12)
+        .filter_map(decode)
+        .collect();
+    (!decoded.is_empty()).then(|| decoded.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_text_is_found_in_any_case_and_encoding() {
+        for content in [
+            r#"{"to": "Zoë+x@Example.test"}"#,
+            r#"{"to": "zo\u00eb+x\u0040example.test"}"#,
+            "to=zo%C3%AB%2Bx%40example.test&n=1",
+            "payload=%7B%22to%22%3A%22zo%5Cu00eb%2Bx%40example.test%22%7D",
+            &format!(
+                r#"{{"data": "{}=="}}"#,
+                STANDARD_NO_PAD.encode(r#"{"to": "zo\u00eb+x@example.test"}"#)
+            ),
+        ] {
+            assert!(
+                Matching::Whole.takes(&Hits::find(content.as_bytes(), "zoë+x@example.test")),
+                "{content}"
+            );
+            assert!(
+                Hits::find(content.as_bytes(), "zoe+x@example.test").is_empty(),
+                "{content}"
+            );
+        }
+    }
+
+    #[test]
+    fn punctuation_and_escapes_end_a_word() {
+        for (text, content) in [
+            ("ann@a.test", "Write to ann@a.test."),
+            ("ann@a.test", "'ann@a.test's'"),
+            ("ann@a.test", "to &#39;ann@a.test&#39;"),
+            ("ann@a.test", "joann@a.test,ann@a.test"),
+            ("ann@a.test", r"Hello\nann@a.test\n"),
+            ("ann@a.test", r"Hello\\nann@a.test"),
+            ("ann@a.test", r"\u003cann@a.test\u003e"),
+            ("ann@a.test", "text=write+to+ann%40a.test+today"),
+            ("@a.test", "joann@a.test"),
+            ("cus_1", "/customers/cus_1:7"),
+            ("cus_1", "next=%252Fcus_1%252F"),
+            ("Ann Lee", "/people/Ann+Lee"),
+            ("+4912345", "tel:+4912345"),
+        ] {
+            assert!(
+                Matching::Whole.takes(&Hits::find(content.as_bytes(), text)),
+                "{content}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_longer_address_or_id_is_a_partial_hit_in_every_encoding() {
+        for (text, longer) in [
+            ("ann@a.test", "joann@a.test"),
+            ("ann@a.test", "mary.ann@a.test"),
+            ("ann@a.test", "jo+ann@a.test"),
+            ("ann@a.test", "jo-ann@a.test"),
+            ("ann@a.test", "_ann@a.test"),
+            ("ann@a.test", "o'ann@a.test"),
+            ("ann@a.test", "o’ann@a.test"),
+            ("ann@a.test", "o&#39;ann@a.test"),
+            ("ann@a.test", "jo&ann@a.test"),
+            ("ann@a.test", "zoëann@a.test"),
+            ("ann@a.test", "ann@a.test.au"),
+            ("@a.test", "ann@a.testing"),
+            ("a.test", "ann@a.test"),
+            ("ann", "ann@a.test"),
+            ("cus_1", "cus_12"),
+            ("cus_1", "cus_1-b"),
+            ("cus_", "cus_1"),
+            ("jos", "josé"),
+        ] {
+            let json = format!(r#"{{"to": "{longer}", "note": "a=5%"}}"#);
+            let encoded =
+                percent_encoding::utf8_percent_encode(longer, percent_encoding::NON_ALPHANUMERIC);
+            for content in [
+                json.replace('@', r"\u0040").replace('é', r"\u00e9"),
+                format!("to={encoded}&note=a+b"),
+                format!("/unsubscribe?to={longer}"),
+                STANDARD_NO_PAD.encode(&json),
+                json,
+            ] {
+                let hits = Hits::find(content.as_bytes(), text);
+                assert!(hits.is_partial(), "{text} in {content}");
+                assert_eq!(Vec::from_iter(hits.words()), [longer], "{content}");
+            }
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Times in which deliveries could not be received. A node records one when the database can take it.
+//!
+//! They let an alert follow an outage that nothing could report while it lasted. Lost deliveries stay until they are settled.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Transaction, Value};
+
+/// How long an outage that needs no settling is kept.
+pub const RECENT_MS: i64 = 24 * 3_600_000;
+
+/// The time limit of a node's statements.
+pub const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// What was out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutageKind {
+    /// No node received webhooks.
+    NoServer,
+    /// A node could not store.
+    StoreUnavailable,
+    /// A source whose sender does not retry was answered 503.
+    DeliveriesLost,
+}
+
+impl OutageKind {
+    const ALL: [Self; 3] = [Self::NoServer, Self::StoreUnavailable, Self::DeliveriesLost];
+
+    fn code(self) -> &'static str {
+        match self {
+            Self::NoServer => "no_server",
+            Self::StoreUnavailable => "store_unavailable",
+            Self::DeliveriesLost => "deliveries_lost",
+        }
+    }
+}
+
+/// One outage, as one node saw it.
+#[derive(Clone, Debug)]
+pub struct Outage {
+    /// What was out.
+    pub kind: OutageKind,
+    /// The source of lost deliveries. Otherwise empty.
+    pub subject: String,
+    /// When it began, in milliseconds UTC.
+    pub first_at: i64,
+    /// When it ended.
+    pub last_at: i64,
+    /// How many deliveries were answered 503.
+    pub refused: i64,
+    /// The error.
+    pub cause: Option<String>,
+}
+
+/// A node repeats a write whose answer it did not get, and may have counted more deliveries by then.
+static OUTAGES: Insert = Insert::new(
+    "webhook_outages",
+    &[
+        ("kind", Kind::Key),
+        ("subject", Kind::Key),
+        ("first_at", Kind::Int),
+        ("node_id", Kind::Key),
+        ("last_at", Kind::Int),
+        ("refused", Kind::Int),
+        ("cause", Kind::Text),
+    ],
+    OnConflict::Update {
+        key: "kind, subject, first_at, node_id",
+        columns: &["last_at", "refused", "cause"],
+    },
+);
+
+impl Outage {
+    pub(crate) async fn record(&self, conn: &mut Conn<'_>, node_id: &str) -> Result<()> {
+        const STEP: &str = RecordOutage::STEP;
+        const FORGET: &str =
+            "delete from webhook_outages where kind <> 'deliveries_lost' and last_at < ?";
+        let mut row = Rows::with_capacity(7, 1);
+        row.push([
+            self.kind.code().into(),
+            Value::Text(&self.subject),
+            self.first_at.into(),
+            node_id.into(),
+            self.last_at.into(),
+            self.refused.into(),
+            self.cause.as_deref().into(),
+        ]);
+        conn.change(BulkWrite::insert(&OUTAGES, row))
+            .await
+            .step(STEP)?;
+        conn.execute(FORGET, &[(self.last_at - RECENT_MS).into()])
+            .await
+            .step(STEP)
+            .map(drop)
+    }
+}
+
+/// Records an outage.
+#[derive(Clone, Debug)]
+pub struct RecordOutage {
+    /// The outage.
+    pub outage: Outage,
+    /// The node that saw it.
+    pub node_id: String,
+}
+
+impl Transaction for RecordOutage {
+    type Output = ();
+    const STEP: &'static str = "record an outage";
+
+    fn within(&self) -> Duration {
+        REPORT_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
+        self.outage.record(conn, &self.node_id).await
+    }
+}
+
+/// Reads the last hundred outages, oldest first, and then each source's lost deliveries as one outage.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadOutages;
+
+const ENDED: &str = "select kind, subject, first_at, last_at, refused, cause from webhook_outages \
+    where kind <> 'deliveries_lost' order by last_at desc limit 100";
+
+const LOST: &str = "select kind, subject, min(first_at) as first_at, max(last_at) as last_at, cast(sum(refused) as {int}) as refused, \
+    max(cause) as cause from webhook_outages where kind = 'deliveries_lost' group by kind, subject";
+
+impl Transaction for ReadOutages {
+    type Output = Vec<Outage>;
+    const STEP: &'static str = "read the outages";
+
+    fn within(&self) -> Duration {
+        REPORT_TIMEOUT
+    }
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Outage>> {
+        let mut all = Vec::new();
+        for sql in [ENDED, &LOST.replace("{int}", conn.integer())] {
+            let rows = conn.query(sql, &[], |row| {
+                let code: String = row.get("kind")?;
+                let Some(kind) = OutageKind::ALL.into_iter().find(|kind| kind.code() == code)
+                else {
+                    return Ok(None);
+                };
+                Ok(Some(Outage {
+                    kind,
+                    subject: row.get("subject")?,
+                    first_at: row.get("first_at")?,
+                    last_at: row.get("last_at")?,
+                    refused: row.get("refused")?,
+                    cause: row.get("cause")?,
+                }))
+            });
+            all.extend(rows.await.step(Self::STEP)?.into_iter().rev().flatten());
+        }
+        Ok(all)
+    }
+}
+
+/// Settles a source's lost deliveries, and returns how many there were. Fails if there are none.
+#[derive(Clone, Debug)]
+pub struct SettleLost {
+    /// The source's stable id.
+    pub source: Arc<str>,
+}
+
+impl Transaction for SettleLost {
+    type Output = i64;
+    const STEP: &'static str = "settle lost deliveries";
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
+        let is_own = |outage: &Outage| {
+            outage.kind == OutageKind::DeliveriesLost && *outage.subject == *self.source
+        };
+        let Some(lost) = ReadOutages.run(conn).await?.into_iter().find(is_own) else {
+            let problem = format!("source {} has no lost deliveries to settle", self.source);
+            return Err(Error::Conflict { problem });
+        };
+        let window = SettleCompared {
+            source: self.source.clone(),
+            since_ms: lost.first_at,
+            until_ms: lost.last_at,
+        };
+        window.run(conn).await?;
+        Ok(lost.refused)
+    }
+}
+
+/// Settles the lost deliveries within a window that was compared with the provider's log. Those that are still missing are
+/// then reported as missing events.
+pub struct SettleCompared {
+    pub source: Arc<str>,
+    pub since_ms: i64,
+    pub until_ms: i64,
+}
+
+impl Transaction for SettleCompared {
+    type Output = u64;
+    const STEP: &'static str = SettleLost::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
+        const SETTLE: &str = "delete from webhook_outages where kind = 'deliveries_lost' and subject = ? and first_at >= ? and last_at <= ?";
+        let values = [
+            Value::Text(&self.source),
+            self.since_ms.into(),
+            self.until_ms.into(),
+        ];
+        conn.execute(SETTLE, &values).await.step(Self::STEP)
+    }
+}

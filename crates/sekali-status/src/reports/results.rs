@@ -1,0 +1,215 @@
+//! The one result of each event, which commands, the API and the console all show.
+//!
+//! An event's stored status ends with its apply transaction: it is `processed` while its handlers still fail. The
+//! result also covers what came after. It is never stored, so old nodes and operators' commands cannot leave it stale.
+//! This module reads the evidence, and `parts` decides.
+
+use std::fmt;
+use std::str::FromStr;
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{Rows, Select};
+use sekali_db::{Conn, Kind, Transaction};
+use sekali_model::reason::Status;
+use serde::Serialize;
+
+use super::{EventRow, events_by_seq};
+use crate::is_replaced;
+
+mod parts;
+pub(super) mod unfinished;
+
+use parts::{Evidence, Message};
+pub use unfinished::REFUSALS_AMONG;
+
+const STEP: &str = "read the results of events";
+/// How many results one statement reads.
+pub(crate) const RESULTS_LEN: usize = 200;
+
+/// What became of an event, in its effects, its handlers and its messages together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[expect(
+    missing_docs,
+    reason = "with comments, the OpenAPI document would no longer have a plain enum"
+)]
+pub enum ResultKind {
+    Done,
+    NothingToDo,
+    Late,
+    #[default]
+    Waiting,
+    Retrying,
+    Failed,
+}
+
+impl ResultKind {
+    /// All results.
+    pub const ALL: [Self; 6] = [
+        Self::Done,
+        Self::NothingToDo,
+        Self::Late,
+        Self::Waiting,
+        Self::Retrying,
+        Self::Failed,
+    ];
+
+    /// Returns its spelling in JSON and in filters.
+    pub fn code(self) -> &'static str {
+        match self {
+            Self::NothingToDo => "nothing_to_do",
+            other => other.words(),
+        }
+    }
+
+    /// Returns its words, for people.
+    pub fn words(self) -> &'static str {
+        match self {
+            Self::Done => "done",
+            Self::NothingToDo => "nothing to do",
+            Self::Late => "late",
+            Self::Waiting => "waiting",
+            Self::Retrying => "retrying",
+            Self::Failed => "failed",
+        }
+    }
+
+    /// Returns whether it changes without an operator.
+    pub fn is_pending(self) -> bool {
+        matches!(self, Self::Waiting | Self::Retrying)
+    }
+
+    /// Returns whether a part of the event has failed, so that an operator can retry it.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Retrying | Self::Failed)
+    }
+}
+
+impl fmt::Display for ResultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.words())
+    }
+}
+
+impl FromStr for ResultKind {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let code = text.trim().replace([' ', '-'], "_");
+        let found = Self::ALL.into_iter().find(|kind| kind.code() == code);
+        found.ok_or_else(|| format!("expected one of {}", Self::ALL.map(Self::code).join(", ")))
+    }
+}
+
+/// An event's result, with what happened.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct EventResult {
+    /// What became of the event, in its effects, its handlers and its messages together.
+    #[serde(rename = "result")]
+    pub kind: ResultKind,
+    /// What happened, for people, such as "wrote customers; ran add_credits".
+    #[serde(rename = "result_summary")]
+    pub summary: String,
+    /// The last error of the part that waits or failed.
+    #[serde(rename = "result_error")]
+    pub error: Option<String>,
+}
+
+impl EventResult {
+    /// Returns the summary, followed by the error.
+    pub fn text(&self) -> String {
+        match &self.error {
+            Some(error) => format!("{} – {error}", self.summary),
+            None => self.summary.clone(),
+        }
+    }
+}
+
+/// Whether a scheduled row of the inbox or the outbox makes its event `retrying`, unless it waits for a lock.
+/// `parts` has the same rule for rows in memory.
+pub(super) const IS_RETRYING: &str = "(processing_status = 'failed' or processing_status = 'processing' and attempts > 1 \
+    or processing_status = 'received' and status_reason = 'effect_failed')";
+
+static DECISIONS: Select = Select::new(
+    "decisions",
+    "webhook_attempts",
+    "inbox_seq = {0} and status = 'processed' and attempt > 0",
+    &[Kind::Int],
+);
+static MESSAGES: Select = Select::new(
+    concat!(
+        "seq, destination, effect, case when sort_key is null then 0 else 1 end as is_for_handlers, \
+         case when latest_only is null then 0 else 1 end as revises_tie, processing_status, status_reason, attempts, \
+         error_message, case when ",
+        is_replaced!(),
+        " then 1 else 0 end as is_replaced"
+    ),
+    "webhook_outbox o",
+    "inbox_seq = {0}",
+    &[Kind::Int],
+);
+
+/// Reads events with their results, and without their bodies. Those that are no longer stored are left out.
+#[derive(Clone, Debug)]
+pub struct ReadResults(pub Vec<i64>);
+
+impl Transaction for ReadResults {
+    type Output = Vec<EventRow>;
+    const STEP: &'static str = STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EventRow>> {
+        let mut events = Vec::new();
+        for seqs in self.0.chunks(RESULTS_LEN) {
+            events.extend(events_by_seq(conn, seqs).await?);
+        }
+        Ok(events)
+    }
+}
+
+/// Sets the result of each event, in two statements for all of them. Every query that returns events calls this.
+pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Result<()> {
+    if events.is_empty() {
+        return Ok(());
+    }
+    let seqs: Rows<'_> = events.iter().map(|event| event.seq).collect();
+    let mut evidence = vec![Evidence::default(); events.len()];
+
+    let attempts = conn.select_all(&DECISIONS, &seqs, |index, row| {
+        Ok((index, row.get::<String>("decisions")?))
+    });
+    for (index, decisions) in attempts.await.step(STEP)? {
+        // A damaged record says as little as a pruned one.
+        evidence[index]
+            .attempts
+            .extend(serde_json::from_str(&decisions).ok());
+    }
+    let messages = conn.select_all(&MESSAGES, &seqs, |index, row| {
+        let status: Option<Status> = row.get("processing_status")?;
+        let message = Message {
+            seq: row.get("seq")?,
+            destination: row.get("destination")?,
+            effect: row.get("effect")?,
+            is_for_handlers: row.get("is_for_handlers")?,
+            revises_tie: row.get("revises_tie")?,
+            is_replaced: row.get("is_replaced")?,
+            status: status.unwrap_or(Status::Received),
+            reason: row.get("status_reason")?,
+            attempts: row.get("attempts")?,
+            text: row.get("error_message")?,
+        };
+        Ok((index, message))
+    });
+    let mut messages = messages.await.step(STEP)?;
+    messages.sort_by_key(|(_, message)| message.seq);
+    for (index, message) in messages {
+        evidence[index].messages.push(message);
+    }
+
+    for (event, evidence) in events.iter_mut().zip(&evidence) {
+        event.result = parts::result(event, evidence);
+    }
+    Ok(())
+}

@@ -1,0 +1,197 @@
+//! Each source's account of its event types: how many came, and whether any event has ever done something.
+//!
+//! Workers only mark an event that does not match its effects. A background task counts the inbox ([`count_event_types`]), and a reader adds the
+//! newest events itself. An event's result changes with a retry or a replay, so results are not summed up. The account has
+//! the numbers of each type's newest events instead, and a reader asks for their results.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+mod mismatches;
+mod report;
+mod shifted;
+mod store;
+
+pub(crate) use mismatches::Mismatch;
+pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
+pub use store::count_event_types;
+pub use store::{Accounts, DismissCauses, ReadDismissed};
+
+/// The most types of a source that are counted separately. Senders choose the types.
+const MAX_TYPES: usize = 250;
+/// How many of a type's newest events are remembered.
+const MAX_NEWEST: usize = 100;
+
+/// The events of one source. The serialized names are stored.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Account {
+    /// When the first counted event arrived, in milliseconds UTC.
+    since: Option<i64>,
+    pub(crate) types: BTreeMap<String, TypeCount>,
+    /// The types beyond [`MAX_TYPES`], together.
+    others: TypeCount,
+    /// Whether an event has done something, or that can no longer be ruled out.
+    pub(crate) has_acted: bool,
+    /// Until then, the events that may still do something, because they wait or have failed.
+    unfinished: Vec<i64>,
+    /// The events that lose against an older one, which was stored with another offset. Oldest first.
+    pub(crate) shifted: Vec<i64>,
+    /// The events that do not match their effects, or that no worker has judged yet.
+    suspects: Vec<i64>,
+    /// The former, by `seq`, once the suspects are judged.
+    #[serde(skip)]
+    pub(crate) mismatches: BTreeMap<i64, Mismatch>,
+}
+
+/// The events of one type.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TypeCount {
+    pub(crate) received: i64,
+    /// When the last one arrived, in milliseconds UTC.
+    pub(crate) last_at: i64,
+    /// The `seq` of the newest ones, oldest first.
+    newest: Vec<i64>,
+}
+
+impl TypeCount {
+    fn newest(&self, len: usize) -> &[i64] {
+        &self.newest[self.newest.len().saturating_sub(len)..]
+    }
+}
+
+/// Why the events of a source do nothing. The serialized names are stored when an operator dismisses one.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum IdleCause {
+    /// They are Stripe's thin events.
+    Thin,
+    /// No type was found in them.
+    Untyped,
+    /// This pattern of an effect or a handler almost matches their type.
+    NearMiss(String),
+    /// No cause is known.
+    Unknown,
+}
+
+/// Something about a source that an operator has accepted.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Dismissal {
+    /// The order of this key, list or column is lost.
+    LostOrder(String),
+    /// The events up to this `seq` have lost against one with another offset.
+    ShiftedUpTo(i64),
+    /// Events of this type get this detail code, because they do not match their effects.
+    Mismatch { event_type: String, detail: String },
+    /// Asking its provider has found this so often, at this time.
+    Found { cause: String, count: u64, at: i64 },
+    /// Its events do nothing, for this cause.
+    #[serde(untagged)]
+    Idle(IdleCause),
+}
+
+/// All that an operator has accepted for a source.
+pub(crate) type Dismissed = BTreeSet<Dismissal>;
+
+impl Account {
+    /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the last.
+    fn add(&mut self, event_type: &str, seq: i64, received_at: i64) {
+        self.since.get_or_insert(received_at);
+        let count = self.types.entry(event_type.to_owned()).or_default();
+        count.received += 1;
+        count.last_at = count.last_at.max(received_at);
+        count.newest.push(seq);
+    }
+
+    /// Enforces the limits. The rarest types give way, so that a flood of types cannot push out those that matter.
+    fn trim(&mut self) {
+        let mut ranked: Vec<_> = self
+            .types
+            .iter()
+            .map(|(name, count)| (count.received, count.last_at, name.clone()))
+            .collect();
+        ranked.sort_unstable();
+        ranked.truncate(ranked.len().saturating_sub(MAX_TYPES));
+        for rare in ranked
+            .iter()
+            .filter_map(|(.., name)| self.types.remove(name))
+        {
+            self.others.received += rare.received;
+            self.others.last_at = self.others.last_at.max(rare.last_at);
+            self.others.newest.extend(rare.newest);
+        }
+        self.others.newest.sort_unstable();
+        for count in self.types.values_mut().chain([&mut self.others]) {
+            count.newest = count.newest(MAX_NEWEST).to_vec();
+        }
+    }
+
+    /// Lists each type's count, and last that of the others, which has no name.
+    fn counts(&self) -> impl Iterator<Item = (Option<&str>, &TypeCount)> {
+        let named = self
+            .types
+            .iter()
+            .map(|(name, count)| (Some(&**name), count));
+        named.chain((self.others.received > 0).then_some((None, &self.others)))
+    }
+
+    /// Returns the number of events.
+    pub(crate) fn received(&self) -> i64 {
+        self.counts().map(|(_, count)| count.received).sum()
+    }
+
+    /// Returns how many events have finished without doing anything, if no event has done something.
+    pub(crate) fn idle_events(&self) -> Option<i64> {
+        (!self.has_acted).then(|| self.received() - self.unfinished.len() as i64)
+    }
+
+    /// Returns the `seq` and the type of the source's newest events, newest first.
+    pub(crate) fn newest(&self, len: usize) -> Vec<(i64, Option<&str>)> {
+        let mut newest: Vec<_> = self
+            .counts()
+            .flat_map(|(name, count)| count.newest(len).iter().map(move |seq| (*seq, name)))
+            .collect();
+        newest.sort_unstable_by(|one, other| other.cmp(one));
+        newest.truncate(len);
+        newest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn endless_types_lose_no_event_and_push_out_no_frequent_type() {
+        let mut account = Account::default();
+        for seq in 1..=30_000 {
+            let is_real = seq > 20_000 && seq % 10 == 0;
+            let name = if is_real {
+                "paid".to_owned()
+            } else {
+                format!("type-{seq}")
+            };
+            account.add(&name, seq, seq);
+            if seq % 1000 == 0 {
+                account.trim();
+            }
+        }
+        assert_eq!(
+            (account.types.len(), account.received()),
+            (MAX_TYPES, 30_000)
+        );
+        assert_eq!(account.types["paid"].received, 1000);
+        assert!(
+            account
+                .counts()
+                .all(|(_, count)| count.newest.len() <= MAX_NEWEST)
+        );
+        assert_eq!(
+            account.newest(2),
+            [(30_000, Some("paid")), (29_999, Some("type-29999"))]
+        );
+    }
+}
