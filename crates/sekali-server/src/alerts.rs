@@ -112,6 +112,7 @@ impl Alerts {
                 Ok(()) => checked_at.elapsed(),
                 Err(error) => {
                     tracing::warn!(
+                        target: "sekali::alerts",
                         event = "alert.check_failed",
                         error = chain(&error),
                         "could not check alert conditions"
@@ -148,6 +149,7 @@ impl Alerts {
             // Another node may have emitted it first.
             if self.emitter.emit(&body).await?.outcome == Outcome::Accepted {
                 tracing::info!(
+                    target: "sekali::alerts",
                     event = "alert.sent",
                     alert = alert.id,
                     text = alert.text,

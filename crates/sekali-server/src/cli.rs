@@ -1,13 +1,12 @@
 //! The command line: commands, their dispatch, and exit codes. Each command has a module in `cli/`.
 
-use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::Once;
 
 use anyhow::Context as _;
-use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::config::{Config, environment};
+use crate::cli::exit_code::{DONE, FAILED};
+use crate::config::args::{ConfigArgs, log_env_file};
 use crate::role::Role;
 use crate::run;
 
@@ -21,6 +20,7 @@ mod destinations;
 mod doctor;
 mod entities;
 mod events;
+pub(crate) mod exit_code;
 mod handshakes;
 mod help;
 mod import;
@@ -48,11 +48,7 @@ mod token;
 mod traffic;
 mod trial;
 mod verify;
-
-/// The exit code for success.
-const DONE: u8 = 0;
-/// The exit code for a failure that has no more specific code.
-const FAILED: u8 = 1;
+mod where_filter;
 
 /// Receives webhooks and applies each event once.
 ///
@@ -68,63 +64,6 @@ const FAILED: u8 = 1;
 struct Cli {
     #[command(subcommand)]
     command: Command,
-}
-
-/// The `--config` option.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct ConfigArgs {
-    /// Path to the config file [default: $SEKALI_CONFIG, or sekali.toml]
-    #[arg(short, long, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
-
-impl ConfigArgs {
-    /// Loads the configuration, and says once which variables came from its `env_file`.
-    pub(crate) fn load(&self) -> anyhow::Result<Config> {
-        self.load_quietly().inspect(note_env_file)
-    }
-
-    fn load_quietly(&self) -> anyhow::Result<Config> {
-        let path = self
-            .config
-            .clone()
-            .or_else(|| environment("SEKALI_CONFIG").map(PathBuf::from));
-        Config::load(path.as_deref()).inspect(|config| config.worker.filter_sandbox().enable())
-    }
-
-    /// Reloads the configuration of a running server. An empty file is an error: a pipe is empty on the second read,
-    /// and that must not remove every source.
-    fn reload(&self) -> anyhow::Result<Config> {
-        let config = self.load_quietly().inspect(log_env_file)?;
-        anyhow::ensure!(
-            !config.is_empty(),
-            "the config file is empty; if it is a pipe, restart to change the configuration"
-        );
-        Ok(config)
-    }
-
-    /// Loads the configuration and warns if `source` is not in it, so a typo does not look like a source without
-    /// events.
-    pub(crate) fn load_for_source(&self, source: Option<&str>) -> anyhow::Result<Config> {
-        let config = self.load()?;
-        if let Some(warning) = source.and_then(|id| config.unknown_source_note(id)) {
-            output::note(&warning);
-        }
-        Ok(config)
-    }
-}
-
-fn note_env_file(config: &Config) {
-    static NOTED: Once = Once::new();
-    if let Some(note) = config.resolver.note() {
-        NOTED.call_once(|| output::note(&format!("note: {note}")));
-    }
-}
-
-fn log_env_file(config: &Config) {
-    if let Some(note) = config.resolver.note() {
-        tracing::info!(event = "config.env_file_read", "{note}");
-    }
 }
 
 #[derive(Debug, Subcommand)]
@@ -357,18 +296,4 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
         _ => FAILED,
     };
     ExitCode::from(code)
-}
-
-/// Returns whether an event matches `--where`. Prints a note if the filter does not finish.
-fn matches_where(
-    filter: Option<&sekali_engine::sources::effect::Filter>,
-    event_id: &str,
-    body: Option<&[u8]>,
-) -> bool {
-    filter.is_none_or(|filter| {
-        filter.try_choose(body).unwrap_or_else(|problem| {
-            output::note(&format!("skipped {event_id}: {problem}"));
-            false
-        })
-    })
 }

@@ -27,11 +27,11 @@ mod accept;
 mod admin;
 mod alerts;
 mod applications;
+pub(crate) mod args;
 mod destination;
 mod edition;
 mod env_file;
 mod explain;
-pub(crate) mod files;
 mod guesses;
 mod keys;
 mod listen;
@@ -40,6 +40,7 @@ mod lock;
 #[cfg(test)]
 mod manual;
 mod metrics;
+mod permissions;
 mod provider;
 mod references;
 mod reload;
@@ -51,6 +52,7 @@ mod units;
 mod variables;
 mod warnings;
 
+use crate::files;
 pub(crate) use accept::CheckConfig;
 pub(crate) use admin::AdminConfig;
 pub(crate) use alerts::AlertsConfig;

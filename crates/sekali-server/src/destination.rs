@@ -35,8 +35,8 @@ impl CaFile {
         if !path.is_file() {
             return Err(format!("there is no file {}", path.display()));
         }
-        let pem = crate::config::files::read(&path)
-            .map_err(|error| format!("{}: {error}", path.display()))?;
+        let pem =
+            crate::files::read(&path).map_err(|error| format!("{}: {error}", path.display()))?;
         tls_connector(Some(&pem))?;
         Ok(Self { path, pem })
     }

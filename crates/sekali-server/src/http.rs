@@ -20,12 +20,10 @@ mod head;
 mod health;
 mod listener;
 mod pull;
-mod tls;
 
 pub(crate) use descriptors::ConnectionLimits;
 pub(crate) use listener::{Listener, Routes};
 pub(crate) use pull::PullApi;
-pub(crate) use tls::Tls;
 
 /// The state shared by all requests.
 pub(crate) struct ServerState {

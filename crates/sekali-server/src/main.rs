@@ -7,11 +7,13 @@ mod alerts;
 mod cli;
 mod config;
 mod destination;
+pub(crate) mod files;
 mod http;
 mod node;
 mod role;
 mod run;
 mod telemetry;
+mod tls;
 
 /// The system allocator took a tenth of the time of a delivery.
 #[global_allocator]

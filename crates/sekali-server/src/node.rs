@@ -157,6 +157,7 @@ impl Node {
             .is_err_and(|error| error.is_forbidden())
         {
             tracing::warn!(
+                target: "sekali::node",
                 event = "node.report_disabled",
                 "`sekali status` and `sekali reload` do not see this node; run this release's grants for the database role"
             );
@@ -177,6 +178,7 @@ impl Node {
             tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
             if let Err(error) = self.handlers.record(store).await {
                 tracing::warn!(
+                    target: "sekali::node",
                     event = "node.report_failed",
                     error = chain(&error),
                     "could not record what handlers have done"
@@ -213,6 +215,7 @@ impl Node {
             if let (Err(error), false) = (written, is_only_slow) {
                 let error = chain(&error);
                 tracing::warn!(
+                    target: "sekali::node",
                     event = "node.report_failed",
                     error,
                     "could not report to the database"
@@ -232,6 +235,7 @@ impl Node {
         };
         if let Err(error) = within_timeout(left).await {
             tracing::warn!(
+                target: "sekali::node",
                 event = "node.report_failed",
                 error = chain(&error),
                 "could not record the shutdown"
@@ -371,6 +375,7 @@ async fn within_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 
 fn log_unrecorded(lost: &Outage) {
     tracing::error!(
+        target: "sekali::node",
         event = "delivery.lost",
         source = lost.subject,
         deliveries = lost.refused,

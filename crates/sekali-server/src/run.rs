@@ -168,7 +168,7 @@ async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
             store.database()
         );
         if is_serving {
-            tracing::info!(event = "store.migrated", from, to, "{note}");
+            tracing::info!(target: "sekali::run", event = "store.migrated", from, to, "{note}");
         } else {
             output::note(&format!("note: {note}"));
         }
@@ -254,6 +254,7 @@ pub(crate) async fn run(
         }
     }
     tracing::info!(
+        target: "sekali::run",
         event = "server.stopping",
         "stopping: answering new deliveries with 503 and finishing work in progress"
     );

@@ -7,8 +7,9 @@ use clap::Args;
 use sekali_db::{BackupSummary, Database, Migration};
 use sekali_model::text::time;
 
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE};
+use crate::config::args::ConfigArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {

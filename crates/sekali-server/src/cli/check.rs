@@ -20,7 +20,9 @@ use sekali_status::health::LostOrder;
 use sekali_status::reports::row_order_warnings;
 use serde_json::{Value, json};
 
-use super::{ConfigArgs, DONE, output};
+use super::exit_code::DONE;
+use super::output;
+use crate::config::args::ConfigArgs;
 use crate::config::{CheckConfig, Config, GUESS_MARK};
 use crate::{run, telemetry};
 

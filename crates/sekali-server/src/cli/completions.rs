@@ -6,7 +6,8 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use super::{ConfigArgs, output};
+use super::output;
+use crate::config::args::ConfigArgs;
 
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
@@ -32,7 +33,7 @@ impl Completions {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "sekali", &mut script);
         output::write(|out| out.write_all(&script));
-        Ok(super::DONE)
+        Ok(super::exit_code::DONE)
     }
 }
 

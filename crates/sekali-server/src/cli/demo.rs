@@ -16,8 +16,9 @@ use sekali_model::reason;
 use sekali_status::reports::ReadDepth;
 use tokio::sync::oneshot;
 
+use super::exit_code::{DONE, FAILED};
+use super::output;
 use super::traffic::{SendRate, SendTarget, progress, send};
-use super::{DONE, FAILED, output};
 use crate::config::Config;
 use crate::role::Role;
 use crate::run;

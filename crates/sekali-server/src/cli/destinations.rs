@@ -17,9 +17,11 @@ use sekali_status::health::{Health, unreachable_since};
 use sekali_status::test_delivery::TestDelivery;
 use serde::Serialize;
 
+use super::audit;
+use super::exit_code::{DONE, FAILED};
 use super::output;
-use super::{ConfigArgs, DONE, FAILED, audit};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 /// How long `test` waits for the database, which it needs only to record the test.

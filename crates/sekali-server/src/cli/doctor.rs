@@ -25,8 +25,10 @@ use sekali_status::reports::{
 use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 
+use super::exit_code::{DONE, FAILED};
+use super::output;
 use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
-use super::{ConfigArgs, DONE, FAILED, output};
+use crate::config::args::ConfigArgs;
 use crate::config::{Config, LockConfig};
 use crate::run;
 use destinations::Tests;

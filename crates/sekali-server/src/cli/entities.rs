@@ -14,8 +14,10 @@ use sekali_status::reports::{
     WaitingEntity,
 };
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 mod customers;

@@ -10,8 +10,9 @@ use sekali_status::reports::{
     CountStatuses, EventHistory, EventPage, EventRow, ResultKind, ShowEvent, StatusCounts,
 };
 
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 mod actions;

@@ -4,8 +4,9 @@ use clap::Args;
 use sekali_model::text::{or_dash, time};
 use sekali_status::reports::{HandshakeRow, ListHandshakes};
 
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Args)]

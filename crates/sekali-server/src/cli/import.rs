@@ -12,9 +12,11 @@ use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, L
 use sekali_status::display::format::parse_time;
 use sekali_verify::Span;
 
+use super::audit;
+use super::exit_code::{DONE, FAILED};
 use super::samples::input::EventInput;
-use super::{ConfigArgs, DONE, FAILED, audit};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 mod print;

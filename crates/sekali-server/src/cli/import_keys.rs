@@ -14,7 +14,9 @@ use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::{ConfigArgs, DONE, audit, output};
+use super::exit_code::DONE;
+use super::{audit, output};
+use crate::config::args::ConfigArgs;
 use crate::config::parse_database;
 use crate::run;
 

@@ -11,7 +11,8 @@ use sekali_verify::Preset;
 use self::app::Framework;
 use self::sample::SamplePayload;
 use super::output;
-use crate::config::{Config, DEFAULT_FILE, TEMPLATE, files};
+use crate::config::{Config, DEFAULT_FILE, TEMPLATE};
+use crate::files;
 
 mod add;
 mod app;
@@ -103,7 +104,7 @@ impl Init {
         let is_interactive = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         self.may_ask = is_interactive && path.as_os_str() != "-" && (self.add || !path.exists());
         if self.add {
-            return add::add(self, &path).await.map(|()| super::DONE);
+            return add::add(self, &path).await.map(|()| super::exit_code::DONE);
         }
         let is_bare = self.is_bare();
         if is_bare && path.exists() && (self.docker || self.systemd) {
@@ -143,7 +144,7 @@ impl Init {
             if let Some(sql) = generated.schema {
                 output::notes(&format!("save this as {}:\n{sql}", schema.display()));
             }
-            return Ok(super::DONE);
+            return Ok(super::exit_code::DONE);
         }
         let setup = schema.file_name().filter(|_| generated.schema.is_some());
         let mut files = vec![(path.clone(), generated.config)];
@@ -163,7 +164,7 @@ impl Init {
             generated.next_steps,
             test.unwrap_or_default()
         ));
-        Ok(super::DONE)
+        Ok(super::exit_code::DONE)
     }
 
     fn find_preset(&self) -> anyhow::Result<Option<&'static Preset>> {
@@ -218,7 +219,7 @@ impl Init {
                 deploy::LISTEN
             ));
         }
-        Ok(super::DONE)
+        Ok(super::exit_code::DONE)
     }
 
     /// Generates the files for `--docker` and `--systemd`. `setup` is the configuration's `store.setup` file.

@@ -201,7 +201,11 @@ impl ListenSession {
             .is_none_or(|source| *source == message.source)
             && (types.is_empty()
                 || patterns.any(|pattern| matches_pattern(pattern, &message.event_type)))
-            && super::matches_where(self.filter.as_ref(), &message.event_id, Some(body))
+            && super::where_filter::matches_where(
+                self.filter.as_ref(),
+                &message.event_id,
+                Some(body),
+            )
     }
 
     /// Sends an event to the application, retrying until the application is reachable.

@@ -17,9 +17,11 @@ use sekali_status::reports::messages::{
 };
 use serde_json::json;
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Subcommand)]

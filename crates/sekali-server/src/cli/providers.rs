@@ -9,8 +9,9 @@ use sekali_verify::api::Api;
 use sekali_verify::{EventIds, Preset, Sequence, ValueSource, ValueSources};
 use serde_json::{Value, json};
 
+use super::exit_code::DONE;
+use super::output;
 use super::samples::scenarios;
-use super::{DONE, output};
 
 #[derive(Debug, Args)]
 pub(crate) struct Providers {

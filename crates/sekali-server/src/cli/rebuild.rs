@@ -11,8 +11,10 @@ use sekali_model::text::counted;
 use sekali_repair::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
 use sekali_status::display::format::parse_time;
 
-use super::{ConfigArgs, DONE, audit, output};
+use super::exit_code::DONE;
+use super::{audit, output};
 use crate::config::LogConfig;
+use crate::config::args::ConfigArgs;
 use crate::run;
 use crate::telemetry::start_logs;
 

@@ -10,8 +10,10 @@ use sekali_provider::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Rep
 use sekali_status::display::format::parse_time;
 use sekali_verify::Span;
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output::{self, Spinner};
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Args)]

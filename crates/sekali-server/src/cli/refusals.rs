@@ -8,8 +8,10 @@ use sekali_repair::refusals::{ListRefused, RefusedRow};
 use sekali_status::reports::{ListRejected, RejectedRow};
 use serde_json::json;
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Subcommand)]

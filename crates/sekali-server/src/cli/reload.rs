@@ -12,8 +12,10 @@ use sekali_status::health::LostOrder;
 use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
 use serde::Serialize;
 
-use super::{ConfigArgs, DONE, FAILED, audit, output};
+use super::exit_code::{DONE, FAILED};
+use super::{audit, output};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 const POLL: Duration = Duration::from_millis(200);

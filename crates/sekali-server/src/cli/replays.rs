@@ -6,8 +6,10 @@ use sekali_model::reason::ReplayStatus;
 use sekali_model::text::time;
 use sekali_repair::actions;
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Subcommand)]

@@ -15,12 +15,15 @@ use sekali_verify::{
     Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
 };
 
+use super::exit_code::{DONE, FAILED};
+use super::output;
 use super::samples::SampleArgs;
 use super::samples::ids::IdLocation;
 use super::samples::input::EventInput;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
-use super::{ConfigArgs, DONE, FAILED, output};
-use crate::config::{files, resolve_secret, resolve_url};
+use crate::config::args::ConfigArgs;
+use crate::config::{resolve_secret, resolve_url};
+use crate::files;
 
 mod doubts;
 

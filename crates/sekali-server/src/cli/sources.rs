@@ -7,8 +7,10 @@ use sekali_repair::actions;
 use sekali_status::health::SourceProblem;
 use sekali_status::watch::event_types::{EventTypeRow, read_event_types};
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Subcommand)]

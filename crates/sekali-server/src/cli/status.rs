@@ -5,7 +5,9 @@ use sekali_db::error::Error;
 use sekali_model::clock::Clock;
 use sekali_status::health::{Health, Verdict};
 
-use super::{ConfigArgs, DONE, FAILED, output};
+use super::exit_code::{DONE, FAILED};
+use super::output;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Args)]

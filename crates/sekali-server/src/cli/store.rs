@@ -6,7 +6,9 @@ use sekali_model::warning::WarningCode;
 use sekali_repair::prune::Cursor;
 use sekali_status::nodes::FinishUpgrade;
 
-use super::{ConfigArgs, DONE, audit, output};
+use super::exit_code::DONE;
+use super::{audit, output};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 /// Arguments of `migrate`, which also runs the setup SQL.

@@ -15,10 +15,10 @@ use sekali_model::text::counted;
 use sekali_verify::Span;
 use serde_json::json;
 
-use super::ConfigArgs;
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
 use super::trial::{Case, CaseResult, Progress, Report, ReportArgs, unless_interrupted};
+use crate::config::args::ConfigArgs;
 use crate::config::{resolve_secret, resolve_url};
 
 mod attacks;

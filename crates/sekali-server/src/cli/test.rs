@@ -12,10 +12,11 @@ use clap::Args;
 use sekali_db::Sandbox;
 use sekali_model::clock::Clock;
 
-use super::ConfigArgs;
 use super::samples::SampleArgs;
 use super::trial::{Case, CaseResult, Report, ReportArgs, orders, unless_interrupted};
-use crate::config::{files, parse_database};
+use crate::config::args::ConfigArgs;
+use crate::config::parse_database;
+use crate::files;
 
 mod diff;
 mod ending;

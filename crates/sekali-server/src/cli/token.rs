@@ -7,8 +7,10 @@ use sekali_engine::sources::source::Span;
 use sekali_model::reason::Role;
 use sekali_model::text::{or_dash, time};
 
+use super::audit;
+use super::exit_code::DONE;
 use super::output;
-use super::{ConfigArgs, DONE, audit};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Subcommand)]

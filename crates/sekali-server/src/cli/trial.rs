@@ -11,7 +11,8 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{DONE, FAILED, output, traffic};
+use super::exit_code::{DONE, FAILED};
+use super::{output, traffic};
 
 mod junit;
 pub(super) mod noise;

@@ -16,9 +16,11 @@ use sekali_verify::{
 use serde_json::json;
 
 use super::capture::{self, CapturedRequest};
-use super::{ConfigArgs, DONE, FAILED, output};
-use crate::config::{Config, files, resolve_secret};
-use crate::run;
+use super::exit_code::{DONE, FAILED};
+use super::output;
+use crate::config::args::ConfigArgs;
+use crate::config::{Config, resolve_secret};
+use crate::{files, run};
 
 #[derive(Debug, Args)]
 pub(crate) struct Verify {

@@ -8,7 +8,7 @@ use std::io;
 use std::path::Path;
 
 use super::explain::pasted;
-use super::files;
+use crate::files;
 
 /// The value of each variable, or why it cannot be used.
 pub(super) type Entries = BTreeMap<String, Result<String, &'static str>>;

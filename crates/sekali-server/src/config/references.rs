@@ -10,7 +10,8 @@ use anyhow::anyhow;
 use toml::Value;
 
 use super::env_file::{self, Entries};
-use super::{environment, files};
+use super::environment;
+use crate::files;
 
 /// The files in which people expect a variable to be found.
 const USUAL_FILES: [&str; 2] = [".env", ".env.local"];

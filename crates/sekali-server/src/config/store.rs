@@ -10,7 +10,8 @@ use sekali_db::{Compression, Database, Pooler, Safeguard, StoreSettings};
 use sekali_engine::sources::source::Span;
 use serde::Deserialize;
 
-use super::{Config, files, resolve_url};
+use super::{Config, resolve_url};
+use crate::files;
 
 /// The settings of the database that stores events.
 #[derive(Clone, Debug, Default, Deserialize)]

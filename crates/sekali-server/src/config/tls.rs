@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use serde::Deserialize;
 
 use super::Config;
-use crate::http::Tls;
+use crate::tls::Tls;
 
 /// The certificate and key for serving HTTPS without a proxy.
 #[derive(Clone, Debug, Deserialize)]

@@ -33,6 +33,7 @@ impl ConnectionLimits {
         let limits = Self::within(usize::try_from(descriptors).unwrap_or(usize::MAX), wanted);
         if limits.public < wanted {
             tracing::warn!(
+                target: "sekali::http::descriptors",
                 event = "listener.limit_lowered",
                 descriptors,
                 max_connections = limits.public,

@@ -18,9 +18,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_io_timeout::TimeoutStream;
 
-use super::Tls;
 use super::head::HeadMeter;
 use crate::config::ServerConfig;
+use crate::tls::Tls;
 
 /// Failures to accept that are closer together than this are one outage, and are logged once.
 const ONE_OUTAGE: Duration = Duration::from_secs(60);
@@ -71,6 +71,7 @@ impl Listener {
             .is_err()
         {
             tracing::warn!(
+                target: "sekali::http::listener",
                 event = "listener.drain_timed_out",
                 ?drain,
                 "connections were still open after server.drain"
@@ -100,7 +101,7 @@ impl Listener {
                         .replace(Instant::now())
                         .is_none_or(|last| last.elapsed() > ONE_OUTAGE)
                     {
-                        tracing::warn!(event = "listener.accept_failed", %error, "a connection could not be accepted");
+                        tracing::warn!(target: "sekali::http::listener", event = "listener.accept_failed", %error, "a connection could not be accepted");
                     }
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }

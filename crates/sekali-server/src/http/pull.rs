@@ -153,6 +153,7 @@ impl From<Error> for PullError {
             error => {
                 let message = "the database is unavailable; try again later".to_owned();
                 tracing::warn!(
+                    target: "sekali::http::pull",
                     event = "pull.failed",
                     error = chain(&error),
                     "pull API request failed"

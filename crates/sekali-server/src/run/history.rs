@@ -41,6 +41,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
             Ok(_) => interval,
             Err(error) if error.is_forbidden() => {
                 tracing::warn!(
+                    target: "sekali::run::history",
                     event = "history.disabled",
                     error = chain(&error),
                     "charts and the verdict see only the newest deliveries, and no mapped field is watched; run this release's grants for the database role, and restart"
@@ -49,6 +50,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
             }
             Err(error) => {
                 tracing::warn!(
+                    target: "sekali::run::history",
                     event = "history.failed",
                     error = chain(&error),
                     "could not record the history for charts and the verdict"

@@ -34,6 +34,7 @@ pub(super) async fn prune(store: Store, config: Config, first: Duration) {
                 from = end.go_on();
                 if pruned.total() > 0 {
                     tracing::info!(
+                        target: "sekali::run::prune",
                         event = "prune.finished",
                         rows = pruned.total(),
                         "old rows were removed"
@@ -42,6 +43,7 @@ pub(super) async fn prune(store: Store, config: Config, first: Duration) {
             }
             Err(error) if error.is_forbidden() => {
                 tracing::warn!(
+                    target: "sekali::run::prune",
                     event = "prune.disabled",
                     error = chain(&error),
                     "automatic pruning stopped: this database role may not remove old rows; run `sekali prune` regularly with a role that may"
@@ -49,6 +51,7 @@ pub(super) async fn prune(store: Store, config: Config, first: Duration) {
                 return;
             }
             Err(error) => tracing::warn!(
+                target: "sekali::run::prune",
                 event = "prune.failed",
                 error = chain(&error),
                 "old rows could not be removed"

@@ -185,12 +185,13 @@ impl Reloader {
         if !needs_restart.is_empty() {
             let settings = needs_restart.join(" ");
             tracing::warn!(
+                target: "sekali::run::reload",
                 event = "config.restart_required",
                 settings,
                 "these settings need a restart to take effect"
             );
         }
-        tracing::info!(event = "config.reloaded", "configuration reloaded");
+        tracing::info!(target: "sekali::run::reload", event = "config.reloaded", "configuration reloaded");
         let ended = std::mem::replace(serving, next).end();
         let orphans = serving.report_orphaned_work(process, &config);
         (self.report.digest, self.report.reloaded_at) =
@@ -202,6 +203,7 @@ impl Reloader {
     fn fail(&mut self, error: &anyhow::Error) {
         let error = storable(&format!("{error:#}"));
         tracing::error!(
+            target: "sekali::run::reload",
             event = "config.reload_failed",
             error,
             "reload failed; keeping the previous configuration"
@@ -216,6 +218,7 @@ impl Reloader {
         let error = storable(&format!("{:#}", anyhow::Error::new(error)));
         if self.refused.is_none() {
             tracing::error!(
+                target: "sekali::run::reload",
                 event = "config.reload_failed",
                 error,
                 "reload failed; keeping the previous configuration until the new one fits the database"

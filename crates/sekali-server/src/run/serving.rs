@@ -107,7 +107,7 @@ impl ProcessState {
         if let Some(traces) = self.traces {
             let _ = tokio::task::spawn_blocking(move || traces.finish()).await;
         }
-        tracing::info!(event = "server.stopped", "stopped");
+        tracing::info!(target: "sekali::run::serving", event = "server.stopped", "stopped");
     }
 }
 
@@ -156,7 +156,7 @@ impl Serving {
             .chain(config.writable_secrets())
             .chain(config.guesses(None))
         {
-            tracing::warn!(event = "config.warning", "{warning}");
+            tracing::warn!(target: "sekali::run::serving", event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
         let app = ServerState::new(
@@ -275,6 +275,7 @@ impl Serving {
             if let Err(error) = left {
                 let error = chain(&error);
                 tracing::error!(
+                    target: "sekali::run::serving",
                     event = "config.work_orphaned",
                     error,
                     "a source or destination removed by the reload may still have pending work"
@@ -288,12 +289,14 @@ impl Serving {
         let received = || self.engine.sources().received();
         if received().next().is_none() {
             tracing::warn!(
+                target: "sekali::run::serving",
                 event = "config.no_sources",
                 "no source is configured; every webhook will be answered 404"
             );
         }
         for source in received().filter(|source| !source.is_signed()) {
             tracing::warn!(
+                target: "sekali::run::serving",
                 event = "source.unsigned",
                 source = &*source.id,
                 "deliveries of this source are not signed: anyone can send them"
@@ -305,7 +308,7 @@ impl Serving {
             .collect::<Vec<_>>()
             .join(" ");
         // Scripts wait for this line, so its first and last fields stay in place.
-        tracing::info!(%address, %internal, %admin, sources, %database, event = "server.ready", ?role, "ready");
+        tracing::info!(target: "sekali::run::serving", %address, %internal, %admin, sources, %database, event = "server.ready", ?role, "ready");
     }
 }
 

@@ -25,6 +25,7 @@ pub(super) async fn run_before_serving(store: &Store, config: &Config, sql: Stri
         let tried = store.write_unless_locked(Setup { sql: sql.clone() }).await;
         if let Ok(Err(lock)) = &tried {
             tracing::warn!(
+                target: "sekali::run::setup",
                 event = "store.setup_postponed",
                 error = lock.to_string(),
                 "store.setup will run once the lock is released"
@@ -42,6 +43,7 @@ async fn run_after_lock(store: Store, sources: Sources, sql: String) {
     }
     if let Err(error) = store.write(Setup { sql }).await {
         tracing::warn!(
+            target: "sekali::run::setup",
             event = "store.setup_skipped",
             error = chain(&error),
             "the postponed store.setup has failed; run `sekali migrate`"
@@ -53,6 +55,7 @@ fn skip_if_forbidden(ran: Result<()>) -> Result<()> {
     match ran {
         Err(error) if error.is_forbidden() => {
             tracing::warn!(
+                target: "sekali::run::setup",
                 event = "store.setup_skipped",
                 error = chain(&error),
                 "this database role may not run store.setup; run `sekali migrate` with a role that may"

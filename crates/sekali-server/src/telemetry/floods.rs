@@ -102,6 +102,7 @@ pub(crate) async fn report_suppressed_periodically() {
 pub(crate) fn report_suppressed() {
     for (about, what, lines) in FLOODS.take_suppressed() {
         tracing::warn!(
+            target: "sekali::telemetry::floods",
             event = "log.suppressed",
             about,
             what,

@@ -48,7 +48,7 @@ pub(crate) fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
     };
     // The default hook would block on standard error.
     std::panic::set_hook(Box::new(
-        |panic| tracing::error!(event = "thread.panicked", %panic, backtrace = %Backtrace::capture(), "a thread panicked"),
+        |panic| tracing::error!(target: "sekali::telemetry::logs", event = "thread.panicked", %panic, backtrace = %Backtrace::capture(), "a thread panicked"),
     ));
     Ok(Flush(queue))
 }
@@ -58,6 +58,7 @@ pub(super) fn log_delivery(received: &Received<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
+                target: "sekali::telemetry::logs",
                 event = format!("delivery.{}", received.outcome.code()),
                 source = received.source,
                 event_id = received.event_id,
@@ -87,6 +88,7 @@ pub(super) fn log_attempt(settled: &Settled<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
+                target: "sekali::telemetry::logs",
                 event = format!("event.{}", settled.status.code()),
                 source = settled.source,
                 event_id = settled.event_id,
@@ -116,6 +118,7 @@ pub(super) fn log_message(attempt: &DeliveryAttempt<'_>) {
     macro_rules! line {
         ($level:ident) => {
             tracing::$level!(
+                target: "sekali::telemetry::logs",
                 event = format!("message.{}", attempt.status.code()),
                 destination = attempt.destination,
                 message_id = attempt.message_id,

@@ -51,6 +51,7 @@ impl LogQueue {
                 && let lines @ 1.. = self.lost_lines.swap(0, Relaxed)
             {
                 tracing::warn!(
+                    target: "sekali::telemetry::stderr",
                     event = "log.dropped",
                     lines,
                     "log lines were lost because standard error could not be written"

@@ -73,7 +73,7 @@ impl Traces {
     /// Exports the remaining spans.
     pub(crate) fn finish(&self) {
         if let Err(error) = self.processor.shutdown_with_timeout(SHUTDOWN_TIMEOUT) {
-            tracing::warn!(event = "trace.flush_failed", %error, "the last traces could not be sent");
+            tracing::warn!(target: "sekali::telemetry::traces", event = "trace.flush_failed", %error, "the last traces could not be sent");
         }
     }
 
@@ -315,6 +315,7 @@ impl HttpClient for ExportClient {
 fn log_failure(error: &str) {
     if should_log("trace", "export_failed") {
         tracing::warn!(
+            target: "sekali::telemetry::traces",
             event = "trace.export_failed",
             error,
             "traces could not be sent; check trace.endpoint and trace.headers"

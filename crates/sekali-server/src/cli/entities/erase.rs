@@ -18,7 +18,9 @@ use super::search::{
     print_matches, search,
 };
 use super::{quoted_list, shell_quote};
-use crate::cli::{ConfigArgs, DONE, FAILED, audit, output};
+use crate::cli::exit_code::{DONE, FAILED};
+use crate::cli::{audit, output};
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Args)]

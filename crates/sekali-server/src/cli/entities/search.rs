@@ -13,8 +13,10 @@ use serde_json::{Value, json};
 
 use super::customers::{CustomerEvents, print_customers, sources_if_valid};
 use super::shell_quote;
-use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::cli::exit_code::DONE;
+use crate::cli::{audit, output};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 /// The most entities or events that a summary names.

@@ -23,8 +23,10 @@ use serde_json::json;
 
 use super::EventArgs;
 use super::filter::{FilterArgs, ResultArgs};
-use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::cli::exit_code::DONE;
+use crate::cli::{audit, output};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 #[derive(Debug, Args)]

@@ -15,8 +15,9 @@ use serde_json::value::RawValue;
 
 use super::filter::ResultArgs;
 use super::scan::EventSelection;
+use crate::cli::exit_code::DONE;
 use crate::cli::output;
-use crate::cli::{ConfigArgs, DONE};
+use crate::config::args::ConfigArgs;
 use crate::destination::embed;
 use crate::run;
 

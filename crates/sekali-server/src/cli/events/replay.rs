@@ -13,8 +13,10 @@ use sekali_status::reports::ShowEvent;
 
 use super::scan::EventSelection;
 use super::wait;
-use crate::cli::{ConfigArgs, DONE, audit, output};
+use crate::cli::exit_code::DONE;
+use crate::cli::{audit, output};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 mod handler;

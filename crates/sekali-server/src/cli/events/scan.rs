@@ -9,7 +9,8 @@ use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
 use sekali_status::reports::{ReadEvents, StoredEvent};
 
 use super::filter::FilterArgs;
-use crate::cli::{matches_where, output};
+use crate::cli::output;
+use crate::cli::where_filter::matches_where;
 
 /// How many sequence numbers one query returns at most.
 const PAGE_SIZE: usize = 5_000;

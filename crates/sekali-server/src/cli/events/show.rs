@@ -11,8 +11,9 @@ use sekali_status::display::redact::redact_story;
 use sekali_status::reports::EventHistory;
 
 use super::EventArgs;
+use crate::cli::exit_code::DONE;
 use crate::cli::output;
-use crate::cli::{DONE, entities, messages};
+use crate::cli::{entities, messages};
 
 #[derive(Debug, Args)]
 pub(crate) struct ShowEventArgs {

@@ -11,9 +11,10 @@ use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::EventRow;
 
 use super::filter::ListFilterArgs;
+use crate::cli::exit_code::DONE;
 use crate::cli::output;
-use crate::cli::{ConfigArgs, DONE};
 use crate::config::Config;
+use crate::config::args::ConfigArgs;
 use crate::run;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

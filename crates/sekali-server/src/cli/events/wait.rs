@@ -8,7 +8,8 @@ use sekali_engine::store::ListReplays;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use sekali_status::reports::{EventRow, ReadReplayOutcome, ShowEvent};
 
-use crate::cli::{DONE, FAILED, output};
+use crate::cli::exit_code::{DONE, FAILED};
+use crate::cli::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time without progress after which the command says so. In a log, also the time between progress lines.

@@ -14,8 +14,10 @@ use super::finder::Finder;
 use super::object::Object;
 use super::plan::InitPlan;
 use super::{Init, deploy, file, trial};
-use crate::cli::{note_env_file, output};
-use crate::config::{Config, files};
+use crate::cli::output;
+use crate::config::Config;
+use crate::config::args::note_env_file;
+use crate::files;
 
 /// A config file that is being extended.
 struct Draft {

@@ -35,8 +35,7 @@ struct SampleMember {
 impl SamplePayload {
     pub(super) fn read(path: &Path, preset: Option<&Preset>) -> anyhow::Result<Self> {
         let name = path.display();
-        let body =
-            crate::config::files::read(path).with_context(|| format!("could not read {name}"))?;
+        let body = crate::files::read(path).with_context(|| format!("could not read {name}"))?;
         let request = samples::unwrap(name.to_string(), body.into())?;
         let body = request.body.clone();
         let mut json = Json::parse(&body)

@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::pki_types::ServerName;
 
-use crate::config::files;
+use crate::files;
 
 /// A storm never sends more requests than this.
 const MAX_REQUESTS: usize = 20_000;

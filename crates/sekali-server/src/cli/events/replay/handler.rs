@@ -13,7 +13,8 @@ use sekali_repair::handler_replay::{
 use sekali_status::handlers::Application;
 
 use super::{Replay, check_destination};
-use crate::cli::{DONE, FAILED, output};
+use crate::cli::exit_code::{DONE, FAILED};
+use crate::cli::output;
 use crate::config::Config;
 
 /// The most failed events that are listed.

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject as _};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::config::files;
+use crate::files;
 
 /// The minimum time between checks of the files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ impl Tls {
     }
 
     /// Returns the acceptor for the next connection, reloading the files if they have changed.
-    pub(super) fn acceptor(&self) -> TlsAcceptor {
+    pub(crate) fn acceptor(&self) -> TlsAcceptor {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
         if current.checked_at.elapsed() >= CHECK_INTERVAL {
             current.checked_at = Instant::now();
@@ -60,10 +60,11 @@ impl Tls {
                 match read(&self.certificate, &self.key) {
                     Ok(acceptor) => {
                         (current.acceptor, current.modified) = (acceptor, modified);
-                        tracing::info!(event = "tls.reloaded", "TLS certificate reloaded");
+                        tracing::info!(target: "sekali::http::tls", event = "tls.reloaded", "TLS certificate reloaded");
                     }
                     // Only one of the files may have been replaced so far. The next check tries again.
                     Err(error) => tracing::warn!(
+                        target: "sekali::http::tls",
                         event = "tls.reload_failed",
                         "the new certificate cannot be used, keeping the previous one: {error:#}"
                     ),

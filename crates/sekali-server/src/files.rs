@@ -1,20 +1,15 @@
-//! Reads the config file and the files that it names, and checks who can change the secret ones.
+//! Reads the config file and the files that it names.
 //!
 //! Any of them may be a pipe, as in `--config <(sops -d sekali.toml)`. A pipe without a writer and a device without an end
 //! are errors. A writer may take as long as it likes, since it may be asking for a password.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
+use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
-use sekali_model::warning::{Warning, WarningCode};
-
-use super::Config;
-use super::references::references;
 
 /// How long a named pipe may be without a writer. A script may start both ends at once.
 const WRITER_WITHIN: Duration = Duration::from_secs(3);
@@ -65,38 +60,4 @@ fn open_pipe(path: &Path) -> io::Result<File> {
             "it is a named pipe without a writer; start the writer first, or name a regular file",
         ))
     })
-}
-
-impl Config {
-    /// Warns of secret files that every user of the machine can change or replace.
-    pub(crate) fn writable_secrets(&self) -> Vec<Warning> {
-        let document = self.document();
-        let mut paths =
-            BTreeSet::from_iter(references("file:", &document).into_iter().map(Path::new));
-        paths.extend(self.env_file.as_deref());
-        paths.extend(self.tls.as_ref().map(|tls| tls.key.as_path()));
-        paths
-            .iter()
-            .filter_map(|path| writable_secret(&self.resolver.path(path)))
-            .collect()
-    }
-}
-
-fn writable_secret(path: &Path) -> Option<Warning> {
-    const OTHERS_WRITE: u32 = 0o002;
-    /// In a folder with this bit, only a file's owner can replace it.
-    const STICKY: u32 = 0o1000;
-    let file = path.canonicalize().ok()?;
-    let writable = [&file, file.parent()?].into_iter().find(|path| {
-        path.metadata().is_ok_and(|metadata| {
-            let is_protected = metadata.is_dir() && metadata.mode() & STICKY != 0;
-            metadata.mode() & OTHERS_WRITE != 0 && !is_protected
-        })
-    })?;
-    let message = format!(
-        "every user of this machine can change the secret in {}; run: chmod o-w {}",
-        path.display(),
-        writable.display()
-    );
-    Some(Warning::new(WarningCode::WritableSecret, message))
 }
