@@ -12,7 +12,7 @@ typed+=(libraries/{python/sekali_app,typescript/src,php/{src,laravel,bin,autoloa
 # Files or folders that are only linted.
 tests=(crates/sekali-server/tests/it/{storm,handlers/one_handler} libraries/{conformance,python/tests,typescript/tests,php/tests})
 # What `sekali init --app` writes, and the projects in which it is checked.
-templates=crates/sekali-server/src/cli/init/app
+templates=crates/sekali-tools/src/init/app
 projects=crates/sekali-server/tests/it/handlers/projects
 
 tools=$PWD/target/lint
@@ -57,8 +57,10 @@ install_mago() {
 
 # Succeeds if the checker's input differs from the last release, which passed it. Without git's history, it always does.
 php_has_changed() {
-    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} "$templates" "$projects" scripts/lint/mago.toml)
-    ! git diff --quiet "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
+    local inputs=("${typed[@]/%//*.php}" libraries/php/{bin,autoload.php} 'crates/*/init/app/*' "$projects" scripts/lint/mago.toml) changed
+    # A file that has only moved is the same input.
+    changed=$(git diff --name-only --find-renames=100% --diff-filter=r "${releases[-1]}" -- "${inputs[@]}" 2>/dev/null) || return 0
+    [ -n "$changed" ] || [ -n "$(git status --porcelain -- "${inputs[@]}")" ]
 }
 
 # check LANGUAGE PATHS COMMAND…: runs the command on the files of a language, found by extension or by their #! line.

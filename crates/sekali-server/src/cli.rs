@@ -4,32 +4,27 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-
-use crate::cli::exit_code::{DONE, FAILED};
-use crate::config::args::{ConfigArgs, log_env_file};
-use crate::role::Role;
-use crate::run;
+use sekali_node::config::args::{ConfigArgs, log_env_file};
+use sekali_node::role::Role;
+use sekali_node::run;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
+use sekali_tools::{demo, init, listen, providers, send, storm, test, trial};
 
 mod audit;
 mod backup;
 mod capture;
 mod check;
 mod completions;
-mod demo;
 mod destinations;
 mod doctor;
 mod entities;
 mod events;
-pub(crate) mod exit_code;
 mod handshakes;
 mod help;
 mod import;
 mod import_keys;
-mod init;
-mod listen;
 mod messages;
-pub(crate) mod output;
-mod providers;
 mod rebuild;
 mod reconcile;
 #[cfg(test)]
@@ -37,18 +32,11 @@ mod reference;
 mod refusals;
 mod reload;
 mod replays;
-mod samples;
-mod send;
 mod sources;
 mod status;
 mod store;
-mod storm;
-mod test;
 mod token;
-mod traffic;
-mod trial;
 mod verify;
-mod where_filter;
 
 /// Receives webhooks and applies each event once.
 ///
@@ -260,7 +248,7 @@ async fn dispatch(command: Command) -> anyhow::Result<u8> {
 async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     let config = file.load_quietly()?;
     role.check(&config)?;
-    let _log = crate::telemetry::start_logs(&config.log)?;
+    let _log = sekali_node::telemetry::start_logs(&config.log)?;
     log_env_file(&config);
     let shutdown_signal = run::shutdown_signal()?;
     let reload = Some(run::Reload::new(move || file.reload())?);

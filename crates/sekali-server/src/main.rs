@@ -1,19 +1,9 @@
 //! The `sekali` binary: receives webhooks over HTTP and applies each of them once.
 //!
-//! `run` starts and stops the server, `http` has the listeners, and `cli` has a module per command. `sekali_engine`
-//! processes the deliveries, `sekali_ops` does what operators ask for, and `sekali_console` has the pages and the API.
+//! `cli` parses the command line, and has a module for each command that works on a receiver's database. `sekali_node` is the
+//! server, and `sekali_tools` has the commands that set a receiver up and try it out.
 
-mod alerts;
 mod cli;
-mod config;
-mod destination;
-pub(crate) mod files;
-mod http;
-mod node;
-mod role;
-mod run;
-mod telemetry;
-mod tls;
 
 /// The system allocator took a tenth of the time of a delivery.
 #[global_allocator]
@@ -29,7 +19,7 @@ fn main() -> std::process::ExitCode {
 
 /// Lets a test see a problem reported without waiting half a minute for it.
 fn speed_up_for_tests() {
-    if let Some(factor) = config::environment("SEKALI_TEST_SPEED") {
+    if let Some(factor) = sekali_node::config::environment("SEKALI_TEST_SPEED") {
         let factor = factor
             .parse()
             .expect("SEKALI_TEST_SPEED is a positive whole number");

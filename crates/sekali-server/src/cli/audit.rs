@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_model::error::chain;
-
-use super::output;
-use crate::config::environment;
+use sekali_node::config::environment;
+use sekali_terminal::output;
 
 /// Whether the database role was refused an entry. A command may write many, and says so once.
 static WAS_REFUSED: AtomicBool = AtomicBool::new(false);

@@ -6,10 +6,9 @@ use anyhow::bail;
 use clap::Args;
 use sekali_db::{BackupSummary, Database, Migration};
 use sekali_model::text::time;
-
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
+use sekali_node::config::args::ConfigArgs;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct BackupArgs {

@@ -16,15 +16,14 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::edition::Edition;
 use sekali_model::error::chain;
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
+use sekali_node::{run, telemetry};
 use sekali_status::health::LostOrder;
 use sekali_status::reports::row_order_warnings;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde_json::{Value, json};
-
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::config::{CheckConfig, Config, GUESS_MARK};
-use crate::{run, telemetry};
 
 mod providers;
 

@@ -5,9 +5,8 @@ use std::io::Write as _;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Command};
 use clap_complete::Shell;
-
-use super::output;
-use crate::config::args::ConfigArgs;
+use sekali_node::config::args::ConfigArgs;
+use sekali_terminal::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Completions {
@@ -33,7 +32,7 @@ impl Completions {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "sekali", &mut script);
         output::write(|out| out.write_all(&script));
-        Ok(super::exit_code::DONE)
+        Ok(sekali_terminal::exit_code::DONE)
     }
 }
 

@@ -11,18 +11,18 @@ use sekali_engine::sources::forward::Forwarder;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::actions;
 use sekali_status::handlers::{ApplicationId, DismissHandlers, record_listing};
 use sekali_status::health::{Health, unreachable_since};
 use sekali_status::test_delivery::TestDelivery;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 use serde::Serialize;
 
 use super::audit;
-use super::exit_code::{DONE, FAILED};
-use super::output;
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 /// How long `test` waits for the database, which it needs only to record the test.
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);

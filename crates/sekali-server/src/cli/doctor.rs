@@ -16,21 +16,21 @@ use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
 use sekali_model::warning::WarningCode;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::{Config, LockConfig};
+use sekali_node::run;
 use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_status::health::{ALERTS, Health, ProblemKind, Verdict};
 use sekali_status::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, recent_environments,
     row_order_warnings,
 };
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
+use sekali_tools::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
 use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 
-use super::exit_code::{DONE, FAILED};
-use super::output;
-use super::traffic::{SendRate, SendReply, SendTarget, SignedRequest, progress, send};
-use crate::config::args::ConfigArgs;
-use crate::config::{Config, LockConfig};
-use crate::run;
 use destinations::Tests;
 
 mod destinations;

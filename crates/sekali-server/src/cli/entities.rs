@@ -6,6 +6,8 @@ use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_model::event::EntityKey;
 use sekali_model::text::{or_dash, time, time_ns};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::corrections::ResetEntity;
 use sekali_status::display::format::origin_mark;
 use sekali_status::display::redact::redact_rows;
@@ -13,12 +15,10 @@ use sekali_status::reports::{
     EntityHistory, EntityRow, EntityTypes, FindEntity, ListEntities, ListGaps, ShowEntity,
     WaitingEntity,
 };
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 mod customers;
 mod erase;

@@ -3,17 +3,16 @@
 use clap::{Args, Subcommand};
 use sekali_db::Store;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_status::display::format::origin_mark;
 use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::results::REFUSALS_AMONG;
 use sekali_status::reports::{
     CountStatuses, EventHistory, EventPage, EventRow, ResultKind, ShowEvent, StatusCounts,
 };
-
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 mod actions;
 mod export;

@@ -2,12 +2,11 @@
 
 use clap::Args;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_status::reports::{HandshakeRow, ListHandshakes};
-
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Handshakes {

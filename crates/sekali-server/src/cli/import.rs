@@ -8,16 +8,16 @@ use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::Sources;
 use sekali_model::clock::Clock;
 use sekali_model::handled::HandlerKind;
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_provider::import::{DifferenceKind, FileInput, ImportOptions, Input, Line};
 use sekali_status::display::format::parse_time;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_tools::samples::input::EventInput;
 use sekali_verify::Span;
 
 use super::audit;
-use super::exit_code::{DONE, FAILED};
-use super::samples::input::EventInput;
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 mod print;
 

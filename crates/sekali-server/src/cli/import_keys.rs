@@ -9,16 +9,17 @@ use sekali_db::error::Error;
 use sekali_db::{Database, Store, TextRow, query_foreign};
 use sekali_engine::sources::source::Mode;
 use sekali_engine::sources::source::SourceDefinition;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::parse_database;
+use sekali_node::run;
 use sekali_repair::import_keys::ImportKeys;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use sekali_verify::Preset;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
-use super::exit_code::DONE;
-use super::{audit, output};
-use crate::config::args::ConfigArgs;
-use crate::config::parse_database;
-use crate::run;
+use super::audit;
 
 mod row;
 mod types;

@@ -7,6 +7,9 @@ use sekali_db::error::Error;
 use sekali_db::error::Result;
 use sekali_model::reason::Reason;
 use sekali_model::text::{counted, or_dash, time};
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::bulk;
 use sekali_repair::bulk::Selection;
 use sekali_repair::messages::{ChangeMessages, MessageAction};
@@ -15,14 +18,11 @@ use sekali_status::reports::ReadDepth;
 use sekali_status::reports::messages::{
     FindMessages, ListMessages, MessageRow, ReadMessageDestination, SendRow,
 };
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde_json::json;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Messages {

@@ -8,15 +8,16 @@ use indicatif::ProgressBar;
 use sekali_db::{Database, ReadTable, Store};
 use sekali_engine::sources::source::Sources;
 use sekali_model::text::counted;
+use sekali_node::config::LogConfig;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
+use sekali_node::telemetry::start_logs;
 use sekali_repair::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
 use sekali_status::display::format::parse_time;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
-use super::exit_code::DONE;
-use super::{audit, output};
-use crate::config::LogConfig;
-use crate::config::args::ConfigArgs;
-use crate::run;
-use crate::telemetry::start_logs;
+use super::audit;
 
 mod summary;
 

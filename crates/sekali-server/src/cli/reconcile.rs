@@ -6,15 +6,16 @@ use anyhow::ensure;
 use clap::Args;
 use sekali_model::clock::Clock;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_provider::reconcile::{MissingEvent, Obstacle, Progress, Recovery, Report, RunOptions};
 use sekali_status::display::format::parse_time;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
+use sekali_terminal::output::Spinner;
 use sekali_verify::Span;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output::{self, Spinner};
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Args)]
 pub(crate) struct ReconcileArgs {

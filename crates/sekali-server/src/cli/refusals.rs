@@ -2,17 +2,17 @@
 
 use clap::{Args, Subcommand};
 use sekali_model::text::{counted, or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::actions;
 use sekali_repair::refusals;
 use sekali_repair::refusals::{ListRefused, RefusedRow};
 use sekali_status::reports::{ListRejected, RejectedRow};
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde_json::json;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Refusals {

@@ -8,15 +8,16 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali_db::Store;
 use sekali_engine::sources::source::Span;
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_status::health::LostOrder;
 use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 use serde::Serialize;
 
-use super::exit_code::{DONE, FAILED};
-use super::{audit, output};
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use super::audit;
 
 const POLL: Duration = Duration::from_millis(200);
 

@@ -4,13 +4,13 @@ use clap::{Args, Subcommand};
 use sekali_engine::store::{ListReplays, ReplayRow};
 use sekali_model::reason::ReplayStatus;
 use sekali_model::text::time;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::actions;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Replays {

@@ -3,15 +3,15 @@
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::actions;
 use sekali_status::health::SourceProblem;
 use sekali_status::watch::event_types::{EventTypeRow, read_event_types};
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SourcesCommand {

@@ -3,12 +3,11 @@
 use clap::Args;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_status::health::{Health, Verdict};
-
-use super::exit_code::{DONE, FAILED};
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 
 #[derive(Debug, Args)]
 pub(crate) struct StatusArgs {

@@ -3,13 +3,14 @@
 use clap::Args;
 use sekali_db::{OtherTables, StoreSettings};
 use sekali_model::warning::WarningCode;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::prune::Cursor;
 use sekali_status::nodes::FinishUpgrade;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
-use super::exit_code::DONE;
-use super::{audit, output};
-use crate::config::args::ConfigArgs;
-use crate::run;
+use super::audit;
 
 /// Arguments of `migrate`, which also runs the setup SQL.
 #[derive(Debug, Args)]

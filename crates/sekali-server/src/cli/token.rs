@@ -6,12 +6,12 @@ use sekali_access::{ListTokens, RevokeToken, TokenRow};
 use sekali_engine::sources::source::Span;
 use sekali_model::reason::Role;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::audit;
-use super::exit_code::DONE;
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {

@@ -8,7 +8,12 @@ use clap::Args;
 use http::Method;
 use sekali_db::error::Error;
 use sekali_model::clock::Clock;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::{Config, resolve_secret};
+use sekali_node::{files, run};
 use sekali_status::reports::{FindRejected, ListRejected, RejectedRow};
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 use sekali_verify::{
     Diagnosis, KeyDocument, KeyDocuments, Preset, Request, Scheme, Secret, Settings, Suspect,
     Window, diagnose,
@@ -16,11 +21,6 @@ use sekali_verify::{
 use serde_json::json;
 
 use super::capture::{self, CapturedRequest};
-use super::exit_code::{DONE, FAILED};
-use super::output;
-use crate::config::args::ConfigArgs;
-use crate::config::{Config, resolve_secret};
-use crate::{files, run};
 
 #[derive(Debug, Args)]
 pub(crate) struct Verify {
@@ -42,7 +42,7 @@ pub(crate) struct Verify {
     #[arg(long, requires = "preset")]
     secret: Option<String>,
     /// Setting for the provider's preset (repeatable)
-    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = super::send::parse_setting)]
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = sekali_tools::send::parse_setting)]
     settings: Vec<(String, String)>,
     /// Certificate or key set, as downloaded from the provider's key URL
     #[arg(long, value_name = "FILE")]

@@ -268,7 +268,7 @@ fn handlers_walkthrough() -> String {
 
 #[test]
 fn the_code_of_the_guides_is_what_init_writes() {
-    let written = |path| read(&format!("crates/sekali-server/src/cli/init/app/{path}"));
+    let written = |path| read(&format!("crates/sekali-tools/src/init/app/{path}"));
     let shop = written("nextjs/midtrans/lib/webhooks.ts") + &written("nextjs/shop/lib/orders.ts");
     for (page, language, files) in [
         (

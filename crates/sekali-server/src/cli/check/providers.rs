@@ -8,13 +8,13 @@ use sekali_engine::sources::objects::{Fetch, ObjectApi};
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_model::warning::{Warning, WarningCode};
+use sekali_node::config::{Provider, Schedule};
 use sekali_provider::import::ProbeTables;
 use sekali_status::findings::Job;
 use sekali_status::handlers::registrations;
 use sekali_status::nodes::RequireNewNodes;
 
 use super::Report;
-use crate::config::{Provider, Schedule};
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 

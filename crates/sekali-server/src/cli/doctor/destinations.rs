@@ -10,11 +10,11 @@ use sekali_db::Store;
 use sekali_engine::sources::app::Reply;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
+use sekali_node::config::Config;
 use sekali_status::handlers::{ApplicationId, record_listing};
 use sekali_status::health::{Cause, Health, HealthProblem, ProblemKind};
 
 use super::{DoctorFinding, PROBE_TIMEOUT, failed, passed, warned};
-use crate::config::Config;
 
 /// The results of all tests.
 pub(super) struct Tests(Vec<Test>);

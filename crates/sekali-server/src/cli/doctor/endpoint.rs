@@ -1,9 +1,9 @@
 //! Asks providers about their endpoints. Nothing here is an error, since starting a server does not depend on it.
 
 use sekali_db::Store;
+use sekali_node::config::Provider;
 
 use super::{DoctorFinding, passed, warned};
-use crate::config::Provider;
 
 pub(super) async fn findings(provider: &Provider<'_>, store: &Store) -> Vec<DoctorFinding> {
     ask(provider, store).await.unwrap_or_else(|error| {

@@ -6,13 +6,13 @@ use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
+use sekali_node::config::Config;
 use sekali_repair::erasure::{HasTenants, StoredEvent};
+use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::search::{MAX_LISTED, listed};
 use super::shell_quote;
-use crate::cli::output;
-use crate::config::Config;
 
 /// Returns the sources, to read customers from bodies. A mistake in one must not keep a person from being found or erased.
 pub(in crate::cli) fn sources_if_valid(config: &Config) -> anyhow::Result<Sources> {

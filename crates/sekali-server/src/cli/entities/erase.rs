@@ -7,8 +7,12 @@ use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{Erased, FindEntities, Found, HasTenants, Matching, Plan, Selection};
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::customers::sources_if_valid;
@@ -18,10 +22,7 @@ use super::search::{
     print_matches, search,
 };
 use super::{quoted_list, shell_quote};
-use crate::cli::exit_code::{DONE, FAILED};
-use crate::cli::{audit, output};
-use crate::config::args::ConfigArgs;
-use crate::run;
+use crate::cli::audit;
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("what").args(["ids", "customer", "tenant", "matching"]).required(true).multiple(true))]

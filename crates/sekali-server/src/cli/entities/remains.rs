@@ -6,11 +6,11 @@ use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{CountForgotten, CountUnreadable, FindEntities, Plan, Selection};
+use sekali_terminal::output;
 use serde_json::Value;
 
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};
 use super::search::{MAX_LISTED, listed};
-use crate::cli::output;
 
 /// What a plan leaves of its events' customers. Read it before erasing.
 #[derive(Default)]

@@ -6,18 +6,19 @@ use anyhow::ensure;
 use clap::Args;
 use sekali_db::Store;
 use sekali_model::event::EntityKey;
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::erasure;
 use sekali_repair::erasure::{Found, FoundEntity, Hits, Plan};
 use sekali_status::customers::customers_of;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::customers::{CustomerEvents, print_customers, sources_if_valid};
 use super::shell_quote;
-use crate::cli::exit_code::DONE;
-use crate::cli::{audit, output};
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use crate::cli::audit;
 
 /// The most entities or events that a summary names.
 pub(super) const MAX_LISTED: usize = 20;

@@ -11,6 +11,9 @@ use sekali_engine::admit::readmit::Readmitted;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Detail, Status};
 use sekali_model::text::counted;
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::actions;
 use sekali_repair::bulk;
 use sekali_repair::bulk::{BulkResult, Selection, expect_unfinished};
@@ -19,15 +22,13 @@ use sekali_repair::erasure;
 use sekali_repair::erasure::Hidden;
 use sekali_repair::retry::FindRetryable;
 use sekali_status::reports::{ReadDepth, ShowEvent};
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde_json::json;
 
 use super::EventArgs;
 use super::filter::{FilterArgs, ResultArgs};
-use crate::cli::exit_code::DONE;
-use crate::cli::{audit, output};
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use crate::cli::audit;
 
 #[derive(Debug, Args)]
 pub(crate) struct RedriveArgs {

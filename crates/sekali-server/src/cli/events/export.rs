@@ -9,17 +9,17 @@ use clap::{Args, ValueEnum};
 use sekali_model::private::Private;
 use sekali_model::text::unsafe_text::escape_json;
 use sekali_model::text::{counted, time, time_ns};
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::destination::embed;
+use sekali_node::run;
 use sekali_status::reports::{EventRow, StoredEvent};
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
 use super::filter::ResultArgs;
 use super::scan::EventSelection;
-use crate::cli::exit_code::DONE;
-use crate::cli::output;
-use crate::config::args::ConfigArgs;
-use crate::destination::embed;
-use crate::run;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 enum Format {

@@ -7,17 +7,18 @@ use clap::Args;
 use sekali_db::Store;
 use sekali_db::error::Error;
 use sekali_engine::store::WithoutOvertaken;
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_repair::replays::StartReplay;
 use sekali_repair::{actions, bulk};
 use sekali_status::reports::ShowEvent;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::scan::EventSelection;
 use super::wait;
-use crate::cli::exit_code::DONE;
-use crate::cli::{audit, output};
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
+use crate::cli::audit;
 
 mod handler;
 

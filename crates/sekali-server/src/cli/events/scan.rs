@@ -7,10 +7,10 @@ use sekali_db::Store;
 use sekali_engine::sources::effect::Filter as PayloadFilter;
 use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
 use sekali_status::reports::{ReadEvents, StoredEvent};
+use sekali_terminal::output;
+use sekali_tools::where_filter::matches_where;
 
 use super::filter::FilterArgs;
-use crate::cli::output;
-use crate::cli::where_filter::matches_where;
 
 /// How many sequence numbers one query returns at most.
 const PAGE_SIZE: usize = 5_000;

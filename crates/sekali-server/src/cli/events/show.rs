@@ -9,10 +9,10 @@ use sekali_model::text::{or_dash, shell_word, time, time_ns};
 use sekali_status::display::format::{columns_note, decision_text, signature};
 use sekali_status::display::redact::redact_story;
 use sekali_status::reports::EventHistory;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::EventArgs;
-use crate::cli::exit_code::DONE;
-use crate::cli::output;
 use crate::cli::{entities, messages};
 
 #[derive(Debug, Args)]

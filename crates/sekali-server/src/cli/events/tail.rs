@@ -6,16 +6,16 @@ use std::time::Duration;
 use clap::Args;
 use sekali_db::Store;
 use sekali_model::text::{or_dash, time};
+use sekali_node::config::Config;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::run;
 use sekali_status::display::format::origin_mark;
 use sekali_status::display::redact::redact_rows;
 use sekali_status::reports::EventRow;
+use sekali_terminal::exit_code::DONE;
+use sekali_terminal::output;
 
 use super::filter::ListFilterArgs;
-use crate::cli::exit_code::DONE;
-use crate::cli::output;
-use crate::config::Config;
-use crate::config::args::ConfigArgs;
-use crate::run;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How many of the newest events each poll reads.

@@ -7,9 +7,8 @@ use sekali_db::Store;
 use sekali_engine::store::ListReplays;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use sekali_status::reports::{EventRow, ReadReplayOutcome, ShowEvent};
-
-use crate::cli::exit_code::{DONE, FAILED};
-use crate::cli::output;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time without progress after which the command says so. In a log, also the time between progress lines.

@@ -5,10 +5,11 @@ use std::sync::{Mutex, PoisonError};
 
 use sekali_model::text::{counted, shell_word, time};
 use sekali_provider::import::{Difference, DifferenceKind, Progress, Report};
+use sekali_terminal::output;
+use sekali_terminal::output::Spinner;
 use serde_json::json;
 
 use super::ImportArgs;
-use crate::cli::output::{self, Spinner};
 
 /// How many differences of each kind and table are shown without `--all`.
 const MAX_SHOWN: u64 = 10;

@@ -60,7 +60,7 @@ struct Provider {
 
 const STRIPE: Provider = Provider {
     name: "stripe",
-    schema: include_str!("../../../src/cli/init/app/sql/billing.sql"),
+    schema: include_str!("../../../../sekali-tools/src/init/app/sql/billing.sql"),
     reset: "delete from credit_packs; delete from subscriptions; delete from customers;
         insert into customers (id, email, plan, credits) values ('cus_Example1', 'old@example.com', 'free', 0)",
     check: "select plan, credits, email, (select count(*) from subscriptions where status = 'canceled') as ended,
@@ -80,7 +80,7 @@ const STRIPE: Provider = Provider {
 
 const MIDTRANS: Provider = Provider {
     name: "midtrans",
-    schema: include_str!("../../../src/cli/init/app/sql/shop.sql"),
+    schema: include_str!("../../../../sekali-tools/src/init/app/sql/shop.sql"),
     reset: "delete from payments; delete from orders; delete from products;
         insert into products (id, stock) values ('book', 10);
         insert into orders (id, product_id, quantity, total, currency, status) values

@@ -7,15 +7,15 @@ use sekali_db::error::Error;
 use sekali_engine::apply::recall::Unsendable;
 use sekali_engine::store::PausedDestinations;
 use sekali_model::text::{counted, shell_word};
+use sekali_node::config::Config;
 use sekali_repair::handler_replay::{
     EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally,
 };
 use sekali_status::handlers::Application;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
 
 use super::{Replay, check_destination};
-use crate::cli::exit_code::{DONE, FAILED};
-use crate::cli::output;
-use crate::config::Config;
 
 /// The most failed events that are listed.
 const MAX_LISTED: usize = 20;

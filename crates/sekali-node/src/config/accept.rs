@@ -1,0 +1,64 @@
+//! The `[check]` table: the warnings that a user has looked at and accepts.
+
+use std::fmt;
+
+use sekali_model::warning::{Warning, WarningCode};
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::{Deserialize, Deserializer, de};
+
+/// The `[check]` table.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct CheckConfig {
+    /// The warnings that `check --strict` does not fail on.
+    accept: Vec<Accepted>,
+}
+
+impl CheckConfig {
+    /// A guess is never accepted, because that would also hide the guesses of the next `init --add`.
+    pub fn accepts(&self, warning: &Warning) -> bool {
+        warning.code != WarningCode::Guess
+            && self.accept.iter().any(|Accepted(Entry { code, effect })| {
+                *code == warning.code && (effect.is_none() || *effect == warning.effect)
+            })
+    }
+}
+
+/// `"code"` accepts every warning of a kind. `"code:effect"` and `{ code = …, effect = … }` accept those about one effect.
+#[derive(Clone, Debug)]
+struct Accepted(Entry);
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Entry {
+    code: WarningCode,
+    effect: Option<String>,
+}
+
+impl<'de> Deserialize<'de> for Accepted {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(EntryVisitor).map(Self)
+    }
+}
+
+struct EntryVisitor;
+
+impl<'de> de::Visitor<'de> for EntryVisitor {
+    type Value = Entry;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("the code of a warning, or \"code:effect\"")
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Entry, E> {
+        let (code, effect) = text.split_once(':').map_or((text, None), |(code, effect)| {
+            (code, Some(effect.trim().to_owned()))
+        });
+        let code = WarningCode::deserialize(StrDeserializer::<E>::new(code))?;
+        Ok(Entry { code, effect })
+    }
+
+    fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Entry, A::Error> {
+        Entry::deserialize(MapAccessDeserializer::new(map))
+    }
+}

@@ -1,0 +1,103 @@
+//! The `[alerts]` table.
+
+use std::time::Duration;
+
+use sekali_db::error::{Error, Result};
+use sekali_engine::sources::effect::EffectDefinition;
+use sekali_engine::sources::source::{Source, SourceDefinition, Span};
+use sekali_status::health::{ALERTS, HealthSettings, WatchedOrder};
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Config;
+
+/// The thresholds and effects of alerts.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct AlertsConfig {
+    /// How often an idle node checks the conditions (30s).
+    pub(crate) every: Span,
+    /// The minimum time between reminders for an active alert that has grown (1h).
+    pub(crate) again: Span,
+    /// How long an event or message may wait before it raises an alert (5m).
+    pub(crate) backlog: Span,
+    /// How long before its expiry a secret raises an alert (14d).
+    pub(crate) secret_ends: Span,
+    /// The shortest silence of a source that can raise an alert (30m).
+    pub(crate) silence: Span,
+    /// The effects that are applied to each alert.
+    pub(crate) effect: Vec<EffectDefinition>,
+}
+
+impl Default for AlertsConfig {
+    fn default() -> Self {
+        let span = |seconds| Span(Duration::from_secs(seconds));
+        Self {
+            every: span(30),
+            again: span(3600),
+            backlog: span(300),
+            secret_ends: span(14 * 24 * 3600),
+            silence: span(1800),
+            effect: Vec::new(),
+        }
+    }
+}
+
+impl Config {
+    /// Returns what counts as a problem. Without `[alerts]`, the default thresholds apply.
+    pub fn health(&self) -> HealthSettings {
+        let alerts = self.alerts.clone().unwrap_or_default();
+        // `status` may run without the variable of a forward's URL, and must still see the source's effects.
+        let watched = |source| {
+            self.with_placeholders(source)
+                .as_ref()
+                .unwrap_or(source)
+                .into()
+        };
+        HealthSettings {
+            sources: self.source.iter().map(watched).collect(),
+            order: self.sources_without_secrets().ok().map(WatchedOrder::new),
+            destinations: self.destination.iter().map(|to| to.id.clone()).collect(),
+            retired: self.retired.clone(),
+            applications: self.applications(),
+            backlog: alerts.backlog.into(),
+            secret_ends: alerts.secret_ends.into(),
+            silence: alerts.silence.into(),
+            own_node: None,
+        }
+    }
+
+    /// Builds the source of alerts, if they are enabled.
+    pub(super) fn alerts_source(&self) -> Result<Option<Source>> {
+        let Some(alerts) = &self.alerts else {
+            return Ok(None);
+        };
+        for (name, span) in [("every", alerts.every), ("again", alerts.again)] {
+            if span.0 < Duration::from_secs(1) {
+                return Err(Error::config(
+                    format!("alerts.{name}"),
+                    "must be at least 1s",
+                ));
+            }
+        }
+        let config = json!({
+            "id": ALERTS,
+            "unsigned": true,
+            // Two nodes that emit the same alert may have different times and counts.
+            "volatile": ["/timestamp", "/text", "/detail", "/data"],
+            "map": {
+                "event_id": "/id",
+                "event_type": "/type",
+                "entity_type": ["/entity", "/data/kind"],
+                "entity_id": "/data/subject",
+                "version": "/data/number",
+                "occurred_at": "/timestamp",
+            },
+        });
+        let mut config = serde_json::from_value::<SourceDefinition>(config)
+            .map_err(|error| Error::config("alerts", error.to_string()))?;
+        (config.effect, config.edition) = (alerts.effect.clone(), Some(self.edition));
+        let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
+        Ok(Some(Source::from_definition(config, &no_secret)?.inside()))
+    }
+}

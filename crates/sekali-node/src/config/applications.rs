@@ -1,0 +1,76 @@
+//! The destinations and forwards that call an application's handlers.
+
+use std::sync::Arc;
+
+use anyhow::Context as _;
+use sekali_engine::receive::Applications;
+use sekali_engine::sources::forward::{ForwardFormat, Forwarder};
+use sekali_engine::sources::outbox::Handlers;
+use sekali_engine::sources::source::Sources;
+use sekali_status::handlers::{Application, ApplicationId};
+use sekali_status::health::ALERTS;
+use sekali_status::test_delivery::AppClient;
+
+use super::Config;
+
+impl Config {
+    /// Lists the applications. This reads no secret.
+    pub fn applications(&self) -> Vec<Application> {
+        let effects = self
+            .source
+            .iter()
+            .map(|source| (&*source.id, &source.effect));
+        let effects = effects.chain(self.alerts.iter().map(|alerts| (ALERTS, &alerts.effect)));
+        let destinations = self.destination.iter().filter(|to| self.is_app(&to.id));
+        let destinations = destinations.map(|to| Application {
+            id: ApplicationId::of_destination(&to.id),
+            sources: effects
+                .clone()
+                .filter(|(_, effects)| effects.iter().any(|one| one.destination() == Some(&to.id)))
+                .map(|(id, _)| id.to_owned())
+                .collect(),
+        });
+        let forwards = self
+            .source
+            .iter()
+            .filter(|source| {
+                source.forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App)
+            })
+            .map(|source| Application {
+                id: ApplicationId::of_forward(&source.id),
+                sources: vec![source.id.clone()],
+            });
+        destinations.chain(forwards).collect()
+    }
+
+    /// Creates the client with which a command calls an application.
+    pub fn app_client(
+        &self,
+        application: Application,
+        sources: &Sources,
+    ) -> anyhow::Result<AppClient> {
+        let (id, forwarder): (_, Arc<dyn Forwarder>) =
+            (&application.id, Arc::new(Applications::new()?));
+        let (handlers, destination) = match &id.forward_of {
+            Some(source) => (
+                sources
+                    .get(source)
+                    .and_then(|source| Handlers::of_forward(source, forwarder)),
+                None,
+            ),
+            None => {
+                let destination = self.build_destination(&id.destination, &forwarder)?;
+                let publisher = destination.as_ref().and_then(|to| to.outlet.as_ref());
+                (
+                    publisher.and_then(|one| one.as_handlers()).cloned(),
+                    destination,
+                )
+            }
+        };
+        Ok(AppClient {
+            handlers: handlers.with_context(|| format!("{id} does not call handlers"))?,
+            application,
+            destination,
+        })
+    }
+}

@@ -1,0 +1,197 @@
+//! Builds what asks the sources' providers: reconcilers, importers, fetchers and the checks of endpoints.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_db::Store;
+use sekali_db::error::{Error, Result};
+use sekali_engine::apply::fetcher::{Fetcher, Fetchers};
+use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{Source, SourceDefinition, Sources};
+use sekali_provider::api::{ProviderApi, ReadSecret};
+use sekali_provider::endpoint::EndpointCheck;
+use sekali_provider::fetch::NoticeFetcher;
+use sekali_provider::import::Importer;
+use sekali_provider::reconcile::Reconciler;
+use sekali_status::findings::Job;
+
+use super::Config;
+
+/// One source, with its settings.
+pub struct Provider<'c> {
+    config: &'c Config,
+    sources: &'c Sources,
+    pub source: &'c Arc<Source>,
+    pub settings: &'c SourceDefinition,
+}
+
+/// Something that a server asks a provider again and again.
+#[derive(Clone)]
+pub enum Schedule {
+    Reconcile(Arc<Reconciler>),
+    Import(Arc<Importer>, Job, Duration),
+    Endpoint(Arc<EndpointCheck>, Duration),
+}
+
+impl Schedule {
+    /// Returns the name of its task.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            Self::Reconcile(_) => "reconciling",
+            Self::Import(..) => "importing",
+            Self::Endpoint(..) => "checking an endpoint",
+        }
+    }
+
+    pub(crate) async fn run(self, store: Store) {
+        match self {
+            Self::Reconcile(reconciler) => reconciler.run_on_schedule(&store).await,
+            Self::Import(importer, job, every) => {
+                importer.run_on_schedule(&store, job, every).await
+            }
+            Self::Endpoint(check, every) => check.run_on_schedule(&store, every).await,
+        }
+    }
+}
+
+impl Config {
+    pub fn providers<'c>(&'c self, sources: &'c Sources) -> impl Iterator<Item = Provider<'c>> {
+        self.source.iter().filter_map(|settings| {
+            Some(Provider {
+                config: self,
+                sources,
+                source: sources.get(&settings.id)?,
+                settings,
+            })
+        })
+    }
+
+    pub fn provider<'c>(&'c self, sources: &'c Sources, id: &str) -> Result<Provider<'c>> {
+        self.providers(sources)
+            .find(|provider| provider.settings.id == id)
+            .ok_or_else(|| Error::NotFound {
+                what: "source",
+                name: id.to_owned(),
+            })
+    }
+
+    /// Builds the fetchers of the sources with `fetch = true`.
+    pub(crate) fn fetchers(&self, sources: &Sources) -> Result<Fetchers> {
+        let mut fetchers = HashMap::<_, Box<dyn Fetcher>>::new();
+        for provider in self
+            .providers(sources)
+            .filter(|provider| provider.settings.fetches())
+        {
+            let fetcher = NoticeFetcher::new(
+                sources.clone(),
+                provider.source.clone(),
+                provider.api()?,
+                provider.start(),
+            );
+            fetchers.insert(provider.settings.id.clone(), Box::new(fetcher));
+        }
+        Ok(fetchers.into())
+    }
+}
+
+impl Provider<'_> {
+    fn read_secret(&self) -> ReadSecret {
+        let resolver = self.config.resolver.clone();
+        Box::new(move |reference: &str| resolver.secret(reference))
+    }
+
+    fn api(&self) -> Result<ProviderApi> {
+        ProviderApi::for_objects(self.source, self.settings, self.read_secret())
+            .map_err(|error| self.config.placed(error))
+    }
+
+    /// Returns when Sekali took over the source, if the settings say so.
+    pub fn start(&self) -> Option<jiff::Timestamp> {
+        self.settings.reconcile.as_ref()?.start
+    }
+
+    pub fn reconciler(&self) -> Result<Reconciler> {
+        let keys_ms = self.config.retention_of(&self.settings.id).keys_ms;
+        Reconciler::from_definition(
+            self.source.clone(),
+            self.settings,
+            keys_ms,
+            self.read_secret(),
+        )
+        .map_err(|error| self.config.placed(error))
+    }
+
+    /// Builds the importer. It needs no key unless it `asks` the provider, and no `destinations` unless it runs handlers.
+    pub fn importer(&self, asks: bool, destinations: Vec<Destination>) -> Result<Importer> {
+        let asks = asks && !self.source.objects.objects.is_empty();
+        let api = asks.then(|| self.api()).transpose()?;
+        let reconciler = (asks && self.source.has_log())
+            .then(|| self.reconciler())
+            .transpose()?;
+        let engine = EngineOptions {
+            destinations,
+            limits: self.config.limits(),
+            ..EngineOptions::new(self.sources.clone())
+        };
+        Importer::new(self.source.clone(), self.settings, engine, api, reconciler)
+            .map_err(|error| self.config.placed(error))
+    }
+
+    /// Builds the check of the endpoint, if the source has a key and its provider shows endpoints.
+    pub fn endpoint_check(&self) -> anyhow::Result<Option<EndpointCheck>> {
+        if self.settings.api.is_none() || self.source.objects.endpoint.is_none() {
+            return Ok(None);
+        }
+        let usual = self
+            .config
+            .public_url()?
+            .map(|url| format!("{url}/hooks/{}", self.source.path));
+        Ok(EndpointCheck::new(
+            self.source.clone(),
+            self.api()?,
+            self.source.public_url.clone().or(usual),
+        ))
+    }
+
+    /// Builds its schedules. A server needs no API key for a source without any.
+    pub fn schedules(&self) -> anyhow::Result<Vec<Schedule>> {
+        let mut schedules = Vec::new();
+        if self
+            .settings
+            .reconcile
+            .as_ref()
+            .is_some_and(|reconcile| reconcile.every.is_some())
+        {
+            schedules.push(Schedule::Reconcile(self.reconciler()?.into()));
+        }
+        for (job, every) in Job::scheduled_by(self.settings) {
+            schedules.extend(match job {
+                Job::Endpoint => self
+                    .endpoint_check()?
+                    .map(|check| Schedule::Endpoint(check.into(), every)),
+                _ => Some(Schedule::Import(
+                    self.importer(true, Vec::new())?.into(),
+                    job,
+                    every,
+                )),
+            });
+        }
+        Ok(schedules)
+    }
+
+    /// Validates its `api`, `reconcile` and `import` tables.
+    pub fn check(&self) -> anyhow::Result<()> {
+        let SourceDefinition { api, reconcile, .. } = self.settings;
+        let objects = &self.source.objects;
+        let has_other_uses = !objects.objects.is_empty() || objects.endpoint.is_some();
+        if (api.is_some() || reconcile.is_some())
+            && (self.source.has_log() || api.is_none() || !has_other_uses)
+        {
+            self.reconciler()?;
+        }
+        self.importer(api.is_some() || self.settings.fetches(), Vec::new())?;
+        self.schedules().map(drop)
+    }
+}

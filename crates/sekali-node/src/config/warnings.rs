@@ -1,0 +1,343 @@
+//! The warnings of `sekali check`, for settings that are valid but probably unintended.
+
+use std::time::Duration;
+
+use sekali_engine::sources::effect::{Effect, EffectAction};
+use sekali_engine::sources::forward::IdempotencyKey;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::machine::Machine;
+use sekali_status::health::ALERTS;
+
+use sekali_model::warning::{Warning, WarningCode};
+use sekali_verify::{Preset, ValueSource};
+
+use super::Config;
+use super::explain::pasted;
+
+impl Config {
+    /// Lists the warnings for this configuration.
+    pub fn warnings(&self, sources: &Sources) -> Vec<Warning> {
+        let limits = self.limits();
+        let workers = self.worker.count.unwrap_or(2);
+        let mut warnings: Vec<_> = self
+            .missing_event_ids()
+            .chain(self.implicit_finals())
+            .chain(self.shared_keys())
+            .chain(self.tenants_from_urls())
+            .chain(self.implicit_header_encodings())
+            .chain(self.implicit_missing())
+            .chain(self.old_revisions())
+            .chain(self.odd_event_types())
+            .chain(sources.risks())
+            .chain(self.guesses(None))
+            .collect();
+        if sources.received().next().is_none() {
+            warnings.push(Warning::new(
+                WarningCode::NoSource,
+                "no source is configured: every webhook will be answered 404",
+            ));
+        }
+        for source in sources.iter() {
+            warnings.extend(repeating_types(source));
+            warnings.extend(handlers_on_old_revision(source));
+            let longest = source
+                .effects
+                .iter()
+                .filter_map(Effect::timeout)
+                .max()
+                .unwrap_or_default()
+                .max(limits.effect_timeout);
+            // A lease is renewed after a third of its duration, and once more if that fails.
+            if !source.effects.is_empty() && longest > limits.lease / 2 {
+                let message = format!(
+                    "source {}: an effect may take {longest:?}, but a lease lasts {:?}, so one failed renewal can make a \
+                     running worker lose it; set worker.lease to at least {:?}",
+                    source.id,
+                    limits.lease,
+                    longest.saturating_mul(2)
+                );
+                warnings.push(Warning::new(WarningCode::ShortLease, message));
+            }
+            for effect in &source.effects {
+                warnings.extend(races(&source.id, effect).map(|race| {
+                    Warning::new(WarningCode::TransitionRace, race).about(effect.name())
+                }));
+            }
+            if source
+                .work
+                .concurrency
+                .is_some_and(|most| most as usize > workers)
+            {
+                let message = format!(
+                    "source {}: worker.concurrency is higher than the number of workers per process ({workers})",
+                    source.id
+                );
+                warnings.push(Warning::new(WarningCode::UnusedConcurrency, message));
+            }
+        }
+        if limits.apply_budget > Duration::from_secs(1) {
+            let message = format!(
+                "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer",
+                limits.apply_budget
+            );
+            warnings.push(Warning::new(WarningCode::LongApplyBudget, message));
+        }
+        warnings
+    }
+
+    /// Warns of sources that cannot recognise a resend. Every preset names an event id.
+    pub fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
+        let without_id = self
+            .source
+            .iter()
+            .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
+        without_id.map(|source| {
+            let message = format!(
+                "source {}: map.event_id is not set, so an event that is sent twice is applied twice; write where the id is, \
+                 such as event_id = \"/id\", or event_id = \"none\" if the sender has no ids",
+                source.id
+            );
+            Warning::new(WarningCode::MissingEventId, message)
+        })
+    }
+
+    fn implicit_finals(&self) -> impl Iterator<Item = Warning> {
+        let without_list = self.source.iter().filter(|source| {
+            source
+                .forward
+                .as_ref()
+                .is_some_and(|forward| forward.final_statuses.is_none())
+        });
+        without_list.map(|source| {
+            let message = format!(
+                "source {}: forward.final is not set, so a 400 caused by a bug in the application is stored permanently, and \
+                 resends never reach it; write final = [], or list the statuses that are permanent, such as final = [422]",
+                source.id
+            );
+            Warning::new(WarningCode::ImplicitFinal, message)
+        })
+    }
+
+    /// Warns of forwards whose keys can collide. URLs with the same host and port count as one application.
+    fn shared_keys(&self) -> impl Iterator<Item = Warning> {
+        let unscoped = self.source.iter().filter_map(|source| {
+            let forward = source.forward.as_ref()?;
+            let url: http::Uri = forward.url.parse().ok()?;
+            (forward.idempotency_key == IdempotencyKey::EventId)
+                .then(|| (source, url.into_parts().authority))
+        });
+        unscoped.clone().filter_map(move |(source, application)| {
+            let preset = source.preset.as_deref().and_then(Preset::find);
+            let scope = source
+                .map
+                .scope
+                .as_ref()
+                .or_else(|| preset?.map.scope.as_ref());
+            let rival = if scope.is_some_and(|paths| !paths.0.is_empty()) {
+                "another tenant".to_owned()
+            } else {
+                let (other, _) = unscoped
+                    .clone()
+                    .find(|(other, at)| other.id != source.id && *at == application)?;
+                format!("source {}", other.id)
+            };
+            let message = format!(
+                "source {}: if {rival} uses the same event id, the application gets the same \
+                 Idempotency-Key and drops an event; write forward.idempotency_key = \"scoped\"",
+                source.id
+            );
+            Some(Warning::new(WarningCode::SharedIdempotencyKey, message))
+        })
+    }
+
+    /// Warns of sources that seem to have a secret for each tenant, although nothing ties a secret to its tenant.
+    fn tenants_from_urls(&self) -> impl Iterator<Item = Warning> {
+        let is_in_url =
+            |place: &&ValueSource| matches!(place, ValueSource::Tail(_) | ValueSource::Query(_));
+        let with_several = self.source.iter().filter(|source| source.secrets.len() > 1);
+        with_several.filter_map(move |source| {
+            let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
+            let message = format!(
+                "each of its secrets is valid for every tenant, because the tenant comes from the URL ({place}). So any tenant can \
+                 sign for another; give each tenant a source of its own, or accept this if one sender holds all secrets"
+            );
+            Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
+        })
+    }
+
+    fn implicit_header_encodings(&self) -> impl Iterator<Item = Warning> {
+        let forwards = self
+            .source
+            .iter()
+            .filter(|source| {
+                source
+                    .forward
+                    .as_ref()
+                    .is_some_and(|forward| forward.header_encoding.is_none())
+            })
+            .map(|source| format!("source {}: forward.header_encoding", source.id));
+        let destinations = self
+            .destination
+            .iter()
+            .filter(|to| to.lacks_header_encoding())
+            .map(|to| format!("destination {}: header_encoding", to.id));
+        forwards.chain(destinations).map(|setting| {
+            let message = format!(
+                "{setting} is not set, so ids outside of ASCII are sent as UTF-8, which many \
+                 servers garble; write header_encoding = \"percent\", or \"utf8\" to keep that"
+            );
+            Warning::new(WarningCode::ImplicitHeaderEncoding, message)
+        })
+    }
+
+    fn old_revisions(&self) -> impl Iterator<Item = Warning> {
+        self.source.iter().filter(|source| source.revision.is_none()).filter_map(|source| {
+            let changes = Preset::find(source.preset.as_deref()?)?.rules().revision_2.as_ref()?;
+            let message = format!(
+                "source {}: revision = 2 of its preset is recommended: {changes}. Check the keys and routes that use \
+                 event:entity_id or types before you switch, or write revision = 1 to keep them",
+                source.id
+            );
+            Some(Warning::new(WarningCode::OldRevision, message))
+        })
+    }
+
+    fn implicit_missing(&self) -> Vec<Warning> {
+        let mut warnings = Vec::new();
+        for source in &self.source {
+            for effect in &source.effect {
+                let open: Vec<&str> = effect
+                    .columns()
+                    .iter()
+                    .filter(|(_, column)| column.value.optional && column.missing.is_none())
+                    .map(|(name, _)| &**name)
+                    .collect();
+                if open.is_empty() {
+                    continue;
+                }
+                let usual = source
+                    .preset
+                    .as_deref()
+                    .and_then(Preset::find)
+                    .map(|preset| {
+                        format!(
+                            " (for {}, init writes \"{}\")",
+                            preset.title,
+                            preset.payloads().missing
+                        )
+                    });
+                let message = format!(
+                    "source {}: an event that lacks a field erases its value in {} ({}); in place of optional = true, write \
+                     missing = \"keep\" if the value is unchanged, or missing = \"null\" if it was removed{}",
+                    source.id,
+                    effect.table().unwrap_or_default(),
+                    open.join(", "),
+                    usual.unwrap_or_default()
+                );
+                warnings.push(Warning::new(WarningCode::ImplicitMissing, message));
+            }
+        }
+        warnings
+    }
+
+    /// Warns of types that were pasted with characters that no event has. They would never match.
+    fn odd_event_types(&self) -> impl Iterator<Item = Warning> {
+        let is_odd = |text: &&String| {
+            text.trim() != *text || text.chars().any(|character| pasted(character).is_some())
+        };
+        self.source.iter().flat_map(move |source| {
+            source
+                .effect
+                .iter()
+                .flat_map(|effect| &effect.when)
+                .filter(is_odd)
+                .map(|text| {
+                    let id = &source.id;
+                    let message = format!("source {id}: the type {text:?} has a stray character");
+                    Warning::new(WarningCode::OddEventType, message)
+                })
+        })
+    }
+
+    /// Warns of sources whose largest body does not fit into a packet of the database.
+    pub fn oversized_bodies(&self, sources: &Sources, max_packet: usize) -> Vec<Warning> {
+        let oversized = sources.received().filter_map(|source| {
+            let max_body = source.max_body().unwrap_or(self.max_body());
+            // A body is sent as base64, together with the rest of its statement.
+            let needed = max_body.saturating_add(max_body / 2);
+            (needed > max_packet).then(|| {
+                let message = format!(
+                    "source {}: bodies may have {max_body} bytes, which the database would refuse with max_allowed_packet = \
+                     {max_packet}; lower server.max_body, or run: set global max_allowed_packet = {needed};",
+                    source.id
+                );
+                Warning::new(WarningCode::PacketTooSmall, message)
+            })
+        });
+        oversized.collect()
+    }
+
+    /// Returns a note that lists the configured sources, if `id` is neither configured nor retired.
+    pub(crate) fn unknown_source_note(&self, id: &str) -> Option<String> {
+        let ids = self.source.iter().map(|source| source.id.as_str());
+        let retired = self.retired.iter().map(String::as_str);
+        let mut known = ids.clone().chain(retired).chain([ALERTS]);
+        if known.any(|known| known == id) {
+            return None;
+        }
+        let configured = match ids.collect::<Vec<_>>() {
+            ids if ids.is_empty() => "the config file has no sources".to_owned(),
+            ids => format!("configured sources: {}", ids.join(", ")),
+        };
+        Some(format!("note: no source {id} is configured; {configured}"))
+    }
+}
+
+/// Returns whether running the effect twice is harmless, as writing a row or reaching a state is.
+fn is_safe_to_repeat(effect: &Effect) -> bool {
+    match effect.action() {
+        EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Transition(_) => true,
+        EffectAction::Statements(_) | EffectAction::Message(_) | EffectAction::Handler(_) => false,
+    }
+}
+
+/// Warns of effects that a replayed delivery would repeat.
+fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
+    source
+        .effects
+        .iter()
+        .filter(|effect| !is_safe_to_repeat(effect))
+        .map(Some)
+        .chain(source.forward().map(|_| None))
+        .filter_map(|effect| {
+            let types = source.repeating_types(effect);
+            let message = format!(
+                "source {}: {} may run twice for {}, because different events of these types have equal bodies, so a repeated or \
+                 replayed delivery can count as new; make it safe to repeat, or leave these types out of `when`",
+                source.id, effect.map_or("the forward", Effect::name), types.join(", ")
+            );
+            let warning = Warning::new(WarningCode::RepeatingType, message);
+(!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
+        })
+}
+
+/// Describes each pair of transitions whose arrival order decides the entity's final state.
+fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
+    effect.machine().map(Machine::races).unwrap_or_default().into_iter().map(move |race| {
+        let ([one, other], [first, second]) = (race.to, race.ends);
+        format!(
+            "source {source}: {}: from {}, {one} and {other} end in {first} or in {second}, whichever arrives first; add a \
+             transition between them if one of them should win",
+            effect.name(),
+            race.from
+        )
+    })
+}
+
+/// Warns that an application would lose the order of entities that a later revision renames.
+fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
+    let message = "handlers keep their order under the entities of an old revision, so after a later switch one late event \
+        could overwrite a newer one; write edition = 2 or revision = 3 before the handlers get their first event";
+    (source.feeds_app() && source.has_newer_entities())
+        .then(|| Warning::new(WarningCode::HandlersOnOldRevision, message).of_source(&source.id))
+}

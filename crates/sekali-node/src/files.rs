@@ -1,0 +1,63 @@
+//! Reads the config file and the files that it names.
+//!
+//! Any of them may be a pipe, as in `--config <(sops -d sekali.toml)`. A pipe without a writer and a device without an end
+//! are errors. A writer may take as long as it likes, since it may be asking for a password.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, Read as _};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags};
+
+/// How long a named pipe may be without a writer. A script may start both ends at once.
+const WRITER_WITHIN: Duration = Duration::from_secs(3);
+/// The most that is read from a pipe or a device.
+const MAX_STREAM_BYTES: u64 = 64 << 20;
+
+/// Reads a whole file, pipe or device.
+pub fn read(path: &Path) -> io::Result<Vec<u8>> {
+    if path.is_file() {
+        return std::fs::read(path);
+    }
+    let stream = if is_pipe(path) {
+        open_pipe(path)?
+    } else {
+        File::open(path)?
+    };
+    let mut bytes = Vec::new();
+    if stream.take(MAX_STREAM_BYTES).read_to_end(&mut bytes)? as u64 == MAX_STREAM_BYTES {
+        return Err(io::Error::other(format!(
+            "it does not end within {} MiB; name a regular file",
+            MAX_STREAM_BYTES >> 20
+        )));
+    }
+    Ok(bytes)
+}
+
+/// Reads like [`read`], and fails with `InvalidData` if the content is not UTF-8.
+pub fn read_to_string(path: &Path) -> io::Result<String> {
+    io::read_to_string(read(path)?.as_slice())
+}
+
+/// Returns whether a path leads to a pipe, named or not.
+pub(crate) fn is_pipe(path: &Path) -> bool {
+    path.metadata()
+        .is_ok_and(|metadata| metadata.file_type().is_fifo())
+}
+
+/// Opens a pipe on another thread, because `open` waits for a writer and has no timeout.
+fn open_pipe(path: &Path) -> io::Result<File> {
+    let (sender, opened) = std::sync::mpsc::sync_channel(1);
+    let owned = path.to_owned();
+    std::thread::Builder::new().spawn(move || sender.send(File::open(owned)))?;
+    opened.recv_timeout(WRITER_WITHIN).unwrap_or_else(|_| {
+        // Releases the thread, which would otherwise take the next writer away from a later reload.
+        let _ = rustix::fs::open(path, OFlags::WRONLY | OFlags::NONBLOCK, Mode::empty());
+        Err(io::Error::new(
+            ErrorKind::TimedOut,
+            "it is a named pipe without a writer; start the writer first, or name a regular file",
+        ))
+    })
+}

@@ -1,0 +1,18 @@
+//! One `sekali serve` process, and the file that configures it.
+//!
+//! [`config`] reads the file. [`run`] starts and stops what it describes: the listeners in `http`, the publishers in
+//! [`destination`], `alerts` and [`telemetry`]. `node` reports the process to the others.
+//!
+//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
+//! Programs depend on `sekali`.
+
+mod alerts;
+pub mod config;
+pub mod destination;
+pub mod files;
+mod http;
+mod node;
+pub mod role;
+pub mod run;
+pub mod telemetry;
+mod tls;

@@ -1,0 +1,302 @@
+//! Starts the server's components in order, and stops them in reverse order.
+
+use std::future::Future;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use sekali_db::error::DbErrorKind;
+use sekali_db::error::Error;
+use sekali_db::{Database, Migration, Schema, Setup, Store, StoreSettings};
+use sekali_terminal::output;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::config::Config;
+use crate::http::{ConnectionLimits, Listener, Routes};
+use crate::node::Node;
+use crate::role::Role;
+use crate::telemetry;
+
+mod config_file;
+mod history;
+mod prune;
+mod reload;
+mod serving;
+mod setup;
+
+pub use prune::prune_all;
+pub use reload::Reload;
+use reload::Reloader;
+use serving::{ProcessState, Serving};
+
+/// How long a shutdown keeps accepting connections and answering 503, so that a load balancer notices it.
+const GRACE: Duration = Duration::from_millis(500);
+
+/// The server's listening sockets.
+pub struct Listeners {
+    /// For webhooks, if the role receives them.
+    pub public: Option<TcpListener>,
+    /// For metrics.
+    pub internal: Option<TcpListener>,
+    /// For the console and the API.
+    pub admin: Option<TcpListener>,
+}
+
+impl Listeners {
+    /// Opens the configured addresses.
+    pub async fn bind(config: &Config, role: Role) -> anyhow::Result<Self> {
+        let bind = async |address: Option<SocketAddr>| match address {
+            Some(address) => TcpListener::bind(address)
+                .await
+                .with_context(|| format!("could not listen on {address}"))
+                .map(Some),
+            None => Ok(None),
+        };
+        let public = role.receives().then(|| config.listen()).transpose()?;
+        Ok(Self {
+            admin: bind(config.admin_listen()?).await?,
+            internal: bind(Some(config.internal_listen()?)).await?,
+            public: bind(public).await?,
+        })
+    }
+
+    /// Returns the configured addresses that are in use, as they are if the server is already running. Any other
+    /// failure to bind is an error.
+    pub async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
+        let always = [config.internal_listen()?, config.listen()?];
+        let (mut in_use, mut held) = (Vec::new(), Vec::<(SocketAddr, TcpListener)>::new());
+        for address in config.admin_listen()?.into_iter().chain(always) {
+            // The sockets stay open, to detect two listeners configured with the same address.
+            let is_ours = held.iter().any(|(other, _)| other.port() == address.port());
+            match TcpListener::bind(address).await {
+                Ok(listener) => held.push((address, listener)),
+                Err(error) if error.kind() == ErrorKind::AddrInUse && !is_ours => {
+                    in_use.push(address);
+                }
+                Err(error) => {
+                    return Err(error).with_context(|| format!("could not listen on {address}"));
+                }
+            }
+        }
+        Ok(in_use)
+    }
+
+    /// Returns the port by which operators know this node.
+    fn port(&self) -> u16 {
+        let listener = self.public.as_ref().or(self.internal.as_ref());
+        listener
+            .and_then(|listener| listener.local_addr().ok())
+            .map_or(0, |address| address.port())
+    }
+
+    /// Returns the bound addresses. They differ from the configured ones for port 0.
+    fn addresses(&self) -> [String; 3] {
+        let text = |listener: &TcpListener| {
+            let address = listener.local_addr();
+            address.map_or_else(|_| "unknown".to_owned(), |address| address.to_string())
+        };
+        [&self.public, &self.internal, &self.admin].map(|listener| match listener {
+            Some(listener) => text(listener),
+            None => "none".to_owned(),
+        })
+    }
+}
+
+/// Opens the store for a command. Does not create a missing database.
+pub async fn open_store(config: &Config) -> anyhow::Result<Store> {
+    // First, because an interrupted restore explains a missing file.
+    let settings = config.store_settings(StoreSettings::beside)?;
+    if let Database::Sqlite(path) = &settings.database
+        && !path.exists()
+    {
+        let (what, name) = ("database", path.display().to_string());
+        let missing = anyhow::Error::new(Error::NotFound { what, name });
+        return Err(
+            missing.context("run `sekali serve` or `sekali migrate` to create the database")
+        );
+    }
+    open(settings).await
+}
+
+/// Opens the store without requiring or changing its schema, to check a configuration.
+pub async fn open_store_unmigrated(config: &Config) -> anyhow::Result<Store> {
+    let mut settings = config.store_settings(StoreSettings::beside)?;
+    settings.schema = Schema::Any;
+    open(settings).await
+}
+
+/// Opens the store, creates or migrates its schema, and runs the setup statements.
+pub async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::Result<Store> {
+    let mut settings = config.store_settings(StoreSettings::serving)?;
+    settings.exclusive = exclusive;
+    migrate_store_with(config, settings).await
+}
+
+/// Does the same with settings that the caller has adjusted.
+pub async fn migrate_store_with(
+    config: &Config,
+    mut settings: StoreSettings,
+) -> anyhow::Result<Store> {
+    let exclusive = settings.exclusive;
+    if let Some(within) = config.store.connect_within {
+        settings.connect_within = within.into();
+    }
+    let store = open(settings).await?;
+    if let Some(sql) = config.setup()? {
+        let ran = if exclusive {
+            setup::run_before_serving(&store, config, sql).await
+        } else {
+            store.write(Setup { sql }).await
+        };
+        ran.map_err(|error| config.setup_failed(error))?;
+    }
+    Ok(store)
+}
+
+/// Opens the store, and says so if that has migrated it. A rollback to an earlier release would otherwise be undone in silence.
+async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
+    let is_serving = settings.exclusive;
+    let store = Store::open(settings).await?;
+    if let Some(Migration { from, to }) = store.migration() {
+        let note = format!(
+            "migrated {} from schema {from} to {to}, so the version of Sekali that wrote it can no longer open it; see docs/run/upgrade.md#roll-back",
+            store.database()
+        );
+        if is_serving {
+            tracing::info!(target: "sekali::run", event = "store.migrated", from, to, "{note}");
+        } else {
+            output::note(&format!("note: {note}"));
+        }
+    }
+    Ok(store)
+}
+
+/// Returns whether a statement was interrupted at its time limit.
+pub fn is_interrupted(error: &Error) -> bool {
+    matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Interrupted)
+}
+
+/// The signals that control a running server.
+pub struct Signals<S> {
+    /// Completes when the server should stop.
+    pub stop: S,
+    /// Reloads the configuration, if it came from a file.
+    pub reload: Option<Reload>,
+}
+
+/// Serves until asked to stop, then finishes the work in flight.
+pub async fn run(
+    config: Config,
+    role: Role,
+    store: Store,
+    listeners: Listeners,
+    orders: Signals<impl Future<Output = ()>>,
+) -> anyhow::Result<()> {
+    let tls = config.tls()?.map(Arc::new);
+    let process = ProcessState::new(&config, role, store, Node::new(role, listeners.port()))?;
+    let [public, internal, admin] = process.routes.clone();
+    let mut serving = Serving::start(&process, &config, config.sources()?).await?;
+    let Signals { stop, reload } = orders;
+    let mut reloader = Reloader::new(reload, config.clone(), &process).await;
+    process.node.join(&process.store).await;
+    let (close, closing) = watch::channel(false);
+    let (end, ended) = watch::channel(false);
+    let limits = ConnectionLimits::of_process(config.server.max_connections);
+    let supervisor = process.store.supervisor();
+    serving.announce(listeners.addresses(), role);
+    let listen = |socket: Option<TcpListener>, routes, tls, max_connections, stop| {
+        let listener = Listener {
+            routes,
+            tls,
+            max_connections,
+            config: config.server.clone(),
+            supervisor: supervisor.vital(),
+        };
+        socket.map(|socket| tokio::spawn(listener.serve(socket, stop)))
+    };
+    let inside = [
+        listen(
+            listeners.internal,
+            internal,
+            None,
+            limits.internal,
+            ended.clone(),
+        ),
+        listen(listeners.admin, admin, tls.clone(), limits.internal, ended),
+    ];
+    let public = listen(listeners.public, public, tls, limits.public, closing);
+    let floods = tokio::spawn(
+        supervisor
+            .clone()
+            .keep("log summaries", telemetry::report_suppressed_periodically),
+    );
+    let sampling = supervisor.spawn(
+        "sampling deliveries",
+        process.last_hour.clone(),
+        async |last_hour| last_hour.sample_every_minute().await,
+    );
+    let heartbeat = supervisor.spawn(
+        "heartbeat",
+        (process.node.clone(), process.store.clone()),
+        async |(node, store)| node.run(&store).await,
+    );
+    tokio::pin!(stop);
+    let mut former = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = &mut stop => break,
+            ending = reloader.next_change(&process, &mut serving) => drop(former.spawn(ending)),
+        }
+    }
+    tracing::info!(
+        target: "sekali::run",
+        event = "server.stopping",
+        "stopping: answering new deliveries with 503 and finishing work in progress"
+    );
+    serving.refuse();
+    tokio::time::sleep(GRACE).await;
+    let _ = close.send(true);
+    if let Some(public) = public {
+        // It ends within `server.drain`.
+        let _ = public.await;
+    }
+    let _ = end.send(true);
+    for listener in inside.into_iter().flatten() {
+        let _ = tokio::time::timeout(Duration::from_secs(1), listener).await;
+    }
+    sampling.abort();
+    floods.abort();
+    telemetry::report_suppressed();
+    // The routers hold the receiver, and the engine waits for it to be dropped.
+    process.routes.iter().for_each(Routes::clear);
+    former.spawn(serving.end());
+    former.join_all().await;
+    heartbeat.abort();
+    process.end().await;
+    Ok(())
+}
+
+/// Returns a future that completes on SIGINT or SIGTERM.
+///
+/// The handlers are installed by this call, not by the first poll, so that a signal cannot kill the process halfway
+/// through startup.
+pub fn shutdown_signal() -> anyhow::Result<impl Future<Output = ()>> {
+    let listen = |kind| signal(kind).context("could not listen for signals");
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    // SIGXFSZ would kill the process at the file size limit. With a handler, the write fails as on a full disk.
+    drop(listen(SignalKind::from_raw(
+        rustix::process::Signal::XFSZ.as_raw(),
+    ))?);
+    Ok(async move {
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+        }
+    })
+}

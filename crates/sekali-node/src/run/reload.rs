@@ -1,0 +1,261 @@
+//! Reloads the configuration on SIGHUP or `sekali reload`.
+//!
+//! If the new file is invalid, the old configuration stays. If it only does not fit the database yet, it is loaded as soon as
+//! it does. No request is lost: connections stay open, and each request uses the configuration that is active when it arrives.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context as _;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use sekali_db::error::Error;
+use sekali_engine::sources::source::Sources;
+use sekali_model::clock::Clock;
+use sekali_model::error::storable;
+use sekali_status::nodes::{ConfigLag, NodeConfig};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::{oneshot, watch};
+
+use super::config_file::ConfigFile;
+use super::serving::{ProcessState, Serving};
+use crate::config::Config;
+
+/// How often the file is compared with the running configuration, and a waiting one with the database.
+const TICK: Duration = Duration::from_secs(1);
+
+/// The SIGHUP handler, and the function that reads the configuration.
+pub struct Reload {
+    hangup: Signal,
+    read: Arc<dyn Fn() -> anyhow::Result<Config> + Send + Sync>,
+    /// The read in progress. It has its own thread, because reading a pipe can block and must not delay a shutdown.
+    reading: Option<oneshot::Receiver<anyhow::Result<Config>>>,
+}
+
+impl Reload {
+    /// Starts listening for SIGHUP.
+    pub fn new(
+        read: impl Fn() -> anyhow::Result<Config> + Send + Sync + 'static,
+    ) -> anyhow::Result<Self> {
+        let hangup = signal(SignalKind::hangup()).context("could not listen for signals")?;
+        Ok(Self {
+            hangup,
+            read: Arc::new(read),
+            reading: None,
+        })
+    }
+
+    /// Waits for SIGHUP or a request, and reads the configuration. `taken` gets the number of the last request that this answers.
+    async fn next(
+        &mut self,
+        requests: &mut watch::Receiver<i64>,
+        taken: &mut i64,
+    ) -> anyhow::Result<Config> {
+        let reading = if let Some(reading) = &mut self.reading {
+            reading
+        } else {
+            tokio::select! {
+                _ = self.hangup.recv() => {}
+                Ok(()) = requests.changed() => {}
+            }
+            *taken = *requests.borrow_and_update();
+            let (done, reading) = oneshot::channel();
+            let read = self.read.clone();
+            std::thread::Builder::new().spawn(move || drop(done.send(read())))?;
+            self.reading.insert(reading)
+        };
+        let config = reading.await;
+        self.reading = None;
+        config.context("reading the configuration panicked")?
+    }
+}
+
+/// A valid configuration that has not replaced the running one yet.
+struct Candidate {
+    config: Config,
+    sources: Sources,
+    needs_restart: Vec<&'static str>,
+}
+
+/// The running configuration, and how it relates to the file.
+pub(super) struct Reloader {
+    reload: Option<Reload>,
+    config: Config,
+    file: ConfigFile,
+    requests: watch::Receiver<i64>,
+    /// The number of the request that is being answered.
+    taken: i64,
+    report: NodeConfig,
+    needs_restart: Vec<&'static str>,
+    /// Why the last reload did not succeed, and the digest that the file had then.
+    refused: Option<(ConfigLag, Option<String>)>,
+    waiting: Option<Candidate>,
+}
+
+impl Reloader {
+    /// Takes over the configuration that the process has started with.
+    pub(super) async fn new(
+        reload: Option<Reload>,
+        config: Config,
+        process: &ProcessState,
+    ) -> Self {
+        let mut reloader = Self {
+            reload,
+            file: ConfigFile::new(config.path()),
+            requests: process.node.reload_requests(),
+            taken: 0,
+            report: NodeConfig {
+                path: config.path().display().to_string(),
+                digest: config.shared_digest(),
+                ..NodeConfig::default()
+            },
+            needs_restart: Vec::new(),
+            refused: None,
+            waiting: None,
+            config,
+        };
+        reloader.report(process).await;
+        reloader
+    }
+
+    /// Waits until a new configuration has replaced the running one. Returns a future that shuts down the old engine.
+    pub(super) async fn next_change(
+        &mut self,
+        process: &ProcessState,
+        serving: &mut Serving,
+    ) -> BoxFuture<'static, ()> {
+        loop {
+            let Some(reload) = &mut self.reload else {
+                return std::future::pending().await;
+            };
+            let read =
+                tokio::time::timeout(TICK, reload.next(&mut self.requests, &mut self.taken)).await;
+            if let Ok(read) = read {
+                self.take(process, read).await;
+            }
+            let ending = self.try_waiting(process, serving).await;
+            self.report(process).await;
+            if let Some(ending) = ending {
+                return ending;
+            }
+        }
+    }
+
+    /// Makes a configuration that was just read the waiting one, if it is valid.
+    async fn take(&mut self, process: &ProcessState, read: anyhow::Result<Config>) {
+        self.file.look().await;
+        (self.report.answered, self.refused, self.waiting) = (self.taken, None, None);
+        let candidate = read.and_then(|read| {
+            let (config, needs_restart) = read.replacing(&self.config);
+            process.role.check(&config)?;
+            Ok(Candidate {
+                sources: config.sources()?,
+                config,
+                needs_restart,
+            })
+        });
+        match candidate {
+            Ok(candidate) => self.waiting = Some(candidate),
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// Switches to the waiting configuration if it fits the database.
+    async fn try_waiting(
+        &mut self,
+        process: &ProcessState,
+        serving: &mut Serving,
+    ) -> Option<BoxFuture<'static, ()>> {
+        let Candidate {
+            config, sources, ..
+        } = self.waiting.as_ref()?;
+        if let Err(error) = serving.check_successor(process, config, sources).await {
+            self.wait(config.placed(error));
+            return None;
+        }
+        let Candidate {
+            config,
+            sources,
+            needs_restart,
+        } = self.waiting.take()?;
+        let next = Serving::start(process, &config, sources)
+            .await
+            .inspect_err(|error| self.fail(error))
+            .ok()?;
+        if !needs_restart.is_empty() {
+            let settings = needs_restart.join(" ");
+            tracing::warn!(
+                target: "sekali::run::reload",
+                event = "config.restart_required",
+                settings,
+                "these settings need a restart to take effect"
+            );
+        }
+        tracing::info!(target: "sekali::run::reload", event = "config.reloaded", "configuration reloaded");
+        let ended = std::mem::replace(serving, next).end();
+        let orphans = serving.report_orphaned_work(process, &config);
+        (self.report.digest, self.report.reloaded_at) =
+            (config.shared_digest(), Some(Clock::System.now_ms()));
+        (self.config, self.needs_restart, self.refused) = (config, needs_restart, None);
+        Some(ended.then(|()| orphans).boxed())
+    }
+
+    fn fail(&mut self, error: &anyhow::Error) {
+        let error = storable(&format!("{error:#}"));
+        tracing::error!(
+            target: "sekali::run::reload",
+            event = "config.reload_failed",
+            error,
+            "reload failed; keeping the previous configuration"
+        );
+        self.refused = Some((
+            ConfigLag::Failed { error },
+            self.file.digest().map(str::to_owned),
+        ));
+    }
+
+    fn wait(&mut self, error: Error) {
+        let error = storable(&format!("{:#}", anyhow::Error::new(error)));
+        if self.refused.is_none() {
+            tracing::error!(
+                target: "sekali::run::reload",
+                event = "config.reload_failed",
+                error,
+                "reload failed; keeping the previous configuration until the new one fits the database"
+            );
+        }
+        let digest = self.refused.take().map_or_else(
+            || self.file.digest().map(str::to_owned),
+            |(_, digest)| digest,
+        );
+        self.refused = Some((ConfigLag::Waiting { error }, digest));
+    }
+
+    /// Compares the file with what runs, and updates the node's report.
+    async fn report(&mut self, process: &ProcessState) {
+        self.file.look().await;
+        let on_disk = self.file.digest();
+        // What was refused is no longer the file, which may have been rolled back.
+        if on_disk.is_some()
+            && self
+                .refused
+                .take_if(|(_, digest)| digest.as_deref() != on_disk)
+                .is_some()
+        {
+            self.waiting = None;
+        }
+        let has_changed = on_disk.is_some_and(|digest| digest != self.config.digest());
+        let is_overdue = has_changed && self.file.is_reload_overdue();
+        if has_changed && !is_overdue {
+            process.node.expect_reload_request();
+        }
+        let settings = Vec::from_iter(self.needs_restart.iter().map(ToString::to_string));
+        self.report.is_comparable = on_disk.is_some();
+        self.report.lag = match &self.refused {
+            Some((lag, _)) => Some(lag.clone()),
+            None if is_overdue => Some(ConfigLag::Changed),
+            None => (!settings.is_empty()).then_some(ConfigLag::NeedsRestart { settings }),
+        };
+        process.node.set_config(self.report.clone());
+    }
+}

@@ -1,0 +1,288 @@
+//! `sekali init --add`: writes the effects for one more table, or for handlers, into an existing file. Nothing else in it changes.
+
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use sekali_db::is_same_table;
+use sekali_engine::sources::source::SourceDefinition;
+use sekali_model::pattern::patterns_overlap;
+use sekali_node::config::Config;
+use sekali_node::config::args::note_env_file;
+use sekali_node::files;
+use sekali_terminal::output;
+use sekali_verify::{MapRule, Preset, Revision};
+
+use super::app::{self, Framework, Project, Target};
+use super::edit::{self, UNUSUAL};
+use super::finder::Finder;
+use super::object::Object;
+use super::plan::InitPlan;
+use super::{Init, deploy, file, trial};
+
+/// A config file that is being extended.
+struct Draft {
+    /// The file as it is on disk.
+    config: Config,
+    stored_len: usize,
+    text: String,
+    /// The index of the source that gets the effects.
+    index: usize,
+    /// That source's preset, if the file did not have the source.
+    added: Option<&'static Preset>,
+}
+
+pub(super) async fn add(mut init: Init, path: &Path) -> anyhow::Result<()> {
+    let draft = Draft::open(&init, path)?;
+    init.preset = init
+        .preset
+        .or_else(|| draft.existing_source()?.preset.clone());
+    match init.app {
+        Some(framework) => draft.add_app(&init, framework),
+        None => draft.add_table(&init).await,
+    }
+}
+
+impl Draft {
+    /// Reads the file, and appends the source if it is missing.
+    fn open(init: &Init, path: &Path) -> anyhow::Result<Self> {
+        let mut config = Config::load(Some(path)).inspect(note_env_file)?;
+        config.store.allow_unsafe_durability = true;
+        if init.store.is_some() {
+            config.store.url.clone_from(&init.store);
+        }
+        let text = files::read_to_string(path)?;
+        let mut draft = Self {
+            index: find_source(init, &config)?.unwrap_or(config.source.len()),
+            stored_len: text.len(),
+            added: None,
+            text,
+            config,
+        };
+        if draft.existing_source().is_none() {
+            draft.add_source(init)?;
+        }
+        Ok(draft)
+    }
+
+    fn existing_source(&self) -> Option<&SourceDefinition> {
+        self.config.source.get(self.index)
+    }
+
+    fn add_source(&mut self, init: &Init) -> anyhow::Result<()> {
+        let path = self.config.path().display();
+        let preset = init
+            .find_preset()?
+            .with_context(|| format!("{path} has no source; name a provider with --preset"))?;
+        let id = preset.name;
+        ensure!(
+            self.config.source.iter().all(|source| source.id != id),
+            "{path} has a source {id} without this preset; add to it with --source {id}"
+        );
+        let source = file::source(init, preset, &file::secret_name(id));
+        self.text = edit::append(&self.text, &source);
+        self.added = Some(preset);
+        Ok(())
+    }
+
+    async fn add_table(mut self, init: &Init) -> anyhow::Result<()> {
+        let table = init
+            .table
+            .as_deref()
+            .context("--add needs --table or --app")?;
+        let effects = self
+            .existing_source()
+            .map_or(&[][..], |source| &source.effect);
+        if effects
+            .iter()
+            .filter_map(|effect| effect.table())
+            .any(|own| is_same_table(own, table))
+        {
+            self.note(&format!("already writes {table}, and was not changed"));
+            return Ok(());
+        }
+        let (preset, sample) = init.payload()?;
+        let finder = Finder {
+            init,
+            preset,
+            sample: sample.as_ref(),
+        };
+        let mut plan = InitPlan::new(finder, &self.config).await?;
+        let guess = self.old_revision(preset, &plan.object);
+        plan.object.guesses.extend(guess);
+        if plan.schema.is_some() {
+            let hint = plan
+                .similar
+                .map_or("create it first".to_owned(), |similar| {
+                    format!("did you mean {similar}?")
+                });
+            bail!("there is no such table: {table}; {hint}");
+        }
+        // A row must be written before the same event looks it up.
+        let is_needed = effects
+            .iter()
+            .flat_map(|effect| effect.looked_up())
+            .any(|other| is_same_table(other, table));
+        self.text = edit::add_effects(&self.text, self.index, is_needed, &plan.effects())
+            .context(UNUSUAL)?;
+        self.save()?;
+        let test = trial::next_step(init, self.config.path(), &plan).await;
+        self.note(&format!(
+            "was changed\n\n{}{}{}",
+            plan.report(finder, &self.text, self.config.path(), self.index)
+                .await,
+            self.next_steps(init, ""),
+            test.unwrap_or_default()
+        ));
+        Ok(())
+    }
+
+    /// Describes what an existing source lacks of the newest revision, whose types and entities the new effects assume.
+    fn old_revision(&self, preset: Option<&Preset>, object: &Object) -> Option<String> {
+        let changes = preset?.rules().revision_4.as_ref()?;
+        // A rule without types is about another form of payload.
+        let has_other_forms = object
+            .description
+            .as_ref()
+            .is_none_or(|known| !known.forms.is_empty());
+        let concerns_object = |rule: &MapRule| {
+            let is_own = |types: &String| {
+                object
+                    .changed
+                    .iter()
+                    .any(|own| patterns_overlap(own, types))
+            };
+            rule.revision == Revision::Fourth
+                && (rule.types.iter().any(is_own) || (rule.types.is_empty() && has_other_forms))
+        };
+        let is_older = self.existing_source()?.revision < Some(Revision::Fourth);
+        (is_older && preset?.rules().rules.iter().any(concerns_object)).then(|| {
+            format!("the effects assume revision = 4, which the source does not have: {changes}")
+        })
+    }
+
+    fn add_app(mut self, init: &Init, framework: Framework) -> anyhow::Result<()> {
+        let id = self
+            .existing_source()
+            .map_or(init.source_id(), |source| &source.id)
+            .to_owned();
+        self.config.ignore_environments();
+        if self
+            .config
+            .sources_without_secrets()?
+            .get(&id)
+            .is_some_and(|source| source.feeds_app())
+        {
+            self.note(&format!(
+                "already sends {id} to handlers, and was not changed"
+            ));
+            return Ok(());
+        }
+        let existing = find_app(&self.config)?;
+        let mut summary = app::add_effect(
+            &mut self.text,
+            self.index,
+            existing.unwrap_or(app::DESTINATION),
+        )?;
+        let target = if existing.is_some() {
+            Target::Existing
+        } else {
+            self.text = edit::append(&self.text, &framework.destination(false));
+            if self
+                .config
+                .listen()
+                .is_ok_and(|address| address.ip().is_unspecified())
+            {
+                summary += &deploy::loopback_warning(&self.text);
+            }
+            Target::New {
+                in_container: false,
+            }
+        };
+        let project = Project::new(framework, init.preset.as_deref(), &id, target)?;
+        self.save()?;
+        self.note("was changed");
+        let left = project.write(self.config.path());
+        output::notes(&format!(
+            "\n{summary}{left}{}",
+            self.next_steps(init, &project.steps())
+        ));
+        Ok(())
+    }
+
+    /// Writes the file if it is valid, and no other source has gained an effect.
+    fn save(&self) -> anyhow::Result<()> {
+        let path = self.config.path();
+        let parsed = Config::parse(&self.text, path).context(UNUSUAL)?;
+        let mut sources = self.config.source.iter().zip(&parsed.source).enumerate();
+        ensure!(
+            sources
+                .all(|(index, (old, new))| index == self.index
+                    || old.effect.len() == new.effect.len()),
+            UNUSUAL
+        );
+        edit::grow(path, self.stored_len, &self.text)
+            .with_context(|| format!("could not write {}", path.display()))
+    }
+
+    fn next_steps(&self, init: &Init, app_steps: &str) -> String {
+        let Some(preset) = self.added else {
+            return format!("next:\n{app_steps}  sekali check --strict");
+        };
+        init.environment.unwrap_or_default().summary(self.added)
+            + &file::unsigned_fields(self.added)
+            + &file::next_steps(
+                preset.name,
+                self.added,
+                &file::secret_name(preset.name),
+                app_steps,
+            )
+    }
+
+    fn note(&self, about_file: &str) {
+        output::notes(&format!("{} {about_file}", self.config.path().display()));
+    }
+}
+
+/// Returns the index of the source to add to, or `None` if the file needs a new one.
+fn find_source(init: &Init, config: &Config) -> anyhow::Result<Option<usize>> {
+    let is_meant = |source: &SourceDefinition| match (&init.source, &init.preset) {
+        (Some(id), _) => source.id == *id,
+        (None, Some(_)) => source.preset == init.preset,
+        (None, None) => true,
+    };
+    let found: Vec<usize> = (0..config.source.len())
+        .filter(|index| is_meant(&config.source[*index]))
+        .collect();
+    let ids = || {
+        config
+            .source
+            .iter()
+            .map(|source| &*source.id)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
+    match (&found[..], &init.source) {
+        ([], Some(id)) => bail!("--source: there is no source {id}, only {}", ids()),
+        ([] | [_], _) => Ok(found.first().copied()),
+        _ => bail!("several sources fit; choose one of {} with --source", ids()),
+    }
+}
+
+/// Returns the id of the application's destination, or `None` if the file needs a new one.
+fn find_app(config: &Config) -> anyhow::Result<Option<&str>> {
+    let (apps, others): (Vec<&str>, Vec<&str>) = config
+        .destination
+        .iter()
+        .map(|to| &*to.id)
+        .partition(|id| config.is_app(id));
+    let obstacle = match apps[..] {
+        [] if others.contains(&app::DESTINATION) => {
+            format!("its destination {} is of another kind", app::DESTINATION)
+        }
+        [] | [_] => return Ok(apps.first().copied()),
+        _ => format!("it has several applications: {}", apps.join(", ")),
+    };
+    bail!(
+        "the file was not changed, because {obstacle}; `sekali init - --preset NAME --app FRAMEWORK` prints settings to copy"
+    )
+}

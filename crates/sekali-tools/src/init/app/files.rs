@@ -1,0 +1,253 @@
+//! The files of the application that `init --app` writes.
+//!
+//! `app/FRAMEWORK/LAYER` has each file under its path in the user's project. An application is `base`, then `shop` for a
+//! payment gateway, and then the layer of its provider or `skeleton`. `scripts/lint.sh` stacks them the same way. To add a
+//! file, list it in [`TEMPLATES`]. Only the source's id is filled in.
+
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use sekali_terminal::output;
+
+use super::Framework;
+use crate::init::create;
+
+macro_rules! templates {
+    ($($path:literal),+ $(,)?) => {
+        &[$(($path, include_str!($path))),+]
+    };
+}
+
+static TEMPLATES: &[(&str, &str)] = templates![
+    "django/midtrans/shop/test_midtrans.py",
+    "django/midtrans/webhooks.py",
+    "django/shop/shop/__init__.py",
+    "django/shop/shop/models.py",
+    "django/shop/shop/orders.py",
+    "django/skeleton/webhooks.py",
+    "django/stripe/billing/__init__.py",
+    "django/stripe/billing/models.py",
+    "django/stripe/billing/test_stripe.py",
+    "django/stripe/webhooks.py",
+    "django/xendit/shop/test_xendit.py",
+    "django/xendit/webhooks.py",
+    "express/base/pool.mjs",
+    "express/midtrans/midtrans.test.mjs",
+    "express/midtrans/webhooks.mjs",
+    "express/shop/orders.mjs",
+    "express/skeleton/webhooks.mjs",
+    "express/stripe/stripe.test.mjs",
+    "express/stripe/webhooks.mjs",
+    "express/xendit/webhooks.mjs",
+    "express/xendit/xendit.test.mjs",
+    "fastapi/midtrans/shop/test_midtrans.py",
+    "fastapi/midtrans/webhooks.py",
+    "fastapi/shop/shop/__init__.py",
+    "fastapi/shop/shop/models.py",
+    "fastapi/shop/shop/orders.py",
+    "fastapi/skeleton/webhooks.py",
+    "fastapi/stripe/billing/__init__.py",
+    "fastapi/stripe/billing/models.py",
+    "fastapi/stripe/billing/test_stripe.py",
+    "fastapi/stripe/webhooks.py",
+    "fastapi/xendit/shop/test_xendit.py",
+    "fastapi/xendit/webhooks.py",
+    "laravel/base/config/sekali.php",
+    "laravel/midtrans/routes/sekali.php",
+    "laravel/midtrans/tests/Feature/MidtransTest.php",
+    "laravel/shop/app/Models/Order.php",
+    "laravel/shop/app/Models/Payment.php",
+    "laravel/shop/app/Models/Product.php",
+    "laravel/shop/app/Orders.php",
+    "laravel/shop/database/migrations/2026_01_01_000000_create_shop_tables.php",
+    "laravel/skeleton/routes/sekali.php",
+    "laravel/stripe/app/Models/CreditPack.php",
+    "laravel/stripe/app/Models/Customer.php",
+    "laravel/stripe/app/Models/Subscription.php",
+    "laravel/stripe/database/migrations/2026_01_01_000000_create_billing_tables.php",
+    "laravel/stripe/routes/sekali.php",
+    "laravel/stripe/tests/Feature/StripeTest.php",
+    "laravel/xendit/routes/sekali.php",
+    "laravel/xendit/tests/Feature/XenditTest.php",
+    "nextjs/base/app/api/sekali/route.ts",
+    "nextjs/midtrans/lib/midtrans.test.ts",
+    "nextjs/midtrans/lib/webhooks.ts",
+    "nextjs/shop/lib/orders.ts",
+    "nextjs/shop/prisma/shop.prisma",
+    "nextjs/skeleton/lib/webhooks.ts",
+    "nextjs/stripe/lib/stripe.test.ts",
+    "nextjs/stripe/lib/webhooks.ts",
+    "nextjs/stripe/prisma/billing.prisma",
+    "nextjs/xendit/lib/webhooks.ts",
+    "nextjs/xendit/lib/xendit.test.ts",
+    "php/base/database.php",
+    "php/base/tests/checks.php",
+    "php/midtrans/sekali.php",
+    "php/midtrans/tests/midtrans.php",
+    "php/shop/orders.php",
+    "php/skeleton/sekali.php",
+    "php/stripe/sekali.php",
+    "php/stripe/tests/stripe.php",
+    "php/xendit/sekali.php",
+    "php/xendit/tests/xendit.php",
+    "sql/billing.sql",
+    "sql/shop.sql",
+];
+
+/// A whole application, which only some providers have.
+#[derive(Clone, Copy)]
+pub(super) struct Application {
+    pub(super) provider: &'static str,
+    /// The name of its Python package, and of the file with its tables.
+    pub(super) name: &'static str,
+    pub(super) test_class: &'static str,
+    /// What the user's own code has to do for it.
+    pub(super) to_adapt: &'static str,
+}
+
+impl Application {
+    pub(super) fn of(preset: Option<&str>) -> Option<Self> {
+        const BILLING: &str = "put your own prices into the handlers and their test, and store each customer that you create at Stripe";
+        const SHOP: &str = "store each order before its payment, and give its id to the gateway";
+        let (provider, name, test_class, to_adapt) = match preset? {
+            "stripe" => ("stripe", "billing", "StripeTest", BILLING),
+            "midtrans" => ("midtrans", "shop", "MidtransTest", SHOP),
+            "xendit" => ("xendit", "shop", "XenditTest", SHOP),
+            _ => return None,
+        };
+        Some(Self {
+            provider,
+            name,
+            test_class,
+            to_adapt,
+        })
+    }
+}
+
+pub(super) struct AppFile {
+    path: &'static str,
+    text: String,
+    /// Whether the user has this file already, though perhaps in another place.
+    is_addition: bool,
+}
+
+/// Lists the files of an application or of the skeleton. With `has_handlers`, the user's project has those of another source.
+pub(super) fn list(
+    framework: Framework,
+    application: Option<Application>,
+    source: &str,
+    has_handlers: bool,
+) -> Vec<AppFile> {
+    let starter = framework.starter();
+    let layer = |name: &str| {
+        let folder = format!("{}/{name}/", starter.folder);
+        TEMPLATES
+            .iter()
+            .filter_map(move |(path, text)| Some((path.strip_prefix(&folder)?, *text)))
+    };
+    let file = |path, text| AppFile {
+        path,
+        text,
+        is_addition: has_handlers && path == starter.handlers,
+    };
+    let Some(Application { provider, name, .. }) = application else {
+        if has_handlers {
+            return layer("skeleton")
+                .map(|(path, text)| file(path, further_handlers(text, source)))
+                .collect();
+        }
+        return layer("base")
+            .filter(|(path, _)| !path.starts_with("tests/"))
+            .chain(layer("skeleton"))
+            .map(|(path, text)| file(path, text.replace("SOURCE", source)))
+            .collect();
+    };
+    let schema = format!("sql/{name}.sql");
+    let sql = TEMPLATES
+        .iter()
+        .filter(|(path, _)| starter.has_sql && *path == schema)
+        .map(|(path, text)| (path.trim_start_matches("sql/"), *text));
+    let for_source = |text: &str| {
+        text.replace(&format!("\"{provider}\""), &format!("\"{source}\""))
+            .replace(&format!("'{provider}'"), &format!("'{source}'"))
+    };
+    layer("base")
+        .chain(sql)
+        .chain(layer(name))
+        .chain(layer(provider))
+        .map(|(path, text)| file(path, for_source(text)))
+        .collect()
+}
+
+/// Returns only the skeleton's handlers, under names that differ from those of another source.
+fn further_handlers(skeleton: &str, source: &str) -> String {
+    let paragraphs = skeleton.split_inclusive("\n\n");
+    let mut handlers: String = paragraphs.filter(|text| text.contains("SOURCE")).collect();
+    for name in ["count", "keep_state", "keepState", "notify"] {
+        handlers = handlers.replace(name, &format!("{name}_SUFFIX"));
+    }
+    handlers
+        .replace("SUFFIX", &source.replace(['-', '.'], "_"))
+        .replace("SOURCE", source)
+}
+
+impl AppFile {
+    /// Returns the text below a line with its path.
+    pub(super) fn listing(&self) -> String {
+        format!("==> {} <==\n{}", self.path, self.text)
+    }
+
+    /// Creates the file in a project, or prints it if it cannot be created. Returns what is then left to do, if anything.
+    pub(super) fn write(&self, framework: Framework, project: &Path) -> Option<String> {
+        let path = self.place(framework, project);
+        let shown = path.display();
+        let step = if self.is_addition {
+            format!(
+                "add the printed handlers to those that you have, under your one Handlers, as in {shown}"
+            )
+        } else if fs::read_to_string(&path)
+            .is_ok_and(|text| text == self.text || self.text.is_empty())
+        {
+            return None;
+        } else {
+            match create_with_folder(&path, &self.text) {
+                Ok(()) => return None,
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                    format!("{shown} already exists and was not changed; add its printed text")
+                }
+                Err(error) => format!("could not write {shown}: {error}; save its printed text"),
+            }
+        };
+        output::lines(&self.listing());
+        Some(step)
+    }
+
+    fn place(&self, framework: Framework, project: &Path) -> PathBuf {
+        // Next.js would ignore all pages below `src` if there were a folder `app` beside it.
+        let is_in_src = matches!(framework, Framework::Nextjs)
+            && !self.path.starts_with("prisma/")
+            && ["src/app", "src/pages"]
+                .iter()
+                .any(|pages| project.join(pages).is_dir());
+        if is_in_src {
+            project.join("src").join(self.path)
+        } else {
+            project.join(self.path)
+        }
+    }
+}
+
+fn create_with_folder(path: &Path, text: &str) -> io::Result<()> {
+    if let Some(folder) = path.parent() {
+        let module = folder.with_extension("py");
+        let is_python = path.extension().is_some_and(|extension| extension == "py");
+        if is_python && module.is_file() && !folder.exists() {
+            let cause = format!("its package would hide {}", module.display());
+            return Err(io::Error::other(cause));
+        }
+        // Its own error for a file in the folder's place would be "already exists".
+        fs::create_dir_all(folder).map_err(io::Error::other)?;
+    }
+    create(path, text)
+}

@@ -1,0 +1,239 @@
+//! Generates the config file for one provider, with effects if a table is given.
+
+use std::fmt::Write as _;
+
+use sekali_node::config::{Config, DEFAULT_FILE};
+use sekali_verify::{Preset, Revision, Scheme};
+
+use super::app::{self, Project, Target};
+use super::finder::Finder;
+use super::plan::InitPlan;
+use super::{Init, quoted};
+
+/// The generated files, and the notes to print after writing them.
+pub(super) struct GeneratedConfig {
+    pub(super) config: String,
+    /// The `create table` statement, if the table does not exist yet.
+    pub(super) schema: Option<String>,
+    /// The application's files, if events go to one.
+    pub(super) project: Option<Project>,
+    /// What events will do to the table.
+    pub(super) summary: String,
+    pub(super) next_steps: String,
+    /// How events will write the table, if there is one.
+    pub(super) plan: Option<InitPlan>,
+}
+
+impl GeneratedConfig {
+    /// Wraps a config file that has no source yet.
+    pub(super) fn template(text: &str) -> Self {
+        Self {
+            config: text.to_owned(),
+            schema: None,
+            project: None,
+            summary: String::new(),
+            plan: None,
+            next_steps:
+                "next: add a source, validate the file with `sekali check`, then run `sekali serve`"
+                    .to_owned(),
+        }
+    }
+}
+
+/// Generates a config file from the options. `setup` is the name of the SQL file for the schema.
+pub(super) async fn generate(init: &Init, setup: &str) -> anyhow::Result<GeneratedConfig> {
+    let mut config = format!(
+        "edition = 2\n\n# `sekali check --strict` validates this file. `sekali init -` shows every key.\n\n\
+         [store]\nurl = {}\ncompression = \"zstd\"\n",
+        quoted(init.store.as_deref().unwrap_or("sqlite:sekali.db"))
+    );
+    let (preset, sample) = init.payload()?;
+    let finder = Finder {
+        init,
+        preset,
+        sample: sample.as_ref(),
+    };
+    let mut database = Config::default();
+    database.store.url.clone_from(&init.store);
+    // `init` only reads. `serve` reports unsafe durability settings later.
+    database.store.allow_unsafe_durability = true;
+    config += &super::store_schema::line(&database).await;
+    let plan = match (&init.table, &sample, preset) {
+        (None, None, None) => return Ok(GeneratedConfig::template(&config)),
+        (None, None, Some(_)) => None,
+        _ => Some(InitPlan::new(finder, &database).await?),
+    };
+    if let Some(InitPlan {
+        table,
+        schema: Some(_),
+        ..
+    }) = &plan
+    {
+        let _ = writeln!(
+            config,
+            "setup = {}                     # creates the table {table}",
+            quoted(setup)
+        );
+    }
+    let id = init.source_id();
+    let secret = secret_name(id);
+    config += &preset.map_or_else(
+        || custom_source(id, &secret),
+        |preset| source(init, preset, &secret),
+    );
+    config += "keep_rejected = 5     # how many requests with an invalid signature to keep for `sekali verify`\n";
+    if let (None, Some(sample), Some(plan)) = (preset, &sample, &plan) {
+        config += &sample.map(&plan.object);
+    }
+    config += &match (init.app, &plan) {
+        (Some(framework), _) => framework.destination(init.docker),
+        (None, Some(plan)) => plan.object.map.clone() + &plan.effects(),
+        (None, None) => EXAMPLE.to_owned(),
+    };
+    let summary = match (init.app, &plan) {
+        (Some(_), _) => app::add_effect(&mut config, 0, app::DESTINATION)?,
+        (None, Some(plan)) => plan.report(finder, &config, DEFAULT_FILE.as_ref(), 0).await,
+        (None, None) => String::new(),
+    };
+    let target = Target::New {
+        in_container: init.docker,
+    };
+    let project = init
+        .app
+        .map(|framework| Project::new(framework, init.preset.as_deref(), id, target))
+        .transpose()?;
+    let app_steps = project.as_ref().map(Project::steps);
+    Ok(GeneratedConfig {
+        config,
+        summary: summary
+            + &init.environment.unwrap_or_default().summary(preset)
+            + &unsigned_fields(preset),
+        schema: plan.as_ref().and_then(|plan| plan.schema.clone()),
+        project,
+        plan,
+        next_steps: next_steps(id, preset, &secret, &app_steps.unwrap_or_default()),
+    })
+}
+
+const EXAMPLE: &str = "\n# An effect updates your table in the same transaction that marks the event as applied:\n#\n\
+    # [[source.effect]]\n# kind = \"upsert\"\n# when = [\"order.created\", \"order.updated\"]\n# table = \"orders\"\n\
+    # key = { id = \"event:entity_id\" }\n# columns = { changed_at = \"event:occurred_at\" }\n";
+
+fn custom_source(id: &str, secret: &str) -> String {
+    format!(
+        "\n# POST /hooks/{id}\n[[source]]\nid = \"{id}\"\n\
+         # A sample does not show how the provider signs. This scheme expects X-Signature: <hex HMAC-SHA256 of the body>.\n\
+         # docs/reference/own-provider.md describes others.\n\
+         scheme = \"body-hmac\"\nsecrets = [\"env:{secret}\"]\n\
+         unusable = \"store\"     # events of other shapes are stored, not refused\n"
+    )
+}
+
+pub(super) fn secret_name(id: &str) -> String {
+    format!("{}_WEBHOOK_SECRET", id.to_uppercase().replace('-', "_"))
+}
+
+pub(super) fn source(init: &Init, preset: &Preset, secret: &str) -> String {
+    let name = preset.name;
+    let mut text = format!(
+        "\n# {}: POST /hooks/{name}\n[[source]]\nid = \"{name}\"\npreset = \"{name}\"\n",
+        preset.title
+    );
+    if !preset.schemes.iter().all(Scheme::has_outside_keys) {
+        let _ = writeln!(text, "secrets = [\"env:{secret}\"]     # {}", preset.secret);
+    }
+    for (name, rule) in &preset.settings {
+        if rule.default.is_none() && !rule.optional {
+            let value = if rule.secret {
+                format!("env:{}", name.to_uppercase())
+            } else {
+                "?".to_owned()
+            };
+            let _ = writeln!(text, "settings.{name} = \"{value}\"     # {}", rule.about);
+        }
+    }
+    let _ = writeln!(
+        text,
+        "revision = {}     # of the preset's types and entities",
+        Revision::NEWEST as u8
+    );
+    text += &init.environment.unwrap_or_default().key(preset);
+    text += &personal_fields(preset);
+    // Written as a comment, because an explicit setting would override later fixes to the preset.
+    let ids: Vec<_> = preset
+        .map
+        .event_id
+        .iter()
+        .flat_map(|ids| ids.places())
+        .map(ToString::to_string)
+        .collect();
+    if ids.is_empty() {
+        text + "# The preset sets event_id = \"none\": every delivery is an event.\n"
+    } else {
+        text + &format!("# The preset sets event_id = {ids:?}\n")
+    }
+}
+
+/// Says what the provider's signature does not protect, if anything.
+pub(super) fn unsigned_fields(preset: Option<&Preset>) -> String {
+    match preset {
+        Some(preset) if !preset.uncovered.is_empty() => format!(
+            "not signed by {}: {}\nAnyone who has seen one delivery can send it again with other unsigned values.\n\n",
+            preset.title,
+            preset.uncovered.join("; ")
+        ),
+        Some(preset)
+            if preset
+                .rules()
+                .rules
+                .iter()
+                .any(|rule| rule.delivery_id.is_some()) =>
+        {
+            format!(
+                "not signed by {}: the id and time of a delivery\n\
+             Some events differ only in these, so a captured one counts as new under another id. `sekali providers {}` says which.\n\n",
+                preset.title, preset.name
+            )
+        }
+        _ => String::new(),
+    }
+}
+
+/// Lists a preset's personal fields, as a comment that can be copied into `[admin]`.
+fn personal_fields(preset: &Preset) -> String {
+    let paths: Vec<String> = preset
+        .payloads()
+        .personal
+        .iter()
+        .map(|path| quoted(path))
+        .collect();
+    if paths.is_empty() {
+        return String::new();
+    }
+    let lines = String::from_iter(
+        paths
+            .chunks(3)
+            .map(|some| format!("#       {},\n", some.join(", "))),
+    );
+    format!(
+        "# These fields are personal. To hide them in the console and in exports, write below [admin]:\n#   private = [\n{lines}#   ]\n"
+    )
+}
+
+pub(super) fn next_steps(
+    id: &str,
+    preset: Option<&Preset>,
+    secret: &str,
+    app_steps: &str,
+) -> String {
+    let first = match preset {
+        Some(preset) if preset.schemes.iter().all(Scheme::has_outside_keys) => String::new(),
+        Some(preset) => format!("  export {secret}=…            # {}\n", preset.secret),
+        None => format!("  set `scheme` to how your provider signs\n  export {secret}=…\n"),
+    };
+    format!(
+        "next:\n{app_steps}{first}  sekali check --strict        # validate the configuration\n  sekali serve                 # then configure {} to \
+         send to https://YOUR-HOST/hooks/{id}",
+        preset.map_or("the provider", |preset| &preset.title)
+    )
+}

@@ -1,0 +1,324 @@
+//! The events that `test`, `storm` and `send` work with: those in the user's files, or those of a preset's scenario.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail, ensure};
+use base64::Engine as _;
+use bytes::Bytes;
+use clap::Args;
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use sekali_engine::admit::identify::{Arrival, identify_sample};
+use sekali_engine::sources::source::Source;
+use sekali_model::event::{InitialState, NewEvent};
+use sekali_model::reason::Reason;
+use sekali_verify::{Json, Preset, Verified};
+
+mod assign;
+pub(crate) mod edit;
+pub(crate) mod ids;
+pub mod input;
+mod payments;
+pub(crate) mod scenarios;
+
+use assign::Assignment;
+use ids::IdLocation;
+use input::EventInput;
+
+/// A time of arrival at which no event is dated in the future: the year 2255.
+const DISTANT_MS: i64 = 9_000_000_000_000;
+
+/// The options that choose and edit events.
+#[derive(Debug, Args)]
+pub(crate) struct SampleArgs {
+    /// Use the events of a built-in scenario (see `sekali providers NAME`)
+    #[arg(long, value_name = "NAME")]
+    pub(crate) scenario: Option<String>,
+    /// Put your own value into the events (repeatable). PATH is a JSON pointer, header:NAME, or an id to replace
+    #[arg(long, value_name = "PATH=VALUE")]
+    pub(crate) set: Vec<Assignment>,
+    /// Additional header, such as the event type (repeatable)
+    #[arg(long = "header", value_name = "NAME:VALUE", value_parser = parse_header)]
+    pub(crate) headers: Vec<(HeaderName, HeaderValue)>,
+}
+
+/// One request of a provider, before it is signed.
+#[derive(Clone, Debug)]
+pub(crate) struct Sample {
+    /// Where it was read, for messages.
+    pub(crate) place: String,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Bytes,
+    /// Only a scenario knows it.
+    pub(crate) ending: Option<scenarios::Ending>,
+}
+
+fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
+    let (name, value) = text.split_once(':').ok_or("expected NAME:VALUE")?;
+    let name = name
+        .trim()
+        .parse()
+        .map_err(|_| format!("{name} is not a valid header name"))?;
+    let value = HeaderValue::from_str(value.trim());
+    Ok((name, value.map_err(|_| "invalid header value".to_owned())?))
+}
+
+impl SampleArgs {
+    /// Reads the scenario and then the files, and edits their events. An event gets the header for its id if it lacks one.
+    pub(crate) fn load(
+        &self,
+        files: &[PathBuf],
+        preset: Option<&Preset>,
+        ids: &IdLocation,
+    ) -> anyhow::Result<Vec<Sample>> {
+        let mut samples = match &self.scenario {
+            Some(name) => scenarios::find(preset, name)?.samples()?,
+            None => Vec::new(),
+        };
+        for file in files {
+            samples.extend(read(file)?);
+        }
+        ensure!(
+            !samples.is_empty(),
+            "there are no events; name files, or a --scenario. {}",
+            scenarios::offer(preset)
+        );
+        for sample in &mut samples {
+            sample
+                .headers
+                .extend(HeaderMap::from_iter(self.headers.clone()));
+        }
+        for assignment in &self.set {
+            let applied = assignment.apply(&mut samples);
+            applied.with_context(|| format!("could not apply --set {assignment}"))?;
+        }
+        for sample in &mut samples {
+            sample.complete(ids)?;
+        }
+        Ok(samples)
+    }
+
+    /// Loads the events of a source, and describes each. Fails if the source cannot read one.
+    pub(crate) fn load_for(
+        &self,
+        files: &[PathBuf],
+        source: &Source,
+    ) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
+        let ids = IdLocation::from_sources(source.mapping.all_id_places());
+        let mut loaded = with_events(self.load(files, source.preset, &ids)?, source)?;
+        if !self.is_whole_story(&loaded, source) {
+            loaded
+                .iter_mut()
+                .for_each(|(sample, _)| sample.ending = None);
+        }
+        Ok(loaded)
+    }
+
+    /// Returns whether the events still tell the scenario's story. Further events, or other types or times, may end it otherwise.
+    fn is_whole_story(&self, loaded: &[(Sample, Vec<NewEvent>)], source: &Source) -> bool {
+        let outline = |all: &[(Sample, Vec<NewEvent>)]| -> Vec<_> {
+            let events = all.iter().flat_map(|(_, events)| events);
+            events
+                .map(|event| {
+                    (
+                        event.event_type.clone(),
+                        event.position.version,
+                        event.position.occurred_at,
+                    )
+                })
+                .collect()
+        };
+        let unedited = |name| with_events(scenarios::find(source.preset, name)?.samples()?, source);
+        (self.scenario.as_deref()).is_some_and(|name| {
+            unedited(name).is_ok_and(|story| outline(&story) == outline(loaded))
+        })
+    }
+}
+
+/// Gives samples the headers that a source needs, and reads their events.
+pub(crate) fn with_events(
+    samples: Vec<Sample>,
+    source: &Source,
+) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>> {
+    let ids = IdLocation::from_sources(source.mapping.all_id_places());
+    let read = |mut sample: Sample| {
+        sample.complete(&ids)?;
+        sample.events(source).map(|events| (sample, events))
+    };
+    samples.into_iter().map(read).collect()
+}
+
+impl Sample {
+    fn complete(&mut self, ids: &IdLocation) -> anyhow::Result<()> {
+        let kind = media_type(&mut self.body);
+        let entry = self.headers.entry(header::CONTENT_TYPE);
+        entry.or_insert(kind);
+        if let Some(name) = &ids.header
+            && !self.headers.contains_key(name)
+        {
+            let id = ids.id_for(&self.body);
+            let id = id.unwrap_or_else(|_| ids::id_from_hash(&self.body));
+            let id = HeaderValue::from_str(&id)
+                .with_context(|| format!("the id of {} does not fit into a header", self.place))?;
+            self.headers.insert(name, id);
+        }
+        Ok(())
+    }
+
+    /// Reads its events as admission does after it has verified them.
+    pub(crate) fn events(&self, source: &Source) -> anyhow::Result<Vec<NewEvent>> {
+        let arrival = Arrival {
+            headers: &self.headers,
+            url: None,
+            now_ms: DISTANT_MS,
+        };
+        let events = identify_sample(source, &Verified::unsigned(self.body.clone()), arrival);
+        let is_unreadable = |event: &NewEvent| {
+            matches!(
+                event.initial_state,
+                InitialState::Settled(_, Reason::BodyNotJson)
+            )
+        };
+        let is_untyped =
+            |event: &NewEvent| event.event_type == "unknown" && event.entity_id.is_empty();
+        let place = &self.place;
+        match (events, Json::parse(&self.body)) {
+            (Ok(events), Err(problem)) if events.iter().any(is_unreadable) => {
+                bail!("could not read {place}: {problem}")
+            }
+            (Ok(events), Ok(Json::Array(_)))
+                if events.len() == 1
+                    && events.iter().all(is_untyped)
+                    && source.preset.is_some() =>
+            {
+                bail!("{place} is a list; write one event per line")
+            }
+            (Ok(events), _) if events.is_empty() => bail!("{place} is a batch without events"),
+            (Ok(events), _) => Ok(events),
+            (Err(refusal), Err(problem)) if refusal.reason == Reason::BodyNotJson => {
+                bail!("could not read {place}: {problem}")
+            }
+            (Err(refusal), _) => bail!(
+                "the source {} refuses {place} as {}: {}",
+                source.id,
+                refusal.reason,
+                refusal.reason.sentence()
+            ),
+        }
+    }
+}
+
+/// Returns whether a body looks like the fields of a form.
+pub(crate) fn is_form(body: &[u8]) -> bool {
+    body.first().is_some_and(u8::is_ascii_alphabetic)
+        && body.contains(&b'=')
+        && body.iter().all(u8::is_ascii_graphic)
+}
+
+/// Names a request by its first event, such as `evt_1 (invoice.paid)`.
+pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) -> String {
+    let Some(first) = events.first() else {
+        return sample.place.clone();
+    };
+    // A generated id or a hash would tell the reader nothing.
+    let has_id = !source.mapping.id_places().is_empty() && first.event_id.len() < 64;
+    let name = if has_id {
+        &first.event_id
+    } else {
+        &sample.place
+    };
+    let name = name.split('@').next().unwrap_or(name);
+    match (events.len(), &*first.event_type) {
+        (1, "unknown") => name.to_owned(),
+        (1, event_type) => format!("{name} ({event_type})"),
+        (len, _) => format!("{} ({len} events)", sample.place),
+    }
+}
+
+/// Reads a file with one event, or with one on each line.
+fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
+    let (mut input, mut samples) = (EventInput::open(path)?, Vec::new());
+    while let Some(body) = input.next(Ok)? {
+        let body = body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
+        let place = input.place();
+        ensure!(!body.trim_ascii().is_empty(), "{place} is empty");
+        let lines = || {
+            let all = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+            (1..).zip(all).filter(|(_, line)| !line.is_empty())
+        };
+        // A pipe has no extension that says so.
+        if lines().count() > 1
+            && lines()
+                .take(2)
+                .all(|(_, line)| is_form(line) || Json::parse(line).is_ok())
+        {
+            for (number, line) in lines() {
+                samples.push(unwrap(format!("{place}:{number}"), body.slice_ref(line))?);
+            }
+        } else {
+            samples.push(unwrap(place, body.clone())?);
+        }
+    }
+    Ok(samples)
+}
+
+/// A request with its headers, as `send --print` and `events export` write it.
+#[derive(serde::Deserialize)]
+struct Envelope {
+    headers: std::collections::BTreeMap<String, String>,
+    body: Option<Box<serde_json::value::RawValue>>,
+    body_base64: Option<String>,
+    /// Only an exported event has it.
+    payload_hash: Option<serde::de::IgnoredAny>,
+}
+
+/// Takes the headers and the body out of an envelope. Anything else is a body.
+pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
+    const KEYS: [&str; 5] = ["method", "url", "headers", "body", "body_base64"];
+    let has_only_known_keys = || {
+        matches!(Json::parse(&text), Ok(Json::Object(members))
+            if members.iter().all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key))))
+    };
+    let envelope = serde_json::from_slice::<Envelope>(&text).ok();
+    let Some(envelope) =
+        envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
+    else {
+        return Ok(Sample {
+            place,
+            headers: HeaderMap::new(),
+            body: text,
+            ending: None,
+        });
+    };
+    let body = match (envelope.body, envelope.body_base64) {
+        (Some(json), _) => serde_json::from_str::<String>(json.get())
+            .unwrap_or_else(|_| json.get().to_owned())
+            .into(),
+        (None, Some(encoded)) => base64::prelude::BASE64_STANDARD
+            .decode(encoded)
+            .with_context(|| format!("{place}: body_base64 is not base64"))?
+            .into(),
+        (None, None) => bail!("{place} has headers, but no body"),
+    };
+    let headers = HeaderMap::try_from(&std::collections::HashMap::<_, _>::from_iter(
+        envelope.headers,
+    ))
+    .with_context(|| format!("{place} has an invalid header"))?;
+    Ok(Sample {
+        place,
+        headers,
+        body,
+        ending: None,
+    })
+}
+
+/// Returns the media type of a body. A form loses its last newline, which an editor adds and which would become part of a value.
+pub(crate) fn media_type(body: &mut Bytes) -> HeaderValue {
+    HeaderValue::from_static(if is_form(body.trim_ascii_end()) {
+        *body = body.slice_ref(body.trim_ascii_end());
+        "application/x-www-form-urlencoded"
+    } else if body.trim_ascii_start().starts_with(b"<") {
+        "application/xml"
+    } else {
+        "application/json"
+    })
+}

@@ -1,0 +1,111 @@
+//! Edits JSON documents. Numbers keep their spelling, and members their order.
+
+use std::fmt::Write as _;
+
+use sekali_verify::Json;
+
+/// Writes a document in which `replace` may give any value another JSON text. Returns `None` if it replaced nothing.
+pub(crate) fn rewrite(
+    document: &Json<'_>,
+    mut replace: impl FnMut(&Json<'_>) -> Option<String>,
+) -> Option<String> {
+    let (mut text, mut has_changed) = (String::new(), false);
+    write(document, &mut text, &mut |value| {
+        replace(value).inspect(|_| has_changed = true)
+    });
+    has_changed.then_some(text)
+}
+
+/// Writes a document in which one of its values is replaced.
+pub(crate) fn replace(document: &Json<'_>, old: &Json<'_>, new: &str) -> Option<String> {
+    rewrite(document, |value| {
+        is_same(value, old).then(|| new.to_owned())
+    })
+}
+
+/// Returns whether two references lead to one place in a document.
+pub(crate) fn is_same(one: &Json<'_>, other: &Json<'_>) -> bool {
+    std::ptr::addr_eq(one, other)
+}
+
+fn write(
+    value: &Json<'_>,
+    text: &mut String,
+    replace: &mut dyn FnMut(&Json<'_>) -> Option<String>,
+) {
+    let comma = |index: usize| if index == 0 { "" } else { "," };
+    match (replace(value), value) {
+        (Some(new), _) => text.push_str(&new),
+        (None, Json::Array(items)) => {
+            text.push('[');
+            for (index, item) in items.iter().enumerate() {
+                text.push_str(comma(index));
+                write(item, text, replace);
+            }
+            text.push(']');
+        }
+        (None, Json::Object(members)) => {
+            text.push('{');
+            for (index, (key, member)) in members.iter().enumerate() {
+                let _ = write!(text, "{}{}:", comma(index), Json::String(key.clone()));
+                write(member, text, replace);
+            }
+            text.push('}');
+        }
+        (None, scalar) => drop(write!(text, "{scalar}")),
+    }
+}
+
+/// Lists the strings and numbers of a document, each with its JSON pointer.
+pub(crate) fn scalars<'j, 'a>(document: &'j Json<'a>) -> Vec<(String, &'j Json<'a>)> {
+    let (mut found, mut next) = (Vec::new(), vec![(String::new(), document)]);
+    while let Some((path, value)) = next.pop() {
+        match value {
+            Json::Array(items) => {
+                let items = items.iter().enumerate().rev();
+                next.extend(items.map(|(index, item)| (format!("{path}/{index}"), item)));
+            }
+            Json::Object(members) => next.extend(members.iter().rev().map(|(key, member)| {
+                let key = key.as_str().unwrap_or_default();
+                (
+                    format!("{path}/{}", key.replace('~', "~0").replace('/', "~1")),
+                    member,
+                )
+            })),
+            Json::String(_) | Json::Number(_) => found.push((path, value)),
+            Json::Null | Json::Bool(_) => {}
+        }
+    }
+    found
+}
+
+/// Returns the text of a string or a number.
+pub(crate) fn text<'j>(value: &'j Json<'_>) -> Option<&'j str> {
+    match value {
+        Json::Number(number) => Some(number),
+        other => other.as_str(),
+    }
+}
+
+/// Spells a text as JSON of the type that `old` has. It becomes a string if it is no value of that type.
+pub(crate) fn like(old: &Json<'_>, text: &str) -> String {
+    match (old, Json::parse(text.as_bytes())) {
+        (Json::String(_) | Json::Null, _) | (_, Err(_)) => quoted(text),
+        (_, Ok(new)) if std::mem::discriminant(&new) == std::mem::discriminant(old) => {
+            new.to_string()
+        }
+        _ => quoted(text),
+    }
+}
+
+/// Spells a text as a JSON string.
+pub(crate) fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+/// Returns whether a path or a column is named like an id: `id`, `order_id` or `orderId`.
+pub(crate) fn names_an_id(name: &str) -> bool {
+    let name = name.rsplit(['/', ':']).next().unwrap_or(name);
+    let lower = name.to_ascii_lowercase();
+    lower == "id" || lower.ends_with("_id") || lower.ends_with("-id") || name.ends_with("Id")
+}

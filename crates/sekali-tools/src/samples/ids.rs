@@ -1,0 +1,77 @@
+//! Finds an event's id, so that it can be repeated in the header that the receiver reads.
+
+use anyhow::Context as _;
+use http::HeaderName;
+use sekali_verify::{Json, Pointer, ValueSource};
+use sha2::{Digest as _, Sha256};
+
+/// Where a receiver looks for the event id.
+pub(crate) struct IdLocation {
+    pub(crate) header: Option<HeaderName>,
+    body: Option<Pointer>,
+}
+
+impl IdLocation {
+    /// Picks the first header and the first JSON pointer from a receiver's value sources.
+    pub(crate) fn from_sources<'p>(sources: impl Iterator<Item = &'p ValueSource>) -> Self {
+        let (mut header, mut body) = (None, None);
+        for source in sources {
+            match source {
+                ValueSource::Header(name) => header = header.or_else(|| Some(name.clone())),
+                ValueSource::Body(path) => body = body.or_else(|| path.pointer().cloned()),
+                _ => {}
+            }
+        }
+        Self { header, body }
+    }
+
+    /// Returns the default location for senders without a preset.
+    pub(crate) fn generic() -> anyhow::Result<Self> {
+        Ok(Self {
+            header: Some(HeaderName::from_static("x-webhook-id")),
+            body: Some("/event_id".parse()?),
+        })
+    }
+
+    /// Applies `--id-header` and `--id`, if given.
+    pub(crate) fn with_overrides(
+        &self,
+        header: Option<&str>,
+        body: Option<&Pointer>,
+    ) -> anyhow::Result<Self> {
+        let header = match header {
+            Some("none") => None,
+            Some(name) => {
+                let parsed = name.parse();
+                Some(parsed.with_context(|| format!("{name} is not a valid header name"))?)
+            }
+            None => self.header.clone(),
+        };
+        let body = body.or(self.body.as_ref()).cloned();
+        Ok(Self { header, body })
+    }
+
+    /// Reads the id from a body. If the id is sent only in a header, derives it from the body's hash.
+    pub(crate) fn id_for(&self, body: &[u8]) -> anyhow::Result<String> {
+        match &self.body {
+            Some(pointer) => {
+                event_id(body, pointer).with_context(|| format!("an event has no id at {pointer}"))
+            }
+            None => Ok(id_from_hash(body)),
+        }
+    }
+}
+
+/// Derives an id from a body's hash.
+pub(super) fn id_from_hash(body: &[u8]) -> String {
+    format!("evt_{}", hex::encode(&Sha256::digest(body)[..12]))
+}
+
+/// Reads the event id out of a body.
+pub(crate) fn event_id(body: &[u8], pointer: &Pointer) -> Option<String> {
+    let json = Json::parse(body).ok()?;
+    match json.get(pointer).ok()?? {
+        Json::Number(number) => Some((*number).to_owned()),
+        value => value.as_str().map(str::to_owned),
+    }
+}

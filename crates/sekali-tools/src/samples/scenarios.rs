@@ -1,0 +1,315 @@
+//! The scenarios of the presets: short stories, each told by the events that its provider would send.
+//!
+//! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON, and `[[scenario]]` tables. An event
+//! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
+//! `sekali-verify/src/payloads`, because `init` maps those. Six events or fewer get every order.
+//!
+//! One event of each entity has an `ending`. For the payment attempts of an order, only the event that the order should show has one.
+//!
+//! A released scenario never changes, because users' expected files hold its values. Put a fuller story into a new one.
+//!
+//! A provider of payments also has `[payments]`, which [`super::payments`] turns into scenarios.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use anyhow::Context as _;
+use http::HeaderMap;
+use sekali_verify::{Json, Preset};
+use serde::Deserialize;
+
+use super::Sample;
+
+macro_rules! files {
+    ($($name:literal),+ $(,)?) => {
+        &[$(($name, include_str!(concat!("scenarios/", $name, ".toml")))),+]
+    };
+}
+
+static FILES: &[(&str, &str)] = files![
+    "acuity",
+    "adyen",
+    "airwallex",
+    "app-store",
+    "auth0",
+    "box",
+    "cal-com",
+    "cashfree",
+    "chargebee",
+    "checkout-com",
+    "clerk",
+    "coinbase-commerce",
+    "confluence",
+    "crossref",
+    "doku",
+    "duitku",
+    "dwolla",
+    "faspay",
+    "flip",
+    "flutterwave",
+    "github",
+    "gocardless",
+    "google-play",
+    "gumroad",
+    "klarna",
+    "lemon-squeezy",
+    "mercado-pago",
+    "midtrans",
+    "modern-treasury",
+    "mux",
+    "paddle",
+    "paymob",
+    "paymongo",
+    "paypal",
+    "paystack",
+    "persona",
+    "polar",
+    "razorpay",
+    "resend",
+    "revenuecat",
+    "salesforce",
+    "shopify",
+    "square",
+    "stripe",
+    "tripay",
+    "twilio",
+    "xendit",
+];
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ScenarioFile {
+    /// The headers of every event.
+    #[serde(default)]
+    headers: HashMap<String, String>,
+    #[serde(default)]
+    objects: BTreeMap<String, String>,
+    #[serde(default)]
+    scenario: Vec<Scenario>,
+    payments: Option<super::payments::Payments>,
+}
+
+/// The events of one story, in the order in which they happened.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Scenario {
+    pub(crate) name: String,
+    pub(crate) about: String,
+    /// The objects for whose tables `init` suggests it.
+    #[serde(default)]
+    pub(crate) tests: Vec<String>,
+    /// The public sample or SDK type that its events were compared with. The objects in `tests` then count as checked.
+    pub(crate) shaped_after: Option<String>,
+    pub(super) event: Vec<ScenarioEvent>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ScenarioEvent {
+    /// As written, the name of an object. Once the file is read, its JSON.
+    pub(super) like: Option<String>,
+    #[serde(default)]
+    pub(super) headers: HashMap<String, String>,
+    pub(super) body: String,
+    pub(super) ending: Option<Ending>,
+}
+
+/// What an event says about the end of its story.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Ending {
+    /// It holds the final state of its entity.
+    Final,
+    /// It deletes its entity for good.
+    Gone,
+    /// It is a payment that the next event refunds. An effect that ignores the refund may take it for final.
+    Refunded,
+}
+
+/// Lists the scenarios of a preset.
+pub(crate) fn of(preset: &Preset) -> Vec<Scenario> {
+    let Some((name, text)) = FILES.iter().find(|(name, _)| *name == preset.name) else {
+        return Vec::new();
+    };
+    let mut file: ScenarioFile = toml::from_str(text)
+        .unwrap_or_else(|problem| panic!("the scenarios of {name} cannot be read: {problem}"));
+    file.scenario.extend(
+        file.payments
+            .iter()
+            .flat_map(super::payments::Payments::scenarios),
+    );
+    for event in file
+        .scenario
+        .iter_mut()
+        .flat_map(|scenario| &mut scenario.event)
+    {
+        event.like = event.like.as_ref().map(|name| file.objects[name].clone());
+        event.headers.extend(file.headers.clone());
+    }
+    file.scenario
+}
+
+/// Finds the scenario for a table that holds one of the preset's objects.
+pub(crate) fn for_object(preset: &Preset, object: &str) -> Option<Scenario> {
+    of(preset)
+        .into_iter()
+        .find(|scenario| scenario.is_about(object))
+}
+
+/// Lists the objects of a preset whose tables are checked.
+pub(crate) fn checked_objects(preset: &Preset) -> BTreeSet<String> {
+    of(preset)
+        .into_iter()
+        .filter(|scenario| scenario.shaped_after.is_some())
+        .flat_map(|scenario| scenario.tests)
+        .collect()
+}
+
+pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenario> {
+    let mut all = preset.into_iter().flat_map(of);
+    all.find(|scenario| scenario.name == name)
+        .with_context(|| format!("there is no scenario {name}. {}", offer(preset)))
+}
+
+/// Says which scenarios there are.
+pub(super) fn offer(preset: Option<&Preset>) -> String {
+    match preset.map(|preset| (preset, of(preset))) {
+        Some((preset, all)) if !all.is_empty() => {
+            let names: Vec<String> = all.into_iter().map(|scenario| scenario.name).collect();
+            format!("The preset {} has these: {}", preset.name, names.join(", "))
+        }
+        _ => {
+            let names: Vec<&str> = FILES.iter().map(|(name, _)| *name).collect();
+            format!("Only these presets have scenarios: {}", names.join(", "))
+        }
+    }
+}
+
+impl Scenario {
+    fn is_about(&self, object: &str) -> bool {
+        self.tests.iter().any(|name| name == object)
+    }
+
+    pub(crate) fn samples(&self) -> anyhow::Result<Vec<Sample>> {
+        let sample = |(number, event): (usize, &ScenarioEvent)| {
+            let body = match &event.like {
+                Some(like) => {
+                    let mut body = Json::parse(like.as_bytes())?;
+                    merge(&mut body, Json::parse(event.body.as_bytes())?);
+                    body.to_string()
+                }
+                // It may be a form.
+                None => Json::parse(event.body.as_bytes())
+                    .map_or_else(|_| event.body.clone(), |json| json.to_string()),
+            };
+            Ok(Sample {
+                place: format!("event {number}"),
+                headers: HeaderMap::try_from(&event.headers)?,
+                body: body.into(),
+                ending: event.ending,
+            })
+        };
+        (1..).zip(&self.event).map(sample).collect()
+    }
+}
+
+/// Merges objects member by member, and lists element by element. A list keeps the length that it has in `changes`.
+fn merge<'a>(base: &mut Json<'a>, changes: Json<'a>) {
+    match (base, changes) {
+        (Json::Object(members), Json::Object(changes)) => {
+            for (key, change) in changes {
+                match members.iter_mut().find(|(known, _)| *known == key) {
+                    Some((_, member)) => merge(member, change),
+                    None => members.push((key, change)),
+                }
+            }
+        }
+        (Json::Array(items), Json::Array(changes)) => {
+            items.resize(changes.len(), Json::Null);
+            for (item, change) in items.iter_mut().zip(changes) {
+                merge(item, change);
+            }
+        }
+        (base, change) => *base = change,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sekali_verify::FieldKind;
+
+    use super::*;
+
+    #[test]
+    fn events_have_the_fields_and_types_that_their_preset_describes() {
+        let mut wrong = Vec::new();
+        for (name, _) in FILES {
+            let preset = Preset::find(name).unwrap();
+            for scenario in of(preset) {
+                let samples = scenario.samples().unwrap();
+                let is_derived =
+                    ["two-attempts", "two-payments", "refund"].contains(&&*scenario.name);
+                for object in &scenario.tests {
+                    let payloads = preset.payloads();
+                    // The derived scenarios have only the fields that decide a payment's state.
+                    let Some(described) = payloads
+                        .objects
+                        .get(object)
+                        .filter(|object| !is_derived && object.at.starts_with('/'))
+                    else {
+                        continue;
+                    };
+                    let fits = |body: &Json<'_>| {
+                        let value = |field: &str| {
+                            let path = format!("{}{field}", described.at);
+                            body.get(&path.parse().unwrap()).unwrap()
+                        };
+                        let fields: Vec<_> = described.fields().collect();
+                        let found: Vec<_> = fields
+                            .iter()
+                            .filter_map(|(field, kind)| Some((*kind, value(field)?)))
+                            .collect();
+                        found.len() * 3 >= fields.len()
+                            && found.iter().all(|(kind, value)| has_kind(value, *kind))
+                    };
+                    let mut bodies = samples
+                        .iter()
+                        .map(|sample| first_event(preset, &sample.body));
+                    if !bodies.any(|body| fits(&body)) {
+                        wrong.push(format!("{name} {}: {object}", scenario.name));
+                    }
+                }
+            }
+        }
+        assert_eq!(wrong, [""; 0]);
+    }
+
+    fn first_event<'b>(preset: &Preset, body: &'b [u8]) -> Json<'b> {
+        let batch = sekali_verify::elements(body, &preset.batch).unwrap();
+        Json::parse(batch.map_or(body, |all| &body[all[0].bytes.clone()])).unwrap()
+    }
+
+    #[test]
+    fn every_story_has_an_ending() {
+        for preset in Preset::all() {
+            for scenario in of(preset) {
+                let has_ending = scenario.event.iter().any(|event| event.ending.is_some());
+                assert!(has_ending, "{} {}", preset.name, scenario.name);
+            }
+        }
+    }
+
+    fn has_kind(value: &Json<'_>, kind: FieldKind) -> bool {
+        match value {
+            Json::Null => true,
+            Json::Bool(_) => kind == FieldKind::Boolean,
+            Json::Number(_) => matches!(
+                kind,
+                FieldKind::Integer | FieldKind::Decimal | FieldKind::Time
+            ),
+            Json::String(_) => {
+                matches!(kind, FieldKind::Text | FieldKind::Decimal | FieldKind::Time)
+            }
+            Json::Array(_) | Json::Object(_) => kind == FieldKind::Json,
+        }
+    }
+}

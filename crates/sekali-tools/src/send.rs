@@ -1,0 +1,415 @@
+//! `sekali send`: signs and sends events as a provider would, optionally duplicated or shuffled.
+
+use std::iter;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use clap::Args;
+use http::{HeaderMap, HeaderValue, header};
+use sekali_db::error::Error;
+use sekali_model::clock::Clock;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::{resolve_secret, resolve_url};
+use sekali_node::files;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
+use sekali_verify::{
+    Outgoing as Request, Pointer, Preset, Scheme, Secret, Settings, Verifier, Window,
+};
+
+use super::samples::SampleArgs;
+use super::samples::ids::IdLocation;
+use super::samples::input::EventInput;
+use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
+
+mod doubts;
+
+#[derive(Debug, Args)]
+pub struct Send {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// File with a single event, or one event per line (.jsonl). `-` streams lines from standard input
+    #[arg(default_value = "-", conflicts_with = "scenario")]
+    file: PathBuf,
+    /// Use the address, scheme, secret and event id location of this configured source
+    #[arg(long, value_name = "ID", conflicts_with_all = ["url", "secret", "preset", "settings"], required_unless_present_any = ["url", "preset"])]
+    source: Option<String>,
+    /// URL to send to: http://HOST:PORT/PATH, https://… or env:NAME (redirects are not followed)
+    #[arg(long, requires = "secret")]
+    url: Option<String>,
+    /// PEM file with an additional certificate authority to trust
+    #[arg(long, value_name = "FILE", requires = "url")]
+    ca_file: Option<PathBuf>,
+    /// URL to sign, if the signature covers the URL and the public one differs from --url
+    #[arg(long, value_name = "URL", requires = "url")]
+    public_url: Option<String>,
+    /// Signing secret: env:NAME or file:PATH, never the secret itself
+    #[arg(long)]
+    secret: Option<String>,
+    /// Sign as this provider would (see `sekali providers`)
+    #[arg(long, value_name = "NAME", conflicts_with = "scheme", requires = "url")]
+    preset: Option<String>,
+    /// Setting for the provider's preset (repeatable)
+    #[arg(long = "setting", value_name = "NAME=VALUE", requires = "preset", value_parser = parse_setting)]
+    settings: Vec<(String, String)>,
+    /// Signature scheme to use without a preset
+    #[arg(long, default_value = "timestamped", value_parser = clap::builder::PossibleValuesParser::new(Scheme::generic_names()))]
+    scheme: String,
+    /// JSON pointer to the event id in the body [default: from the source or preset, otherwise /event_id]
+    #[arg(long, value_name = "POINTER")]
+    id: Option<Pointer>,
+    /// Header to send the event id in, or `none` [default: from the source or preset, otherwise X-Webhook-Id]
+    #[arg(long, value_name = "NAME")]
+    id_header: Option<String>,
+    #[command(flatten)]
+    samples: SampleArgs,
+    /// Number of extra copies to send of each event
+    #[arg(long, default_value_t = 0, value_name = "TIMES")]
+    duplicates: usize,
+    /// Read all input, then send it in random order. The same seed gives the same order
+    #[arg(long, value_name = "SEED", num_args = 0..=1, default_missing_value = "0")]
+    shuffle: Option<u64>,
+    /// Events per second [default: unlimited]
+    #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
+    rate: Option<f64>,
+    /// Number of concurrent connections
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=1024))]
+    concurrency: u16,
+    /// Print the signed requests as JSON lines instead of sending them
+    #[arg(long)]
+    print: bool,
+    /// Print the statistics as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+fn parse_rate(text: &str) -> Result<f64, String> {
+    text.parse()
+        .ok()
+        .filter(|rate: &f64| rate.is_finite() && *rate > 0.0)
+        .ok_or_else(|| "the rate must be a number above 0".to_owned())
+}
+
+pub fn parse_setting(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+/// Unsigned requests in sending order, read lazily.
+type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
+
+struct Signer {
+    verifier: Verifier,
+    ids: IdLocation,
+    preset: Option<&'static Preset>,
+    /// The configured source that gets the events, if they go to one.
+    source: Option<Arc<sekali_engine::sources::source::Source>>,
+    /// The receiver's public URL, which some schemes sign.
+    url: String,
+}
+
+impl Send {
+    pub async fn run(self) -> anyhow::Result<u8> {
+        let (target, signer) = self.signer()?;
+        let (requests, len) = self.requests(&signer)?;
+        let mut doubts = doubts::Doubts::new(signer.source.clone());
+        let requests: Requests = Box::new(requests.inspect(move |request| {
+            if let Ok(request) = request {
+                doubts.check(&request.headers, &request.body);
+            }
+        }));
+        if self.print {
+            return print_requests(&signer, requests);
+        }
+        let mut requests = requests.peekable();
+        if let Some(Ok(first)) = requests.peek() {
+            signer
+                .verifier
+                .sign_request(first.clone(), Clock::System.now_ms())?;
+        }
+        let (signer, path) = (Arc::new(signer), target.path().to_owned());
+        let sign = move |request: Request| sign_now(&signer, &path, &request);
+        let bar = progress(len);
+        let started = Instant::now();
+        let rate = SendRate {
+            concurrency: usize::from(self.concurrency),
+            per_second: self.rate,
+        };
+        let mut stats = SendStats::default();
+        let sent = send(&target, requests, sign, rate, &bar, &mut stats).await;
+        bar.finish_and_clear();
+        // Print the statistics even after an invalid line, so the user knows what was sent before it.
+        let count = stats.count();
+        if count > 0 {
+            self.print(
+                &stats,
+                count,
+                count as f64 / started.elapsed().as_secs_f64(),
+            )?;
+        }
+        sent?;
+        let all_accepted = stats
+            .answers
+            .keys()
+            .all(|(status, _)| matches!(status, Some(200..300)));
+        Ok(if all_accepted { DONE } else { FAILED })
+    }
+
+    fn signer(&self) -> anyhow::Result<(SendTarget, Signer)> {
+        let Some(id) = &self.source else {
+            let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
+            let secret = self.secret.as_deref().unwrap_or_default();
+            let (ids, verifier) = match &self.preset {
+                Some(name) => {
+                    let (preset, verifier) = preset_verifier(name, &self.settings, secret)?;
+                    let ids = preset
+                        .map
+                        .event_id
+                        .as_ref()
+                        .map_or(&[][..], |ids| ids.places());
+                    (IdLocation::from_sources(ids.iter()), verifier)
+                }
+                None => {
+                    let schemes: Vec<Scheme> =
+                        Scheme::generic(&self.scheme).cloned().into_iter().collect();
+                    let secret = read_secret(secret)?;
+                    let verifier = Verifier::new(&schemes, &[secret], Settings::default(), WINDOW)?;
+                    (IdLocation::generic()?, verifier)
+                }
+            };
+            let roots = self.ca_file.as_deref().map(|path| {
+                files::read(path).with_context(|| format!("could not read {}", path.display()))
+            });
+            let target = SendTarget::with_roots(&url, roots.transpose()?.as_deref())?;
+            let url = self
+                .public_url
+                .as_deref()
+                .map_or(Ok(url), |url| resolve_url("--public-url", url))?;
+            let preset = self.preset.as_deref().and_then(Preset::find);
+            return Ok((
+                target,
+                Signer {
+                    verifier,
+                    ids,
+                    preset,
+                    source: None,
+                    url,
+                },
+            ));
+        };
+        let config = self.config.load()?;
+        let sources = config.sources()?;
+        let name = id.clone();
+        let source = sources.get(id).ok_or(Error::NotFound {
+            what: "source",
+            name,
+        })?;
+        let verifier = source
+            .verifier()
+            .with_context(|| format!("source {id} is not signed; send with any HTTP client"))?;
+        let scheme = if config.tls.is_some() {
+            "https"
+        } else {
+            "http"
+        };
+        let address = format!("{scheme}://{}/hooks/{}", config.listen()?, source.path);
+        let target = SendTarget::parse(&address)?;
+        let signer = Signer {
+            verifier: verifier.clone(),
+            ids: IdLocation::from_sources(source.mapping.all_id_places()),
+            preset: source.preset,
+            source: Some(source.clone()),
+            url: source.public_url.clone().unwrap_or(address),
+        };
+        Ok((target, signer))
+    }
+
+    /// Opens the input. Returns its requests, and their number if that is known in advance.
+    fn requests(&self, signer: &Signer) -> anyhow::Result<(Requests, Option<usize>)> {
+        let ids = signer
+            .ids
+            .with_overrides(self.id_header.as_deref(), self.id.as_ref())?;
+        let copies = self.duplicates.saturating_add(1);
+        if self.samples.scenario.is_some() || !self.samples.set.is_empty() {
+            return self.edited_requests(signer, &ids, copies);
+        }
+        let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
+        let prepare = move |mut body: Bytes| {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::CONTENT_TYPE, super::samples::media_type(&mut body));
+            if let Some(name) = &ids.header {
+                headers.insert(name, HeaderValue::from_str(&ids.id_for(&body)?)?);
+            }
+            for (name, value) in &extra_headers {
+                headers.insert(name, value.clone());
+            }
+            anyhow::Ok(Request::post(&url, headers, body))
+        };
+        let mut input = EventInput::open(&self.file)?;
+        if let Some(seed) = self.shuffle {
+            let requests = input.shuffled(seed, copies, prepare)?;
+            let len = requests.len();
+            return Ok((Box::new(requests), Some(len)));
+        }
+        let len = input.check(&prepare)?.map(|len| len.saturating_mul(copies));
+        let mut repeats = None::<iter::RepeatN<Request>>;
+        let requests = iter::from_fn(move || {
+            if let Some(copy) = repeats.as_mut().and_then(Iterator::next) {
+                return Some(Ok(copy));
+            }
+            let request = input.next(&prepare).transpose()?;
+            if copies > 1
+                && let Ok(request) = &request
+            {
+                repeats = Some(iter::repeat_n(request.clone(), copies - 1));
+            }
+            Some(request)
+        });
+        Ok((Box::new(requests), len))
+    }
+
+    /// Returns the requests of a scenario, or of a file that `--set` edits. Editing needs all events at once.
+    fn edited_requests(
+        &self,
+        signer: &Signer,
+        ids: &IdLocation,
+        copies: usize,
+    ) -> anyhow::Result<(Requests, Option<usize>)> {
+        let files = Vec::from_iter(self.samples.scenario.is_none().then(|| self.file.clone()));
+        let samples = self.samples.load(&files, signer.preset, ids)?.into_iter();
+        let requests =
+            samples.map(|sample| Request::post(&signer.url, sample.headers, sample.body));
+        let mut requests: Vec<_> = requests
+            .flat_map(|request| iter::repeat_n(request, copies))
+            .collect();
+        if let Some(seed) = self.shuffle {
+            fastrand::Rng::with_seed(seed).shuffle(&mut requests);
+        }
+        let len = requests.len();
+        Ok((Box::new(requests.into_iter().map(Ok)), Some(len)))
+    }
+
+    fn print(&self, stats: &SendStats, count: usize, per_second: f64) -> anyhow::Result<()> {
+        let [median, p99, longest] = stats.times().map(|time| time.as_secs_f64() * 1000.0);
+        let answers = stats.answers.iter();
+        if self.json {
+            let answers: Vec<_> = answers
+                .map(|((status, outcome), count)| serde_json::json!({ "status": status, "outcome": outcome, "count": count }))
+                .collect();
+            return output::json(&serde_json::json!({
+                "sent": count, "per_second": per_second, "answers": answers,
+                "median_ms": median, "p99_ms": p99, "longest_ms": longest,
+            }));
+        }
+        let rows = answers.map(|((status, outcome), count)| {
+            vec![
+                status.map_or_else(|| "no answer".to_owned(), |status| status.to_string()),
+                outcome.clone(),
+                count.to_string(),
+            ]
+        });
+        output::table(&["status", "outcome", "count"], rows.collect());
+        output::line(&format!(
+            "\n{count} sent, {per_second:.0} per second; latency {median:.1} ms (median), {p99:.1} ms (p99), {longest:.1} ms (max)"
+        ));
+        if stats
+            .answers
+            .iter()
+            .any(|((_, outcome), _)| outcome == "rejected_signature")
+        {
+            output::line("Run `sekali verify --rejected` to see why a signature was rejected.");
+        }
+        Ok(())
+    }
+}
+
+/// A placeholder: `Verifier` requires a window, but signing does not use it.
+const WINDOW: Window = Window {
+    past_ms: 300_000,
+    future_ms: 300_000,
+};
+
+/// Finds a preset and creates a verifier that signs with its schemes.
+pub(crate) fn preset_verifier(
+    name: &str,
+    settings: &[(String, String)],
+    secret: &str,
+) -> anyhow::Result<(&'static Preset, Verifier)> {
+    let preset = Preset::find(name)
+        .with_context(|| format!("the preset {name} is unknown; see `sekali providers`"))?;
+    let mut all = preset.defaults();
+    for (name, value) in settings {
+        all.insert(name, value);
+    }
+    let secret = read_secret(secret)?;
+    let verifier = Verifier::new(&preset.schemes, &[secret], all, WINDOW)?;
+    Ok((preset, verifier))
+}
+
+/// Creates a verifier that signs with the `timestamped` scheme.
+pub(crate) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
+    let secret = Secret::new(secret)?;
+    Ok(Verifier::new(
+        &[Scheme::standard()],
+        &[secret],
+        Settings::default(),
+        WINDOW,
+    )?)
+}
+
+/// Signs a request with the current time.
+fn sign_now(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
+    // Signing is expected to succeed, because `run` tried it on the first request.
+    let signed = signer
+        .verifier
+        .sign_request(request.clone(), Clock::System.now_ms())
+        .unwrap_or_else(|_| request.clone());
+    // Some schemes append a token to the URL's path or query.
+    let added = signed.url.strip_prefix(&signer.url).unwrap_or_default();
+    SignedRequest {
+        path: (!added.is_empty()).then(|| format!("{path}{added}")),
+        headers: signed.headers,
+        body: signed.body,
+        kind: "sent",
+    }
+}
+
+fn print_requests(signer: &Signer, requests: Requests) -> anyhow::Result<u8> {
+    for request in requests {
+        let signed = signer
+            .verifier
+            .sign_request(request?, Clock::System.now_ms())?;
+        let headers: serde_json::Map<String, serde_json::Value> = signed
+            .headers
+            .iter()
+            .map(|(name, value)| {
+                (
+                    name.to_string(),
+                    String::from_utf8_lossy(value.as_bytes()).into(),
+                )
+            })
+            .collect();
+        let line = serde_json::json!({
+            "method": signed.method.as_str(), "url": signed.url, "headers": headers,
+            "body": String::from_utf8_lossy(&signed.body),
+        });
+        output::json_line(&line)?;
+        if output::is_closed() {
+            break;
+        }
+    }
+    Ok(DONE)
+}
+
+pub(crate) fn read_secret(reference: &str) -> anyhow::Result<Secret> {
+    anyhow::ensure!(
+        reference.starts_with("env:") || reference.starts_with("file:"),
+        "a secret on the command line would stay in the shell's history; put it into a variable (export NAME=…) and write \
+         env:NAME, or write file:PATH"
+    );
+    let bytes = resolve_secret(reference).map_err(|problem| anyhow::anyhow!(problem))?;
+    Secret::new(bytes).map_err(|problem| anyhow::anyhow!("{reference} {problem}"))
+}

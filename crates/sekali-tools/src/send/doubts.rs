@@ -1,0 +1,67 @@
+//! Warns of bodies that the receiver will accept without running anything.
+
+use std::sync::Arc;
+
+use http::HeaderMap;
+use sekali_engine::sources::source::Source;
+use sekali_terminal::output;
+use serde::de::IgnoredAny;
+
+/// Gives each kind of warning once.
+pub(super) struct Doubts {
+    /// The receiving source, if it is known.
+    source: Option<Arc<Source>>,
+    has_other_encoding: bool,
+    has_unreadable: bool,
+    has_excluded: bool,
+}
+
+impl Doubts {
+    pub(super) fn new(source: Option<Arc<Source>>) -> Self {
+        Self {
+            source,
+            has_other_encoding: false,
+            has_unreadable: false,
+            has_excluded: false,
+        }
+    }
+
+    pub(super) fn check(&mut self, headers: &HeaderMap, body: &bytes::Bytes) {
+        if !self.has_other_encoding
+            && let Some(offset) = first_foreign_byte(body)
+        {
+            self.has_other_encoding = true;
+            output::note(&format!(
+                "warning: a body is not UTF-8 (at byte {}), and is sent as it is; save the file as UTF-8, not as UTF-16 or ANSI",
+                offset + 1
+            ));
+        }
+        let media_type = headers
+            .get(http::header::CONTENT_TYPE)
+            .and_then(|value| value.to_str().ok());
+        if !self.has_unreadable
+            && !body.is_empty()
+            && media_type.is_some_and(|name| name.contains("json"))
+            && let Err(error) = serde_json::from_slice::<IgnoredAny>(body)
+        {
+            self.has_unreadable = true;
+            output::note(&format!(
+                "warning: a body is neither JSON nor a form ({error}), and is sent as it is; a file with one event in each line must end in .jsonl"
+            ));
+        }
+        if let Some(source) = self.source.as_ref().filter(|_| !self.has_excluded)
+            && let Some(own) = source.excludes(headers, body)
+        {
+            self.has_excluded = true;
+            output::note(&format!("warning: {}", source.explain_exclusion(own)));
+        }
+    }
+}
+
+/// Finds the first byte that text in UTF-8 would not have. UTF-16 without a byte order mark shows only by its NULs.
+fn first_foreign_byte(body: &[u8]) -> Option<usize> {
+    match str::from_utf8(body) {
+        Ok(text) => text.find('\0'),
+        Err(error) => Some(error.valid_up_to()),
+    }
+}

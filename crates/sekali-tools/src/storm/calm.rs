@@ -1,0 +1,257 @@
+//! The calm rounds, which show the right result.
+//!
+//! The first sends each event once, and is watched for all of `--within`, because an endpoint may apply one part at once and another
+//! later. The second must end alike. That shows that the reset works, and what differs anyway, such as a time of creation.
+//!
+//! If the endpoint is Sekali, each event waits until the effects and handlers of the one before it have run, and none may be
+//! [skipped as late](super::late).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use tokio::time::Instant;
+
+use super::endpoint::{Answer, gist};
+use super::late::{self, Stored};
+use super::round::{Baseline, MIN_QUIET, Played, Player, Round, Route};
+use super::state::{State, Varying};
+use crate::trial::shortened;
+
+/// The least time for which the first result has to last. It lets `now()` differ in the second round, at a resolution of seconds.
+const FIRST_QUIET: Duration = Duration::from_secs(1);
+const REMEMBERS_STATES: &str = "an effect with `states` remembers the payments of earlier rounds and storms, whatever the reset does; try its orders with `sekali test`";
+const MAY_OVERLAP: &str = "a calm round went on before Sekali had finished an event, so events may have overlapped; raise --within";
+
+pub(super) enum Calm {
+    Applied(Baseline),
+    /// The endpoint accepted every event, and the check never changed.
+    Unchanged(Played),
+    /// The events with these names lost to newer ones from before their round.
+    Late(Played, Vec<String>),
+}
+
+/// One calm round.
+struct Observed {
+    before: State,
+    steps: Vec<State>,
+    lag: Duration,
+    played: Played,
+    /// Empty if the endpoint is not Sekali.
+    stored: Vec<Stored>,
+    /// Whether an event was sent before the one before it was handled.
+    has_given_up: bool,
+}
+
+impl Observed {
+    fn has_changed(&self, varying: &Varying) -> bool {
+        let mut states = self.steps.iter().chain([&self.played.found]);
+        states.any(|state| state.without(varying) != self.before.without(varying))
+    }
+}
+
+/// Plays the calm rounds, and again with later times if the endpoint seems to have seen newer events.
+pub(super) async fn play(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
+    let calm = play_both(player, notes).await?;
+    if matches!(calm, Calm::Applied(_)) || !player.renewer.move_to_present() {
+        return Ok(calm);
+    }
+    if let Calm::Late(_, names) = calm {
+        notes.push(format!(
+            "the storm started again with times ahead of the clock, because events were skipped as late: {}",
+            shortened(names).join(", ")
+        ));
+    }
+    play_both(player, notes).await
+}
+
+async fn play_both(player: &mut Player<'_>, notes: &mut Vec<String>) -> anyhow::Result<Calm> {
+    let named = |player: &Player<'_>, requests: Vec<usize>| {
+        Vec::from_iter(
+            requests
+                .into_iter()
+                .map(|request| player.names[request].clone()),
+        )
+    };
+    let first = observe(player, None).await?;
+    let late = late::find(&first.stored);
+    if !late.is_empty() {
+        return Ok(Calm::Late(first.played, named(player, late)));
+    } else if !first.has_changed(&Varying::new()) {
+        return Ok(Calm::Unchanged(first.played));
+    }
+    let second = observe(player, Some(&first)).await?;
+    let late = late::find(&second.stored);
+    if !late.is_empty() {
+        return Ok(Calm::Late(second.played, named(player, late)));
+    }
+    let mut effects = player.renewer.source().effects.iter();
+    if !second.stored.is_empty() && effects.any(|effect| effect.states().is_some()) {
+        notes.push(REMEMBERS_STATES.to_owned());
+    }
+    let mut baseline = compare(player, &first, &second);
+    if first.has_given_up || second.has_given_up {
+        notes.push(MAY_OVERLAP.to_owned());
+        baseline = baseline.context(MAY_OVERLAP);
+    }
+    baseline.map(Calm::Applied)
+}
+
+/// Learns from two calm rounds what the right result is.
+fn compare(player: &Player<'_>, first: &Observed, second: &Observed) -> anyhow::Result<Baseline> {
+    let (one, other) = (&first.played.found, &second.played.found);
+    let mut varying = Varying::new();
+    let learnt = one.learn(other, &mut varying);
+    if let Err(what) = learnt.and_then(|()| first.before.learn(&second.before, &mut varying)) {
+        bail!(
+            "two calm rounds differ in {what}, so nothing can be compared. The first went from [{}] to [{}], and the second from [{}] to [{}]. \
+             If the endpoint generates that value, leave it out of the check. Otherwise the reset must restore all that the check reads, and all \
+             that the endpoint remembers besides event ids",
+            first.before.describe(),
+            one.describe(),
+            second.before.describe(),
+            other.describe()
+        );
+    }
+    let entities = BTreeSet::from_iter(player.entities.iter().flatten().cloned());
+    varying.extend(other.counter(&second.before, &entities));
+    let after = other.without(&varying);
+    ensure!(
+        second.has_changed(&varying) && !after.has_only_varying(),
+        "all that the events change in the check differs between two calm rounds: [{}] and [{}]; select a value that the events give",
+        one.describe(),
+        other.describe()
+    );
+    let routes = second.stored.iter().flat_map(|event| {
+        event.fate.apps.iter().map(|app| Route {
+            request: event.request,
+            part: event.part,
+            app: app.clone(),
+        })
+    });
+    let has_handlers = player.inside.as_ref().is_some_and(|inside| {
+        inside.has_handlers && (inside.has_own_path || !second.stored.is_empty())
+    });
+    Ok(Baseline {
+        before: second.before.without(&varying),
+        steps: second
+            .steps
+            .iter()
+            .map(|state| state.without(&varying))
+            .collect(),
+        lag: first.lag.max(second.lag),
+        after,
+        varying,
+        has_handlers,
+        routes: routes.collect(),
+    })
+}
+
+/// Plays a calm round. `first` is the round before it.
+async fn observe(player: &mut Player<'_>, first: Option<&Observed>) -> anyhow::Result<Observed> {
+    let (len, within) = (player.names.len(), player.within);
+    let source = player.renewer.source();
+    let mut round = player.begin(&Varying::new()).await?;
+    let before = round.check().await?;
+    let gap = MIN_QUIET + first.map_or(Duration::ZERO, |first| first.lag.min(within));
+    let (mut state, mut steps, mut lag) = (before.clone(), Vec::new(), Duration::ZERO);
+    // When the oldest event was answered whose effect has not shown yet.
+    let mut waiting_since = None;
+    // The request, the part and whether it has waited, by the sequence number of each event in Sekali's store.
+    let mut places = BTreeMap::new();
+    for event in 0..len {
+        round.send_all([event]).await?;
+        round.retry().await?;
+        expect_accepted(&round)?;
+        let accepted = Instant::now();
+        if round.await_handled(Some(&state)).await? {
+            lag = lag.max(accepted.elapsed());
+            round.await_handled(None).await?;
+        }
+        let (mut work, parts) = (round.work().await?, round.samples()[event].events(source)?);
+        let pending = work.pending();
+        work.events.retain(|row| !places.contains_key(&row.seq));
+        for (index, row) in work.events.iter().enumerate() {
+            // An id that Sekali generates cannot be known here.
+            let part = parts.iter().position(|part| part.event_id == row.event_id);
+            places.insert(
+                row.seq,
+                (event, part.unwrap_or(index), pending.contains(&row.seq)),
+            );
+        }
+        let answered = *waiting_since.get_or_insert_with(Instant::now);
+        let mut found = round.check().await?;
+        if found == state {
+            found = round.await_change(&state, gap).await?;
+            if found != state {
+                lag = lag.max(answered.elapsed());
+            }
+        }
+        waiting_since.take_if(|_| found != state);
+        steps.push(found.clone());
+        state = found;
+    }
+    let sent = Instant::now();
+    let (found, took) = match first {
+        None => round.settle(|_| true, within.max(FIRST_QUIET)).await?,
+        Some(first) => {
+            let is_alike = |state: &State| {
+                state
+                    .learn(&first.played.found, &mut Varying::new())
+                    .is_ok()
+            };
+            round.settle(is_alike, MIN_QUIET + first.lag).await?
+        }
+    };
+    if found != state {
+        lag = lag.max(took + waiting_since.map_or(Duration::ZERO, |since| sent - since));
+    }
+    round.await_retries().await?;
+    let (has_given_up, played) = (round.has_given_up, round.end(found.clone(), found));
+    let mut stored = Vec::new();
+    if let Some(inside) = &player.inside {
+        for (seq, (request, part, has_waited)) in places {
+            let fate = inside.fate(seq).await?;
+            stored.push(Stored {
+                request,
+                part,
+                has_waited,
+                fate,
+            });
+        }
+    }
+    Ok(Observed {
+        played,
+        stored,
+        has_given_up,
+        before,
+        steps,
+        lag,
+    })
+}
+
+fn expect_accepted(round: &Round<'_, '_>) -> anyhow::Result<()> {
+    let Some(request) = round.unanswered().pop() else {
+        return Ok(());
+    };
+    let name = &request.name;
+    let (status, body) = match &request.exchange.answer {
+        Answer::Status(status, body) => (status, gist(body)),
+        Answer::Broken(cause) | Answer::Unreachable(cause) => {
+            bail!("the endpoint did not answer {name}: {cause}")
+        }
+        Answer::Cut => bail!("the connection of {name} was cut"),
+    };
+    let hint = match status {
+        300..400 => "redirects are not followed, so use the URL that it redirects to",
+        400 | 401 => "check that it has the same secret, and verifies the raw body",
+        403 | 419 => {
+            "check that the route is exempt from CSRF protection, has the same secret, and verifies the raw body"
+        }
+        404 | 405 => "check the URL's path",
+        _ => "see its log",
+    };
+    bail!(
+        "the endpoint answers {status} to {name}, although it was sent calmly; {hint}. Its answer: {body}"
+    )
+}

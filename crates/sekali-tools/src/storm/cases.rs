@@ -1,0 +1,177 @@
+//! The cases of a storm. To add one, add it to [`all`]; a new [`Way`] also needs its requests in `round` and its words in `verdict` and `remedy`.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use sekali_model::text::counted;
+
+use super::attacks::Attack;
+use super::endpoint::Cut;
+use crate::trial::orders;
+use crate::trial::orders::Order;
+
+/// How many shuffled orders are sent.
+const SHUFFLES: usize = 4;
+/// How many swaps of neighbours are sent. With more events, the shuffled orders have to find the rest.
+const MAX_SWAPS: usize = 20;
+/// More concurrent requests would overflow the backlog of a development server.
+pub(super) const MAX_AT_ONCE: usize = 5;
+/// How often different events are raced.
+const BURSTS: usize = 4;
+/// The twins of each case: how many copies, and how many milliseconds apart.
+const TWINS: [(usize, u64); 4] = [(2, 0), (2, 3), (2, 15), (MAX_AT_ONCE, 1)];
+/// How many more cases send as many twins as possible at the same moment. The gap between a check and an insert can be very short, and a
+/// busy machine often runs the twins one after the other.
+const CLOSEST_RACES: usize = 16;
+
+/// The groups in which cases are reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Duplicates,
+    Twins,
+    Order,
+    Burst,
+    Cut,
+    Rollback,
+    Attack(Attack),
+}
+
+/// How the events of a case are delivered.
+#[derive(Clone, Debug)]
+pub(super) enum Way {
+    /// One after the other, in this order.
+    Sequence(Order),
+    /// Each as several concurrent copies.
+    Twins { copies: usize, apart: Duration },
+    /// Different ones concurrently.
+    Burst,
+    /// Each on a connection that is cut, and then again.
+    Cut(Cut),
+    /// Each to an application's handlers, which roll back, and then as the provider sends it.
+    Rollback,
+    /// All as attacks, which must change nothing, and then as the provider sends them.
+    Attack(Attack),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StormCase {
+    pub(super) name: String,
+    pub(super) kind: Kind,
+    pub(super) way: Way,
+}
+
+impl Kind {
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Duplicates => "duplicates",
+            Self::Twins => "twins",
+            Self::Order => "order",
+            Self::Burst => "burst",
+            Self::Cut => "cut",
+            Self::Rollback => "rollback",
+            Self::Attack(attack) => attack.name(),
+        }
+    }
+
+    /// Returns whether it finds a fault only if the endpoint handles two requests at the same moment.
+    pub(super) fn is_race(self) -> bool {
+        matches!(self, Self::Twins | Self::Burst)
+    }
+
+    /// Returns the kind whose fault would also fail this one, and hide its own.
+    pub(super) fn builds_on(self) -> Option<Self> {
+        match self {
+            Self::Twins | Self::Cut => Some(Self::Duplicates),
+            Self::Burst => Some(Self::Order),
+            _ => None,
+        }
+    }
+
+    /// Says what it means that `count` cases of this kind have passed.
+    pub(super) fn passed(self, count: usize) -> String {
+        match self {
+            Self::Duplicates => "a repeated event changes nothing".to_owned(),
+            Self::Twins => format!(
+                "concurrent copies count once, in {}",
+                counted(count, "race")
+            ),
+            Self::Order => format!(
+                "the result is the same in {}",
+                counted(count, "other order")
+            ),
+            Self::Burst => format!("concurrent events all count, in {}", counted(count, "race")),
+            Self::Cut => {
+                "an event counts once if its connection is cut and it is retried".to_owned()
+            }
+            Self::Rollback => "handlers that are rolled back leave no accidental change".to_owned(),
+            Self::Attack(attack) => format!("a request {} changes nothing", attack.description()),
+        }
+    }
+}
+
+/// Lists the cases for `len` events that `only` names, or all.
+pub(super) fn plan(len: usize, seed: u64, only: &[String]) -> anyhow::Result<Vec<StormCase>> {
+    let mut cases = all(len, seed);
+    let fits = |case: &StormCase, name: &String| case.name == *name || case.kind.name() == name;
+    for name in only {
+        let names = || {
+            cases
+                .iter()
+                .map(|case| &*case.name)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
+        ensure!(
+            cases.iter().any(|case| fits(case, name)),
+            "--only: there is no case {name}, only {}",
+            names()
+        );
+    }
+    cases.retain(|case| only.is_empty() || only.iter().any(|name| fits(case, name)));
+    Ok(cases)
+}
+
+fn all(len: usize, seed: u64) -> Vec<StormCase> {
+    let closest = [(MAX_AT_ONCE, 0); CLOSEST_RACES];
+    let twins = TWINS
+        .into_iter()
+        .chain(closest)
+        .map(|(copies, ms)| Way::Twins {
+            copies,
+            apart: Duration::from_millis(ms),
+        });
+    // The first is the calm order.
+    let mut orders = orders::sample(len, seed, SHUFFLES).split_off(1);
+    orders.drain(MAX_SWAPS.min(len - 1)..len - 1);
+    let numbered: [(Kind, Vec<Way>); 5] = [
+        (
+            Kind::Duplicates,
+            orders::with_duplicates(len).map(Way::Sequence).into(),
+        ),
+        (Kind::Twins, twins.collect()),
+        (Kind::Order, orders.into_iter().map(Way::Sequence).collect()),
+        (
+            Kind::Burst,
+            vec![Way::Burst; if len > 1 { BURSTS } else { 0 }],
+        ),
+        (
+            Kind::Cut,
+            [Cut::BeforeAnswer, Cut::InBody].map(Way::Cut).into(),
+        ),
+    ];
+    let numbered = numbered.into_iter().flat_map(|(kind, ways)| {
+        (1..).zip(ways).map(move |(number, way)| StormCase {
+            name: format!("{}-{number}", kind.name()),
+            kind,
+            way,
+        })
+    });
+    let attacks = Attack::ALL.map(|attack| (Kind::Attack(attack), Way::Attack(attack)));
+    let single = [(Kind::Rollback, Way::Rollback)].into_iter().chain(attacks);
+    let single = single.map(|(kind, way)| StormCase {
+        name: kind.name().to_owned(),
+        kind,
+        way,
+    });
+    numbered.chain(single).collect()
+}

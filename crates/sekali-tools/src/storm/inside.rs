@@ -1,0 +1,257 @@
+//! Reads Sekali's store, if the endpoint is Sekali itself. The store shows when an event is finished, and what became of it.
+//!
+//! This module only reads. [`late`](super::late) and [`handlers`](super::handlers) judge what it finds.
+
+use anyhow::{Context as _, anyhow};
+use sekali_db::Store;
+use sekali_engine::sources::forward::ForwardFormat;
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::EventFilter;
+use sekali_model::reason::{Detail, Reason, Status};
+use sekali_node::config::Config;
+use sekali_node::run;
+use sekali_status::reports::messages::{MessageRow, NewestMessages};
+use sekali_status::reports::{EventRow, ListEvents, ShowEvent};
+use serde::Deserialize;
+
+/// One source of a configuration, and its store.
+pub(super) struct Inside {
+    pub(super) config: Config,
+    source: String,
+    /// Whether the storm's URL has the path at which Sekali receives the source.
+    pub(super) has_own_path: bool,
+    /// Whether the source has messages or a forward for an application's handlers.
+    pub(super) has_handlers: bool,
+    has_app_forward: bool,
+    /// How many of the newest events are read to find those of a round.
+    window: i64,
+    store: anyhow::Result<Store>,
+    /// The newest rows before the storm.
+    pub(super) start: Mark,
+}
+
+/// The sequence numbers of a source's newest event and newest message at some moment.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Mark {
+    event: i64,
+    message: i64,
+}
+
+/// The events since a [`Mark`], oldest first, and their messages to applications.
+#[derive(Default)]
+pub(super) struct Work {
+    pub(super) events: Vec<EventRow>,
+    messages: Vec<MessageRow>,
+}
+
+/// A way to an application's handlers.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum App {
+    Forward,
+    Destination(String),
+}
+
+/// What became of an event.
+pub(super) struct Fate {
+    pub(super) event: EventRow,
+    /// Whether Sekali had a newer event of its entity.
+    pub(super) is_stale: bool,
+    pub(super) effects: Outcome,
+    pub(super) handlers: Outcome,
+    /// The applications that got it, and have a handler for it.
+    pub(super) apps: Vec<App>,
+}
+
+/// What an event's effects did with it, or its handlers.
+#[derive(Clone, Copy)]
+pub(super) struct Outcome {
+    pub(super) has_run: bool,
+    /// Whether one of them skipped it, or a part of it, as late.
+    pub(super) is_late: bool,
+}
+
+/// The members of an effect's stored decision that tell whether it was late.
+#[derive(Deserialize)]
+struct Decision {
+    decision: String,
+    reason: Option<Reason>,
+    #[serde(default)]
+    stale: bool,
+    /// Present if it wrote only these columns, because a newer event has written the others.
+    columns: Option<Vec<String>>,
+}
+
+impl Inside {
+    /// Returns `None` if nothing suggests that the endpoint at `path` is Sekali. Opening a SQLite file would add tables to it.
+    pub(super) async fn open(
+        config: Config,
+        source: &Source,
+        path: &str,
+        events: usize,
+    ) -> anyhow::Result<Option<Self>> {
+        let steps: Vec<&str> = path.split(['/', '?']).collect();
+        let has_own_path = steps.windows(2).any(|pair| pair == ["hooks", &source.path]);
+        let mut destinations = source
+            .effects
+            .iter()
+            .filter_map(|effect| effect.destination());
+        let has_app_messages = destinations.any(|id| config.is_app(id));
+        if !has_own_path && !has_app_messages {
+            return Ok(None);
+        }
+        let forward = &config.source_or_only(Some(&source.id))?.forward;
+        let has_app_forward = forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App);
+        let mut inside = Self {
+            store: run::open_store(&config).await,
+            config,
+            source: source.id.to_string(),
+            has_own_path,
+            has_handlers: has_app_messages || has_app_forward,
+            has_app_forward,
+            // The rest is room for events that others send meanwhile.
+            window: i64::try_from(events)? * 2,
+            start: Mark::default(),
+        };
+        match inside.mark().await {
+            Ok(start) => inside.start = start,
+            Err(error) => inside.store = Err(error),
+        }
+        Ok(Some(inside))
+    }
+
+    /// Returns the store, or why it cannot be read.
+    pub(super) fn store(&self) -> anyhow::Result<&Store> {
+        self.store.as_ref().map_err(|error| anyhow!("{error:#}"))
+    }
+
+    pub(super) async fn mark(&self) -> anyhow::Result<Mark> {
+        let newest = NewestMessages::new(&self.source, 0, 1);
+        let messages = self.store()?.read(newest).await?;
+        let events = self.newest_events(1).await?;
+        Ok(Mark {
+            event: events.first().map_or(0, |event| event.seq),
+            message: messages.first().map_or(0, |message| message.seq),
+        })
+    }
+
+    async fn newest_events(&self, limit: i64) -> anyhow::Result<Vec<EventRow>> {
+        let list = ListEvents {
+            filter: EventFilter {
+                source: Some(self.source.clone()),
+                ..EventFilter::default()
+            },
+            before_seq: None,
+            limit,
+        };
+        Ok(self.store()?.read(list).await?.events)
+    }
+
+    /// Reads the source's messages since a mark, oldest first.
+    pub(super) async fn messages(&self, since: Mark) -> anyhow::Result<Vec<MessageRow>> {
+        let newest = NewestMessages::new(&self.source, since.message, i64::MAX);
+        let mut messages = self.store()?.read(newest).await?;
+        messages.reverse();
+        Ok(messages)
+    }
+
+    pub(super) async fn work(&self, since: Mark) -> anyhow::Result<Work> {
+        // The events come first. One that is finished has its messages by then.
+        let mut events = self.newest_events(self.window).await?;
+        events.retain(|event| event.seq > since.event);
+        events.reverse();
+        let mut messages = self.messages(since).await?;
+        messages.retain(|message| self.config.is_called(&message.destination));
+        Ok(Work { events, messages })
+    }
+
+    pub(super) async fn fate(&self, seq: i64) -> anyhow::Result<Fate> {
+        let show = ShowEvent {
+            id: format!("#{seq}"),
+            source: None,
+        };
+        let history = self.store()?.read(show).await?;
+        let (event, attempt) = (history.event, history.attempts.last());
+        let decisions = attempt.map(|attempt| Vec::deserialize(&attempt.decisions));
+        let decisions: Vec<Decision> = decisions
+            .transpose()
+            .context("could not read what the effects decided")?
+            .unwrap_or_default();
+        let is_forwarded = self.has_app_forward
+            && attempt.is_some()
+            && event.status != Status::IgnoredUnmatched.code()
+            && event.status_detail != Some(Detail::NoHandler);
+        let forwarded = is_forwarded.then(|| (App::Forward, event.error_message.clone()));
+        let sent = history
+            .messages
+            .into_iter()
+            .filter(|message| self.config.is_app(&message.destination))
+            .filter(|message| message.reason.as_deref() != Some(Reason::NoEffect.code()))
+            .map(|message| (App::Destination(message.destination), message.message));
+        let (mut apps, summaries): (Vec<_>, Vec<_>) = forwarded.into_iter().chain(sent).unzip();
+        apps.sort_unstable();
+        apps.dedup();
+        Ok(Fate {
+            is_stale: decisions.iter().any(|effect| effect.stale),
+            effects: Outcome::of_effects(&decisions),
+            handlers: Outcome::of_handlers(&Vec::from_iter(summaries.into_iter().flatten())),
+            event,
+            apps,
+        })
+    }
+}
+
+impl Outcome {
+    fn of_effects(decisions: &[Decision]) -> Self {
+        let is_skipped = |effect: &Decision| effect.decision == "skipped";
+        // An effect with `states` remembers the later states of earlier rounds, which no time overrules.
+        let is_late = |effect: &Decision| {
+            (is_skipped(effect) || effect.columns.is_some())
+                && effect
+                    .reason
+                    .is_some_and(|reason| reason != Reason::EarlierInSequence)
+        };
+        Self {
+            has_run: !decisions.iter().all(is_skipped),
+            is_late: decisions.iter().any(is_late),
+        }
+    }
+
+    /// Reads the lines that Sekali stores of the applications' answers, such as `ran pay; skipped as late: keep_plan`.
+    fn of_handlers(summaries: &[String]) -> Self {
+        let has_part = |start: &str| {
+            let mut parts = summaries.iter().flat_map(|summary| summary.split("; "));
+            parts.any(|part| part.starts_with(start))
+        };
+        Self {
+            has_run: has_part("ran ") || has_part("already ran "),
+            is_late: has_part("skipped as late:"),
+        }
+    }
+}
+
+impl Work {
+    /// Returns whether Sekali is at work, or has a retry that is due by `until_ms`.
+    pub(super) fn is_busy(&self, until_ms: i64) -> bool {
+        let is_busy = |status: &str, reason: &Option<String>, due_at: Option<i64>| {
+            let is_due = reason.is_none() || due_at.is_some_and(|at| at <= until_ms);
+            status == Status::Processing.code() || is_pending(status) && is_due
+        };
+        let (mut events, mut messages) = (self.events.iter(), self.messages.iter());
+        events.any(|event| is_busy(&event.status, &event.reason, event.next_attempt_at))
+            || messages.any(|sent| is_busy(&sent.status, &sent.reason, sent.next_attempt_at))
+    }
+
+    /// Lists the events that are not finished, or have a message that is not.
+    pub(super) fn pending(&self) -> Vec<i64> {
+        let events = self.events.iter().filter(|event| is_pending(&event.status));
+        let messages = self.messages.iter().filter(|sent| is_pending(&sent.status));
+        events
+            .map(|event| event.seq)
+            .chain(messages.map(|message| message.event_seq))
+            .collect()
+    }
+}
+
+pub(super) fn is_pending(status: &str) -> bool {
+    Status::from_code(status).is_some_and(Status::is_pending)
+}

@@ -1,0 +1,185 @@
+//! Resets the endpoint's data and reads it, with SQL or with shell commands. It refuses a first reset that could destroy data.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process_group};
+use sekali_db::{Database, DirectConnection, Loss, TextRows};
+use sekali_node::config::parse_database;
+use tokio::time::timeout;
+
+use super::Storm;
+
+/// How long a reset or a check may take.
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// A check that returns more rows shows the wrong data.
+const MAX_ROWS: usize = 10_000;
+
+pub(super) struct Probe {
+    reset: Action,
+    check: Action,
+    /// What `--destroy` has to be from now on.
+    pub(super) name: String,
+}
+
+enum Action {
+    Sql(Box<DirectConnection>, String),
+    Command(String),
+}
+
+impl Probe {
+    pub(super) async fn open(storm: &Storm) -> anyhow::Result<Self> {
+        const UNREACHABLE: &str = "could not open --database";
+        let database = storm
+            .database
+            .as_deref()
+            .map(|url| parse_database("--database", url))
+            .transpose()?;
+        let Some(database) = database else {
+            let name = storm.destroy.clone().filter(|name| !name.is_empty());
+            return Ok(Self {
+                reset: Action::Command(storm.reset_command.clone().unwrap_or_default()),
+                check: Action::Command(storm.check_command.clone().unwrap_or_default()),
+                name: name.context("--reset-command may destroy anything; if it resets a test store, confirm with --destroy and that store's name")?,
+            });
+        };
+        let mut reader = DirectConnection::read_only(&database)
+            .await
+            .context(UNREACHABLE)?;
+        let name = reader.name().await.context(UNREACHABLE)?;
+        match (&storm.destroy, &storm.reset) {
+            (Some(given), _) => ensure!(
+                is_name_of(&database, &name, given),
+                "--destroy names {given}, but the database is {name}"
+            ),
+            (None, reset) => {
+                let risk = match reset {
+                    Some(sql) => reader.find_loss(sql).await.map(|loss| match loss {
+                        Loss::Rows(statement) => {
+                            format!("--reset would delete or overwrite rows: {statement}")
+                        }
+                        Loss::Unknown(statement) => format!(
+                            "--reset may delete rows, because it is not known what this does: {statement}"
+                        ),
+                    }),
+                    None => Some("--reset-command may delete rows".to_owned()),
+                };
+                if let Some(risk) = risk {
+                    bail!(
+                        "{risk}\n  If {database} is a test database, confirm with --destroy {name}"
+                    );
+                }
+            }
+        }
+        let reset = match &storm.reset {
+            Some(sql) => Action::Sql(
+                DirectConnection::open(&database)
+                    .await
+                    .context(UNREACHABLE)?
+                    .into(),
+                sql.clone(),
+            ),
+            None => Action::Command(storm.reset_command.clone().unwrap_or_default()),
+        };
+        let check = match &storm.check {
+            Some(sql) => Action::Sql(reader.into(), sql.clone()),
+            None => Action::Command(storm.check_command.clone().unwrap_or_default()),
+        };
+        Ok(Self { reset, check, name })
+    }
+
+    pub(super) async fn reset(&mut self) -> anyhow::Result<()> {
+        match &mut self.reset {
+            Action::Sql(db, sql) => {
+                let script = async {
+                    db.script(sql).await?;
+                    // The statements may have begun a transaction and left it open. Without one, this fails or does nothing.
+                    let _ = db.script("commit").await;
+                    anyhow::Ok(())
+                };
+                in_time(script).await.context("--reset failed")
+            }
+            Action::Command(command) => in_time(shell(command))
+                .await
+                .map(drop)
+                .context("--reset-command failed"),
+        }
+    }
+
+    pub(super) async fn check(&mut self) -> anyhow::Result<TextRows> {
+        let found = match &mut self.check {
+            Action::Sql(db, sql) => in_time(async { Ok(db.rows(sql).await?) })
+                .await
+                .context("--check failed")?,
+            Action::Command(command) => rows_of(
+                &in_time(shell(command))
+                    .await
+                    .context("--check-command failed")?,
+            ),
+        };
+        ensure!(
+            found.rows.len() <= MAX_ROWS,
+            "the check returns more than {MAX_ROWS} rows; select only those that the events write"
+        );
+        Ok(found)
+    }
+}
+
+/// A SQLite file may also be named by its path, or without its extension.
+fn is_name_of(database: &Database, name: &str, given: &str) -> bool {
+    given == name
+        || matches!(database, Database::Sqlite(path) if path.as_os_str() == given || path.file_stem().is_some_and(|stem| stem == given))
+}
+
+async fn in_time<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+    let ended = timeout(TIMEOUT, work).await.ok();
+    ended.with_context(|| format!("it did not end within {} s", TIMEOUT.as_secs()))?
+}
+
+/// Kills a command and its children if it is abandoned.
+struct Running(Option<Pid>);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if let Some(group) = self.0 {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+/// Runs a command, and returns its output.
+async fn shell(command: &str) -> anyhow::Result<String> {
+    use std::os::unix::process::CommandExt as _;
+    let child = std::process::Command::new("/bin/sh")
+        .args(["-c", command])
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .process_group(0)
+        .spawn()?;
+    let mut running = Running(Some(Pid::from_child(&child)));
+    let output = tokio::task::spawn_blocking(|| child.wait_with_output()).await??;
+    running.0 = None;
+    ensure!(
+        output.status.success(),
+        "{}: {}",
+        output.status,
+        String::from_utf8_lossy(&output.stderr).trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Reads lines as rows, whose values are separated by tabs or by `|`.
+fn rows_of(text: &str) -> TextRows {
+    let lines = text.lines().filter(|line| !line.trim().is_empty());
+    let row = |line: &str| {
+        line.split(['\t', '|'])
+            .map(|value| Some(value.trim().to_owned()))
+            .collect()
+    };
+    TextRows {
+        columns: Vec::new(),
+        rows: lines.map(row).collect(),
+    }
+}

@@ -1,0 +1,454 @@
+//! Gives the events of each round new ids, times and versions, because the receiver may remember the old ones.
+//!
+//! The source's mapping says where those are. Their order and their spelling stay, and so do the ids of entities, which the reset and the
+//! check name. A check may return the new values, so each round can also translate them back.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sekali_engine::sources::source::Source;
+use sekali_model::event::NewEvent;
+use sekali_verify::{Json, NumberUnit, ValueSource, ValueSources, elements, parse_any};
+
+use super::timeline::Timeline;
+use crate::samples::{Sample, edit, is_form};
+use crate::trial::noise::replace_words;
+
+/// New numbers are seconds of the timeline minus these. That keeps versions, ids and times apart, and all within 32 bits.
+const VERSIONS_BELOW: i64 = 1_000_000_000;
+const IDS_BELOW: i64 = 500_000_000;
+
+/// The ids that Shopify and Paddle give a delivery. Handlers remember these instead of the event's.
+const DELIVERY_IDS: [&str; 2] = ["header:x-shopify-webhook-id", "/notification_id"];
+
+/// Pairs of an old text and its new one.
+type Replacements = BTreeMap<String, String>;
+
+pub(super) struct Renewer<'s> {
+    source: &'s Source,
+    samples: Vec<Sample>,
+    /// Where the ids, the versions and the times are. Empty for those that stay as they are.
+    ids: Vec<ValueSource>,
+    versions: Vec<ValueSource>,
+    times: Vec<ValueSource>,
+    /// `None` with `--as-written`.
+    timeline: Option<Timeline>,
+    has_new_ids: bool,
+    /// Whether the timeline is the one ahead of the clock.
+    is_ahead: bool,
+}
+
+/// The events of one round.
+pub(super) struct Renewed {
+    pub(super) samples: Vec<Sample>,
+    /// Its first second. `None` with `--as-written`.
+    start: Option<i64>,
+    /// The old id or version of each new one.
+    old_texts: Replacements,
+    /// The old second of each new one.
+    old_seconds: BTreeMap<i64, i64>,
+}
+
+impl<'s> Renewer<'s> {
+    pub(super) fn new(
+        source: &'s Source,
+        events: &[(Sample, Vec<NewEvent>)],
+        is_as_written: bool,
+    ) -> anyhow::Result<Self> {
+        let (versions, times) = source.mapping.position_places();
+        let leaves = |places: &ValueSources| places.all().cloned().collect::<Vec<_>>();
+        let mut renewer = Self {
+            source,
+            samples: events.iter().map(|(sample, _)| sample.clone()).collect(),
+            ids: source
+                .mapping
+                .all_id_places()
+                .cloned()
+                .chain(DELIVERY_IDS.iter().flat_map(|place| place.parse()))
+                .collect(),
+            // A receiver that waits for the next version would wait for ever after a leap.
+            versions: if source.ordering.contiguous {
+                Vec::new()
+            } else {
+                leaves(&versions)
+            },
+            times: leaves(&times),
+            timeline: (!is_as_written).then(|| Timeline::open(false)),
+            has_new_ids: true,
+            is_ahead: false,
+        };
+        if is_as_written || renewer.renews_ids(false)? {
+            return Ok(renewer);
+        }
+        // An id such as `{/transaction_id}:{/status}` gets new through a part that is an id, and not the entity's.
+        let parts = leaves(&ValueSources(renewer.ids.clone()));
+        for part in parts
+            .into_iter()
+            .filter(|part| edit::names_an_id(&part.to_string()))
+        {
+            renewer.ids.push(part);
+            if renewer.renews_ids(true)? {
+                return Ok(renewer);
+            }
+            renewer.ids.pop();
+        }
+        Ok(Self {
+            has_new_ids: false,
+            ..renewer
+        })
+    }
+
+    /// Returns whether two rounds share no event id, and with `keeps_entities` also whether they are about the same entities.
+    fn renews_ids(&self, keeps_entities: bool) -> anyhow::Result<bool> {
+        let events = |start| -> anyhow::Result<Vec<NewEvent>> {
+            let samples = self.renew(start).samples;
+            let all = samples.iter().map(|sample| sample.events(self.source));
+            Ok(all.collect::<anyhow::Result<Vec<_>>>()?.concat())
+        };
+        let (one, other) = (events(1_700_000_000)?, events(1_700_100_000)?);
+        let mut pairs = one.iter().zip(&other);
+        Ok(pairs.all(|(one, other)| {
+            one.event_id != other.event_id && (!keeps_entities || one.entity_id == other.entity_id)
+        }))
+    }
+
+    /// Says what stays the same although it should not.
+    pub(super) fn note(&self) -> Option<String> {
+        let what = match self.timeline {
+            None => return None,
+            Some(_) if !self.has_new_ids => {
+                "event ids, because the source makes them from the events' content"
+            }
+            Some(_) if self.source.ordering.contiguous => {
+                "versions, because the source has order.contiguous"
+            }
+            Some(_) => return None,
+        };
+        Some(format!(
+            "every round has the same {what}; the reset must make the endpoint forget them"
+        ))
+    }
+
+    pub(super) fn source(&self) -> &'s Source {
+        self.source
+    }
+
+    /// Returns the events of a round once more, with the same times and other ids. Ids that are numbers stay.
+    pub(super) fn with_other_ids(&self, round: &Renewed) -> Vec<Sample> {
+        let again = |start| self.renew(start).samples;
+        round.start.map_or_else(|| round.samples.clone(), again)
+    }
+
+    /// Returns the events as they were read.
+    pub(super) fn samples(&self) -> &[Sample] {
+        &self.samples
+    }
+
+    /// Moves the times ahead of the clock, in case the receiver has seen recent events. Returns `false` if the events have none, or
+    /// if they are ahead already.
+    pub(super) fn move_to_present(&mut self) -> bool {
+        let can_move = self.timeline.is_some() && !self.is_ahead && !self.seconds().is_empty();
+        if can_move {
+            self.timeline = Some(Timeline::open(true));
+            self.is_ahead = true;
+        }
+        can_move
+    }
+
+    pub(super) async fn next(&mut self) -> Renewed {
+        let counts = [
+            self.seconds().len(),
+            self.texts(&self.versions).len(),
+            self.texts(&self.ids).len(),
+        ];
+        let len = counts
+            .into_iter()
+            .max()
+            .and_then(|len| len.try_into().ok())
+            .unwrap_or(0);
+        let Some(timeline) = &mut self.timeline else {
+            return Renewed {
+                samples: self.samples.clone(),
+                start: None,
+                old_texts: Replacements::new(),
+                old_seconds: BTreeMap::new(),
+            };
+        };
+        let start = timeline.take(i64::max(len, 1)).await;
+        self.renew(start)
+    }
+
+    fn renew(&self, start: i64) -> Renewed {
+        let salt = fastrand::u64(..1 << 48);
+        let new_seconds: BTreeMap<i64, i64> = self.seconds().into_iter().zip(start..).collect();
+        let time = |text: String| {
+            let old = self.second(&text)?;
+            let new = shift(&text, new_seconds[&old] - old)?;
+            Some((text, new))
+        };
+        let times: Replacements = self
+            .texts(&self.times)
+            .into_iter()
+            .filter_map(time)
+            .collect();
+        let versions = renumber(&self.texts(&self.versions), start - VERSIONS_BELOW);
+        let mut ids = renumber(&self.texts(&self.ids), start - IDS_BELOW);
+        for id in self.texts(&self.ids) {
+            ids.entry(id).or_insert_with_key(|id| salted(id, salt));
+        }
+        let renew = |old: &Sample| {
+            let all = [
+                (&self.times, &times),
+                (&self.versions, &versions),
+                (&self.ids, &ids),
+            ];
+            let mut new = all.into_iter().fold(old.clone(), |sample, (places, new)| {
+                self.replace(&sample, places, &mut |text| new.get(text).cloned())
+            });
+            // A replay guard, and an id that is a hash, need another body. Spaces leave the event as it is.
+            if new.body == old.body && Json::parse(&old.body).is_ok() {
+                let spaces = (0..48).map(|bit| if salt >> bit & 1 == 0 { b' ' } else { b'\t' });
+                new.body = old.body.iter().copied().chain(spaces).collect();
+            } else if new.body == old.body && is_form(&old.body) {
+                new.body = [&old.body, format!("&sekali_round={salt:x}").as_bytes()]
+                    .concat()
+                    .into();
+            }
+            new
+        };
+        Renewed {
+            samples: self.samples.iter().map(renew).collect(),
+            start: Some(start),
+            old_seconds: new_seconds
+                .into_iter()
+                .map(|(old, new)| (new, old))
+                .collect(),
+            old_texts: versions
+                .into_iter()
+                .chain(ids)
+                .map(|(old, new)| (new, old))
+                .collect(),
+        }
+    }
+
+    /// Lists the values that the events have at these places.
+    fn texts(&self, places: &[ValueSource]) -> BTreeSet<String> {
+        let mut found = BTreeSet::new();
+        for sample in &self.samples {
+            self.replace(sample, places, &mut |text| {
+                found.insert(text.to_owned());
+                None
+            });
+        }
+        found
+    }
+
+    fn seconds(&self) -> BTreeSet<i64> {
+        self.texts(&self.times)
+            .iter()
+            .filter_map(|text| self.second(text))
+            .collect()
+    }
+
+    fn second(&self, time: &str) -> Option<i64> {
+        second(time, self.source.time_offset().unwrap_or("Z"))
+    }
+
+    /// Returns an event in which `new` may have replaced the value at each of these places.
+    fn replace(
+        &self,
+        sample: &Sample,
+        places: &[ValueSource],
+        new: &mut dyn FnMut(&str) -> Option<String>,
+    ) -> Sample {
+        let mut headers = sample.headers.clone();
+        for place in places {
+            if let ValueSource::Header(name) | ValueSource::DecodedHeader(name) = place
+                && let Some(value) = sample
+                    .headers
+                    .get(name)
+                    .and_then(|value| new(value.to_str().ok()?)?.parse().ok())
+            {
+                headers.insert(name, value);
+            }
+        }
+        let body = match Json::parse(&sample.body) {
+            Ok(json) => {
+                let found = self.find(sample, &json, places);
+                edit::rewrite(&json, |value| {
+                    let text = edit::text(value)
+                        .filter(|_| found.iter().any(|other| edit::is_same(other, value)))?;
+                    Some(edit::like(value, &new(text)?))
+                })
+            }
+            Err(_) => replace_in_form(&sample.body, places, new),
+        };
+        Sample {
+            ending: None,
+            place: sample.place.clone(),
+            headers,
+            body: body.map_or_else(|| sample.body.clone(), Into::into),
+        }
+    }
+
+    /// Finds the values at these places, in a body or in each element of a batch.
+    fn find<'j, 'a>(
+        &self,
+        sample: &Sample,
+        json: &'j Json<'a>,
+        places: &[ValueSource],
+    ) -> Vec<&'j Json<'a>> {
+        let batch = elements(&sample.body, self.source.mapping.batch())
+            .ok()
+            .flatten()
+            .unwrap_or_default();
+        let lineages = batch
+            .iter()
+            .map(|element| element.lineage(json))
+            .chain([vec![json]]);
+        let mut found = Vec::new();
+        for lineage in lineages {
+            found.extend(places.iter().filter_map(|place| {
+                let (levels, path) = match place {
+                    ValueSource::Body(path) => (0, path),
+                    ValueSource::Above(levels, path) => (*levels, path),
+                    _ => return None,
+                };
+                Some(path.find(lineage.iter().rev().nth(levels)?).ok()??.1)
+            }));
+        }
+        found
+    }
+}
+
+fn replace_in_form(
+    body: &[u8],
+    places: &[ValueSource],
+    new: &mut dyn FnMut(&str) -> Option<String>,
+) -> Option<String> {
+    let (mut form, mut has_changed) = (form_urlencoded::Serializer::new(String::new()), false);
+    for (name, value) in form_urlencoded::parse(body) {
+        let is_place = places.contains(&ValueSource::Form(name.to_string()));
+        let replaced = is_place.then(|| new(&value)).flatten();
+        has_changed |= replaced.is_some();
+        form.append_pair(&name, replaced.as_deref().unwrap_or(&value));
+    }
+    has_changed.then(|| form.finish())
+}
+
+/// Gives those of the texts that are integers new numbers, in the same order.
+fn renumber(texts: &BTreeSet<String>, first: i64) -> Replacements {
+    let numbers: BTreeMap<i64, &String> = texts
+        .iter()
+        .filter_map(|text| Some((text.parse().ok()?, text)))
+        .collect();
+    // The receiver may have seen the old numbers too.
+    let above = numbers
+        .keys()
+        .last()
+        .copied()
+        .filter(|highest| (first / 2..i64::MAX / 2).contains(highest));
+    let new = first + above.unwrap_or(0)..;
+    numbers
+        .into_values()
+        .cloned()
+        .zip(new.map(|number| number.to_string()))
+        .collect()
+}
+
+/// Makes an id new. A UUID stays one, and keeps the time that its start may hold.
+fn salted(id: &str, salt: u64) -> String {
+    let node = id
+        .rsplit_once('-')
+        .filter(|(_, node)| id.len() == 36 && node.len() == 12);
+    match node.and_then(|(start, node)| Some((start, u64::from_str_radix(node, 16).ok()?))) {
+        Some((start, node)) => format!("{start}-{:012x}", node ^ salt),
+        None => format!("{id}{salt:012x}"),
+    }
+}
+
+fn second(time: &str, default_offset: &str) -> Option<i64> {
+    parse_any(time, NumberUnit::Auto, Some(default_offset))
+        .map(|nanoseconds| nanoseconds.div_euclid(1_000_000_000))
+}
+
+/// Moves a time by whole seconds. Its unit, its fraction and its offset stay as they are written.
+fn shift(time: &str, seconds: i64) -> Option<String> {
+    const MILLIS_FROM: i64 = 100_000_000_000;
+    let (whole, fraction) = time.split_at(time.find('.').unwrap_or(time.len()));
+    if let Ok(number) = whole.parse::<i64>() {
+        let unit = if number < MILLIS_FROM { 1 } else { 1000 };
+        return Some(format!("{}{fraction}", number + seconds * unit));
+    }
+    let (civil, rest) = time.split_at_checked("2026-01-01T00:00:00".len())?;
+    let moved = civil
+        .parse::<jiff::civil::DateTime>()
+        .ok()?
+        .checked_add(jiff::SignedDuration::from_secs(seconds))
+        .ok()?;
+    Some(format!(
+        "{}{}{}{rest}",
+        moved.date(),
+        civil.get(10..11)?,
+        moved.time()
+    ))
+}
+
+impl Renewed {
+    /// Translates a value that a check returned into what it would be for the events as they were read.
+    pub(super) fn translate(&self, value: &str) -> String {
+        let old_time = |text: &str| {
+            // A time without an offset may be in any zone.
+            let (read, quarters) = (second(text, "Z")?, -14 * 4..=14 * 4);
+            let (new, old) = quarters
+                .into_iter()
+                .find_map(|quarter| self.old_seconds.get_key_value(&(read + quarter * 900)))?;
+            shift(text, old - new)
+        };
+        let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        let mut value = replace_words(value, old_time);
+        for (new, old) in self.old_texts.iter().filter(|(new, _)| !is_number(new)) {
+            value = value.replace(new, old);
+        }
+        let runs = value
+            .as_bytes()
+            .chunk_by(|one, other| one.is_ascii_digit() == other.is_ascii_digit());
+        let runs = runs.map(|run| String::from_utf8_lossy(run).into_owned());
+        runs.map(|run| {
+            self.old_texts
+                .get(&run)
+                .cloned()
+                .or_else(|| old_time(&run))
+                .unwrap_or(run)
+        })
+        .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_keeps_its_spelling() {
+        for (old, new) in [
+            ("1767225600", "1767225661"),
+            ("1767225600.25", "1767225661.25"),
+            ("1767225600123", "1767225661123"),
+            ("2026-12-31T23:59:00.120000Z", "2027-01-01T00:00:01.120000Z"),
+            ("2026-01-01 07:00:00", "2026-01-01 07:01:01"),
+            ("2026-01-01T00:00:00-05:00", "2026-01-01T00:01:01-05:00"),
+        ] {
+            assert_eq!(shift(old, 61).as_deref(), Some(new));
+        }
+    }
+
+    #[test]
+    fn ids_keep_their_form_and_numbers_their_order() {
+        assert_eq!(
+            salted("0b6c3f10-e6a5-11f0-8000-000000000001", 0xf0),
+            "0b6c3f10-e6a5-11f0-8000-0000000000f1"
+        );
+        let new = renumber(&["10", "9", "x"].map(str::to_owned).into(), 100);
+        assert_eq!((&*new["9"], &*new["10"], new.len()), ("100", "101", 2));
+    }
+}

@@ -1,0 +1,581 @@
+//! Plays one case: resets the data, sends the events, retries as the provider would, and waits for the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use anyhow::bail;
+use futures_util::future::try_join_all;
+use sekali_model::clock::Clock;
+use sekali_verify::Outgoing;
+use tokio::sync::Barrier;
+use tokio::time::{Instant, sleep};
+
+use super::attacks::{Attack, Signer};
+use super::cases::{Kind, MAX_AT_ONCE, StormCase, Way};
+use super::endpoint::{Answer, Cut, Endpoint, Exchange, Manner};
+use super::inside::{App, Inside, Mark, Work};
+use super::probe::Probe;
+use super::renew::{Renewed, Renewer};
+use super::state::{State, Varying};
+use crate::samples::Sample;
+
+/// The pause before each retry. A provider's own are minutes, but it would not go on for longer than this in a test.
+const RETRY_PAUSES_MS: [u64; 6] = [25, 50, 100, 300, 1000, 2000];
+/// The pause between a cut and its retry.
+const CUT_PAUSE: Duration = Duration::from_millis(20);
+/// The least time for which a right result has to stay right.
+pub(super) const MIN_QUIET: Duration = Duration::from_millis(100);
+/// The time that Sekali gets to record a handler's answer. It records them together, twice a second.
+const RECORD_DELAY: Duration = Duration::from_secs(1);
+/// A result that keeps changing is watched for at most this many times `--within`.
+const MAX_EXTENSIONS: u32 = 6;
+
+/// Everything that a round needs.
+pub(super) struct Player<'s> {
+    pub(super) endpoint: Endpoint,
+    pub(super) signer: Signer<'s>,
+    pub(super) renewer: Renewer<'s>,
+    pub(super) probe: Probe,
+    /// `None` if the endpoint is not Sekali.
+    pub(super) inside: Option<Inside>,
+    /// The name of each event.
+    pub(super) names: Vec<String>,
+    /// The ids of each event's entities. A batch has several.
+    pub(super) entities: Vec<BTreeSet<String>>,
+    /// The pairs of events that have the same entity, time and version.
+    pub(super) ties: Vec<[usize; 2]>,
+    pub(super) within: Duration,
+}
+
+/// What the calm rounds have shown.
+pub(super) struct Baseline {
+    pub(super) before: State,
+    pub(super) after: State,
+    /// The result after each event.
+    pub(super) steps: Vec<State>,
+    pub(super) varying: Varying,
+    /// How long the endpoint may have taken to apply an event after its answer.
+    pub(super) lag: Duration,
+    /// Whether the endpoint is Sekali, and calls an application's handlers.
+    pub(super) has_handlers: bool,
+    /// The events that reached a handler.
+    pub(super) routes: Vec<Route>,
+}
+
+/// An event that an application has a handler for.
+pub(super) struct Route {
+    /// The index of its request.
+    pub(super) request: usize,
+    /// Its index among the events of that request.
+    pub(super) part: usize,
+    pub(super) app: App,
+}
+
+/// A round that has ended.
+pub(super) struct Played {
+    pub(super) requests: Vec<Request>,
+    pub(super) expected: State,
+    pub(super) found: State,
+    /// Whether it ended after the attacks, before the real events were sent.
+    pub(super) has_taken_attack: bool,
+    /// Whether a `latest` handler skipped an event. It is only read for a wrong result of another order.
+    pub(super) has_late_handler: bool,
+    /// An event that was never answered with a success.
+    pub(super) unanswered: Option<(String, Answer)>,
+}
+
+/// One request of a round.
+pub(super) struct Request {
+    pub(super) event: usize,
+    pub(super) name: String,
+    pub(super) role: Role,
+    pub(super) exchange: Exchange,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Role {
+    First,
+    Duplicate,
+    Twin,
+    Retry,
+    Attack(Attack),
+}
+
+/// A round in progress.
+pub(super) struct Round<'p, 's> {
+    pub(super) player: &'p mut Player<'s>,
+    events: Renewed,
+    varying: Varying,
+    began_ms: i64,
+    /// The newest rows of Sekali's store before the round. `None` if there is no store to read.
+    mark: Option<Mark>,
+    /// Whether Sekali was still busy after `--within`. The round does not wait for it again.
+    pub(super) has_given_up: bool,
+    pub(super) requests: Vec<Request>,
+}
+
+impl Role {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::First => "first",
+            Self::Duplicate => "duplicate",
+            Self::Twin => "twin",
+            Self::Retry => "retry",
+            Self::Attack(attack) => attack.name(),
+        }
+    }
+}
+
+impl Played {
+    pub(super) fn is_right(&self) -> bool {
+        self.found == self.expected
+    }
+}
+
+impl Baseline {
+    /// Returns whether an event changed the result in the calm round.
+    fn is_changed_by(&self, event: usize) -> bool {
+        let earlier = event.checked_sub(1).map(|earlier| &self.steps[earlier]);
+        self.steps[event] != *earlier.unwrap_or(&self.before)
+    }
+
+    pub(super) fn note(&self) -> Option<String> {
+        let names: Vec<String> = self
+            .varying
+            .keys()
+            .map(|index| self.after.column_name(*index))
+            .collect();
+        (!names.is_empty())
+            .then(|| format!("generated values are ignored in: {}", names.join(", ")))
+    }
+}
+
+impl<'s> Player<'s> {
+    /// Returns why a case cannot be played, if there is a reason.
+    pub(super) fn cannot_play(&self, case: &StormCase) -> Option<String> {
+        let Way::Attack(attack) = case.way else {
+            return None;
+        };
+        let mut samples = self.renewer.samples().iter();
+        samples
+            .find_map(|sample| self.signer.attack(attack, sample).err())
+            .map(str::to_owned)
+    }
+
+    /// Resets the data, and renews the events.
+    pub(super) async fn begin(&mut self, varying: &Varying) -> anyhow::Result<Round<'_, 's>> {
+        let events = self.renewer.next().await;
+        let began_ms = Clock::System.now_ms();
+        self.probe.reset().await?;
+        let mark = match &self.inside {
+            Some(inside) if inside.store().is_ok() => Some(inside.mark().await?),
+            _ => None,
+        };
+        Ok(Round {
+            player: self,
+            events,
+            varying: varying.clone(),
+            began_ms,
+            mark,
+            has_given_up: false,
+            requests: Vec::new(),
+        })
+    }
+
+    pub(super) async fn play(
+        &mut self,
+        case: &StormCase,
+        baseline: &Baseline,
+    ) -> anyhow::Result<Played> {
+        let mut round = self.begin(&baseline.varying).await?;
+        let all = 0..round.events.samples.len();
+        match case.way {
+            Way::Sequence(ref order) => round.send_each(order.clone(), &case.way, baseline).await?,
+            Way::Twins { .. } | Way::Cut(_) => round.send_each(all, &case.way, baseline).await?,
+            Way::Rollback => bail!("the handlers play this case"),
+            Way::Burst => {
+                for events in Vec::from_iter(all).chunks(MAX_AT_ONCE) {
+                    round
+                        .send_at_once(events, Role::First, Duration::ZERO)
+                        .await?;
+                }
+            }
+            Way::Attack(attack) => {
+                let before = round.check().await?;
+                if let Some(found) = round
+                    .attack(attack, &before, MIN_QUIET * 2 + baseline.lag * 2)
+                    .await?
+                {
+                    return Ok(Played {
+                        has_taken_attack: true,
+                        unanswered: None,
+                        ..round.end(before, found)
+                    });
+                }
+                // An endpoint may have remembered the attacks' ids.
+                round.send_each(all, &case.way, baseline).await?;
+            }
+        }
+        round.retry().await?;
+        let (found, _) = round
+            .settle(|state| *state == baseline.after, MIN_QUIET + baseline.lag)
+            .await?;
+        let has_late_handler =
+            case.kind == Kind::Order && found != baseline.after && round.has_late_handler().await?;
+        Ok(Played {
+            has_late_handler,
+            ..round.end(baseline.after.clone(), found)
+        })
+    }
+}
+
+impl Round<'_, '_> {
+    pub(super) fn end(&mut self, expected: State, found: State) -> Played {
+        let unanswered = self
+            .unanswered()
+            .first()
+            .map(|request| (request.name.clone(), request.exchange.answer.clone()));
+        Played {
+            requests: std::mem::take(&mut self.requests),
+            expected,
+            found,
+            has_taken_attack: false,
+            has_late_handler: false,
+            unanswered,
+        }
+    }
+
+    /// Returns the round's events as they are sent.
+    pub(super) fn samples(&self) -> &[Sample] {
+        &self.events.samples
+    }
+
+    /// Returns the round's events with ids that the endpoint never gets.
+    pub(super) fn with_other_ids(&self) -> Vec<Sample> {
+        self.player.renewer.with_other_ids(&self.events)
+    }
+
+    pub(super) async fn check(&mut self) -> anyhow::Result<State> {
+        Ok(State::new(
+            self.player.probe.check().await?,
+            &self.events,
+            self.began_ms,
+        )
+        .without(&self.varying))
+    }
+
+    async fn exchange(
+        &self,
+        event: usize,
+        role: Role,
+        request: &Outgoing,
+        manner: Manner<'_>,
+    ) -> anyhow::Result<Request> {
+        let Player {
+            endpoint,
+            signer,
+            names,
+            ..
+        } = &*self.player;
+        let path = format!("{}{}", endpoint.path, signer.added(request));
+        let exchange = endpoint.send(request, &path, manner).await?;
+        Ok(Request {
+            event,
+            name: names[event].clone(),
+            role,
+            exchange,
+        })
+    }
+
+    fn sign(&self, event: usize) -> anyhow::Result<Outgoing> {
+        let signer = &self.player.signer;
+        let at_ms = if signer.keeps_time() {
+            self.began_ms
+        } else {
+            Clock::System.now_ms()
+        };
+        signer.genuine(&self.events.samples[event], at_ms)
+    }
+
+    async fn send(&mut self, event: usize, role: Role, manner: Manner<'_>) -> anyhow::Result<()> {
+        let request = self
+            .exchange(event, role, &self.sign(event)?, manner)
+            .await?;
+        self.requests.push(request);
+        Ok(())
+    }
+
+    pub(super) async fn send_all(
+        &mut self,
+        order: impl IntoIterator<Item = usize>,
+    ) -> anyhow::Result<()> {
+        for event in order {
+            let is_known = self
+                .requests
+                .iter()
+                .any(|request| request.event == event && request.role == Role::First);
+            self.send(
+                event,
+                if is_known {
+                    Role::Duplicate
+                } else {
+                    Role::First
+                },
+                Manner::Plain,
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Sends events one after the other, each in the way of its case.
+    ///
+    /// Handlers run concurrently, so each event waits until the one before it has shown its change. Otherwise they would not keep
+    /// the order, and a race would fail every case.
+    async fn send_each(
+        &mut self,
+        order: impl IntoIterator<Item = usize>,
+        way: &Way,
+        baseline: &Baseline,
+    ) -> anyhow::Result<()> {
+        let mut sent = BTreeSet::new();
+        for event in order {
+            let is_awaited =
+                sent.insert(event) && baseline.has_handlers && baseline.is_changed_by(event);
+            let before = if is_awaited {
+                Some(self.check().await?)
+            } else {
+                None
+            };
+            match *way {
+                Way::Twins { copies, apart } => {
+                    self.send_at_once(&vec![event; copies], Role::Twin, apart)
+                        .await?;
+                }
+                Way::Cut(cut) => self.send_cut(event, cut).await?,
+                _ => self.send_all([event]).await?,
+            }
+            if let Some(before) = before {
+                self.await_handled(Some(&before)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends events concurrently, each `apart` after the one before. Copies of one event share their signature.
+    async fn send_at_once(
+        &mut self,
+        events: &[usize],
+        role: Role,
+        apart: Duration,
+    ) -> anyhow::Result<()> {
+        let signed = events.iter().map(|event| Ok((*event, self.sign(*event)?)));
+        let signed: BTreeMap<usize, Outgoing> = signed.collect::<anyhow::Result<_>>()?;
+        let barrier = Barrier::new(events.len());
+        let send = |(number, event): (u32, &usize)| {
+            self.exchange(
+                *event,
+                role,
+                &signed[event],
+                Manner::Together(&barrier, apart * number),
+            )
+        };
+        let requests = try_join_all((0..).zip(events).map(send)).await?;
+        self.requests.extend(requests);
+        Ok(())
+    }
+
+    /// Also a provider that does not retry lets its users resend an event.
+    async fn send_cut(&mut self, event: usize, cut: Cut) -> anyhow::Result<()> {
+        self.send(event, Role::First, Manner::Cut(cut)).await?;
+        sleep(CUT_PAUSE).await;
+        self.send(event, Role::Retry, Manner::Plain).await
+    }
+
+    /// Sends every event as an attack. Returns the first result that is not `before`, if there is one within `quiet` after the last.
+    async fn attack(
+        &mut self,
+        attack: Attack,
+        before: &State,
+        quiet: Duration,
+    ) -> anyhow::Result<Option<State>> {
+        let len = self.events.samples.len();
+        for event in 0..len {
+            let request = self
+                .player
+                .signer
+                .attack(attack, &self.events.samples[event])
+                .map_err(anyhow::Error::msg)?;
+            let request = self
+                .exchange(event, Role::Attack(attack), &request, Manner::Plain)
+                .await?;
+            if let Answer::Unreachable(cause) = &request.exchange.answer {
+                bail!("the endpoint went down: {cause}");
+            }
+            self.requests.push(request);
+            // A later event may undo this one.
+            let found = self
+                .await_change(
+                    before,
+                    if event + 1 == len {
+                        quiet.min(self.player.within)
+                    } else {
+                        Duration::ZERO
+                    },
+                )
+                .await?;
+            if found != *before {
+                return Ok(Some(found));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Lists the last request of each event that the endpoint has not accepted, in the order in which they were sent.
+    pub(super) fn unanswered(&self) -> Vec<&Request> {
+        let genuine = self
+            .requests
+            .iter()
+            .filter(|request| !matches!(request.role, Role::Attack(_)));
+        let accepted = genuine
+            .clone()
+            .filter(|request| request.exchange.answer.is_success());
+        let mut seen: BTreeSet<usize> = accepted.map(|request| request.event).collect();
+        let mut last: Vec<_> = genuine
+            .rev()
+            .filter(|request| seen.insert(request.event))
+            .collect();
+        last.reverse();
+        last
+    }
+
+    /// Sends the events again that were not accepted, if the provider would. Fails if the endpoint is down.
+    pub(super) async fn retry(&mut self) -> anyhow::Result<()> {
+        for pause in RETRY_PAUSES_MS
+            .into_iter()
+            .filter(|_| self.player.signer.retries())
+            .collect::<Vec<_>>()
+        {
+            let events: Vec<usize> = self
+                .unanswered()
+                .iter()
+                .map(|request| request.event)
+                .collect();
+            if events.is_empty() {
+                break;
+            }
+            sleep(Duration::from_millis(pause)).await;
+            for event in events {
+                self.send(event, Role::Retry, Manner::Plain).await?;
+            }
+        }
+        match self.requests.last().map(|request| &request.exchange.answer) {
+            Some(Answer::Unreachable(cause)) => bail!("the endpoint went down: {cause}"),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads what Sekali has stored of this round. That is nothing if the endpoint is not Sekali.
+    pub(super) async fn work(&self) -> anyhow::Result<Work> {
+        match self.player.inside.as_ref().zip(self.mark) {
+            Some((inside, mark)) => inside.work(mark).await,
+            None => Ok(Work::default()),
+        }
+    }
+
+    async fn has_late_handler(&self) -> anyhow::Result<bool> {
+        let Some(inside) = &self.player.inside else {
+            return Ok(false);
+        };
+        for event in self.work().await?.events {
+            if inside.fate(event.seq).await?.handlers.is_late {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Waits until Sekali has run the effects and handlers of the events so far, for at most `--within`.
+    ///
+    /// Sekali records an answer with [a delay](RECORD_DELAY). So this also ends when the check differs from `before`, and then returns `true`.
+    pub(super) async fn await_handled(&mut self, before: Option<&State>) -> anyhow::Result<bool> {
+        let began = Instant::now();
+        while self.mark.is_some() && !self.has_given_up {
+            // A retry is not awaited, since a later event may be what it needs.
+            let is_busy = self.work().await?.is_busy(Clock::System.now_ms());
+            if let Some(before) = before
+                && self.check().await? != *before
+            {
+                return Ok(true);
+            }
+            if !is_busy {
+                break;
+            }
+            self.has_given_up = began.elapsed() >= self.player.within + RECORD_DELAY;
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(false)
+    }
+
+    /// Waits for the retries that Sekali makes within `--within`, so that they do not reach the next round.
+    pub(super) async fn await_retries(&self) -> anyhow::Result<()> {
+        let (began, within) = (Instant::now(), self.player.within);
+        let until_ms = Clock::System.now_ms() + i64::try_from(within.as_millis())?;
+        while !self.has_given_up && began.elapsed() < within && self.work().await?.is_busy(until_ms)
+        {
+            sleep(pause_after(began.elapsed())).await;
+        }
+        Ok(())
+    }
+
+    /// Polls the check until it differs from `state`, for at most `limit`. Returns the last result.
+    pub(super) async fn await_change(
+        &mut self,
+        state: &State,
+        limit: Duration,
+    ) -> anyhow::Result<State> {
+        let began = Instant::now();
+        loop {
+            let is_last = began.elapsed() >= limit;
+            let found = self.check().await?;
+            if is_last || found != *state {
+                return Ok(found);
+            }
+            sleep(pause_after(began.elapsed()).min(limit)).await;
+        }
+    }
+
+    /// Waits until the result is right and stays so, or has been wrong and unchanged for `--within`. Returns the last result, and how long
+    /// that took to appear.
+    ///
+    /// A right result may be passing: a queue that has applied an event may still hold its duplicate. So it has to last for `quiet`, and for longer
+    /// than it took to appear.
+    pub(super) async fn settle(
+        &mut self,
+        is_right: impl Fn(&State) -> bool,
+        quiet: Duration,
+    ) -> anyhow::Result<(State, Duration)> {
+        let (began, within) = (Instant::now(), self.player.within);
+        let (mut state, mut took) = (self.check().await?, Duration::ZERO);
+        while took < within * MAX_EXTENSIONS {
+            let limit = if is_right(&state) {
+                quiet.max(MIN_QUIET + took.min(within))
+            } else {
+                within
+            };
+            let found = self.await_change(&state, limit).await?;
+            if found == state {
+                return Ok((found, took));
+            }
+            (state, took) = (found, began.elapsed());
+        }
+        bail!(
+            "the result of the check never stops changing; select only what the events write, and not the present time"
+        )
+    }
+}
+
+/// Returns the pause before the next poll: short at first, and longer the longer it takes.
+fn pause_after(waited: Duration) -> Duration {
+    (waited / 4).clamp(Duration::from_millis(5), Duration::from_millis(100))
+}

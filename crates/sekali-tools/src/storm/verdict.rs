@@ -1,0 +1,341 @@
+//! Words the result of a case.
+
+use std::time::Duration;
+
+use sekali_engine::sources::app::Reply;
+use sekali_model::text::counted;
+use serde_json::json;
+
+use super::cases::{Kind, StormCase, Way};
+use super::endpoint::{Answer, Cut};
+use super::remedy;
+use super::round::{Baseline, Played, Player, Role};
+use super::state::State;
+use crate::trial::{Case, CaseResult, shortened, spelled_apart};
+
+/// How one case has ended.
+pub(super) enum Verdict {
+    /// It has passed, perhaps with notes.
+    Right(Vec<String>),
+    Skipped(String),
+    Fault(Box<(Case, Played)>),
+}
+
+pub(super) fn calm(baseline: &Baseline) -> Case {
+    Case::new(
+        "calm",
+        CaseResult::Ok,
+        format!("the events leave {}", baseline.after.describe()),
+    )
+}
+
+/// Words a calm round that changed nothing.
+pub(super) fn unchanged(played: &Played, within: &str) -> Case {
+    let verdict =
+        format!("acknowledged, but never applied: the check did not change within {within}");
+    let sent = played.requests.iter().map(|request| request.name.clone());
+    Case {
+        details: vec![format!("sent: {}", shortened(sent.collect()).join(", ")), format!("it stayed at: {}", played.found.describe())],
+        remedy: Some(
+            "if the endpoint is right, send types that it handles, compare the events' ids with those in the reset and the check (see --set), or raise \
+             --within".to_owned(),
+        ),
+        facts: facts("calm", played),
+        ..Case::new("calm", CaseResult::Fault, verdict)
+    }
+}
+
+/// Words a calm round in which the events `names` lost to newer ones from before that round.
+pub(super) fn late(played: &Played, names: Vec<String>) -> Case {
+    let verdict =
+        "events were skipped as late, because newer ones had been handled before this round";
+    Case {
+        details: vec![format!("skipped: {}", shortened(names).join(", ")), format!("found:   {}", played.found.describe())],
+        remedy: Some(
+            "give the events other entity ids with --set, or start with an empty store and an empty table sekali_positions. With --as-written, \
+             the reset must empty them".to_owned(),
+        ),
+        facts: facts("calm", played),
+        ..Case::new("calm", CaseResult::Fault, verdict)
+    }
+}
+
+/// Words a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
+pub(super) fn not_rolled_back(name: &str, reply: &Reply, played: Played) -> Verdict {
+    let beside = reply.report.beside.join(", ");
+    let (verdict, remedy) = if beside.is_empty() {
+        let verdict = format!("a change by the handlers of {name} stays after a rollback");
+        (verdict, remedy::STRICT.to_owned())
+    } else {
+        let verdict = format!("{beside} wrote beside the transaction of {name}");
+        (verdict, format!("for {beside}, {}", remedy::STRICT))
+    };
+    let mut details = if played.is_right() {
+        vec!["the check does not show that write".to_owned()]
+    } else {
+        compared(&played)
+    };
+    details.extend(reply.failure().map(|failure| failure.message.clone()));
+    let kind = Kind::Rollback.name();
+    let case = Case {
+        details,
+        remedy: Some(remedy),
+        facts: facts(kind, &played),
+        ..Case::new(
+            kind,
+            CaseResult::Fault,
+            format!("{verdict}, so a retry would repeat it"),
+        )
+    };
+    Verdict::Fault((case, played).into())
+}
+
+/// Notes a change that has stayed after a rollback of the event `name`, in which `handlers` used `outside`.
+pub(super) fn changed_outside(name: &str, handlers: &[String]) -> String {
+    format!(
+        "rollback: a change for {name} stays, and {} used `outside`; a retry repeats such a write",
+        handlers.join(", ")
+    )
+}
+
+fn compared(played: &Played) -> Vec<String> {
+    vec![
+        format!("expected: {}", played.expected.describe()),
+        format!("found:    {}", played.found.describe()),
+    ]
+}
+
+pub(super) fn fault(
+    case: &StormCase,
+    played: &Played,
+    baseline: &Baseline,
+    player: &Player<'_>,
+) -> Case {
+    let verdict = match case.way {
+        Way::Attack(attack) if played.has_taken_attack => {
+            format!("a request {} was applied", attack.description())
+        }
+        _ => format!(
+            "{}: {}",
+            outcome(played, baseline),
+            circumstance(case, played)
+        ),
+    };
+    let mut details = compared(played);
+    details.extend(played.unanswered.iter().map(|(name, answer)| {
+        format!(
+            "{name} was never accepted; its last answer was {}",
+            answer.word()
+        )
+    }));
+    let doubt = if played.expected.differs_only_in_keys(&played.found) {
+        "if only generated keys differ, leave them out of the check. Otherwise, "
+    } else {
+        ""
+    };
+    Case {
+        details,
+        remedy: Some(format!(
+            "{doubt}{}",
+            remedy::of(case, played, baseline, player)
+        )),
+        facts: facts(&case.name, played),
+        ..Case::new(case.kind.name(), CaseResult::Fault, verdict)
+    }
+}
+
+/// Says what is odd about a round whose result is right.
+pub(super) fn note(case: &StormCase, played: &Played) -> Option<String> {
+    let kind = case.kind.name();
+    let has = |is_meant: fn(Role, &Answer) -> bool| {
+        played
+            .requests
+            .iter()
+            .any(|request| is_meant(request.role, &request.exchange.answer))
+    };
+    if played.unanswered.is_some() {
+        Some(format!(
+            "{kind}: the result is right, but an event was never answered with 2xx, so the provider counts it as failed"
+        ))
+    } else if has(|role, answer| role == Role::Duplicate && !answer.is_success()) {
+        Some(
+            "a duplicate is not answered with 2xx, so the provider would keep sending it"
+                .to_owned(),
+        )
+    } else if has(|role, answer| matches!(role, Role::Attack(_)) && answer.is_success()) {
+        Some(format!(
+            "{kind} requests are answered with 2xx, although they change nothing"
+        ))
+    } else if has(|role, answer| {
+        matches!(
+            (role, answer),
+            (
+                Role::Attack(_),
+                Answer::Status(500.., _) | Answer::Broken(_)
+            )
+        )
+    }) {
+        Some(format!(
+            "{kind} requests make the endpoint fail; answer them with 400"
+        ))
+    } else {
+        None
+    }
+}
+
+fn facts(name: &str, played: &Played) -> serde_json::Map<String, serde_json::Value> {
+    let began = played
+        .requests
+        .iter()
+        .map(|request| request.exchange.sent)
+        .min();
+    let request = |request: &super::round::Request| {
+        let ms = |at| began.map(|began| Duration::as_secs_f64(&(at - began)) * 1000.0);
+        json!({
+            "event": request.name, "role": request.role.word(), "answer": request.exchange.answer.word(),
+            "sent_ms": ms(request.exchange.sent), "ended_ms": ms(request.exchange.ended),
+        })
+    };
+    let facts = [
+        ("case", json!(name)),
+        ("expected", json!(played.expected.rows)),
+        ("found", json!(played.found.rows)),
+        ("requests", played.requests.iter().map(request).collect()),
+    ];
+    facts
+        .into_iter()
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
+}
+
+/// Says what is wrong with the result.
+fn outcome(played: &Played, baseline: &Baseline) -> String {
+    let (expected, found) = (&played.expected, &played.found);
+    if *found == baseline.before {
+        return "nothing was applied".to_owned();
+    } else if found.rows.len() != expected.rows.len() {
+        return format!(
+            "{} instead of {}",
+            counted(found.rows.len(), "row"),
+            expected.rows.len()
+        );
+    }
+    let rows = expected.rows.iter().zip(&found.rows).enumerate();
+    let mut cells = rows.flat_map(|(row, (one, other))| {
+        (0..one.len())
+            .filter(|column| one.get(*column) != other.get(*column))
+            .map(move |column| (row, column))
+    });
+    let Some(cell) = cells.next() else {
+        return "the result differs".to_owned();
+    };
+    multiple(cell, found, baseline).unwrap_or_else(|| {
+        let [found, right] = spelled_apart([found, expected].map(|state| value(state, cell)));
+        format!(
+            "{} is {found} instead of {right}",
+            expected.column_name(cell.1)
+        )
+    })
+}
+
+fn value(state: &State, (row, column): (usize, usize)) -> Option<&str> {
+    state.rows.get(row)?.get(column)?.as_deref()
+}
+
+/// Recognises a number that has moved too far by whole events: 100 for each of 2 payments, and 300 in the end, is 3 times for 2.
+fn multiple(cell: (usize, usize), found: &State, baseline: &Baseline) -> Option<String> {
+    const MONEY: [&str; 7] = [
+        "credit", "balance", "amount", "paid", "total", "cent", "saldo",
+    ];
+    let number =
+        |state: &State| value(state, cell).map_or(Some(0.0), |text| text.parse::<f64>().ok());
+    let (start, end) = (number(&baseline.before)?, number(&baseline.after)?);
+    let path: Vec<_> = [&baseline.before]
+        .into_iter()
+        .chain(&baseline.steps)
+        .chain([&baseline.after])
+        .map(number)
+        .collect::<Option<_>>()?;
+    let steps: Vec<f64> = path
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .filter(|step| *step != 0.0)
+        .collect();
+    let times = (number(found)? - start) / (end - start) * steps.len() as f64;
+    let is_whole = (times - times.round()).abs() < 1e-6 && times.round() > steps.len() as f64;
+    let name = baseline.after.column_name(cell.1).to_lowercase();
+    let (verb, noun) = if end > start && MONEY.iter().any(|word| name.contains(word)) {
+        ("credited", "payment")
+    } else {
+        ("applied", "event")
+    };
+    // Unequal amounts can only be counted if all were repeated alike.
+    let is_countable =
+        steps.iter().all(|step| *step == steps[0]) || times.round() % steps.len() as f64 == 0.0;
+    (is_whole && is_countable)
+        .then(|| format!("{verb} {times:.0} times for {}", counted(steps.len(), noun)))
+}
+
+/// Says how the events were sent.
+fn circumstance(case: &StormCase, played: &Played) -> String {
+    match &case.way {
+        Way::Sequence(order) if case.kind == Kind::Duplicates => if order.first() == order.get(1) {
+            "each event sent twice in a row"
+        } else {
+            "all events sent again, the oldest last"
+        }
+        .to_owned(),
+        Way::Sequence(order) => {
+            let name = |event: &usize| {
+                played
+                    .requests
+                    .iter()
+                    .find(|request| request.event == *event)
+                    .map(|request| request.name.clone())
+            };
+            let moved: Vec<_> = order
+                .iter()
+                .enumerate()
+                .filter(|(at, event)| at != *event)
+                .filter_map(|(_, event)| name(event))
+                .collect();
+            match &moved[..] {
+                [early, late] if order.windows(2).filter(|pair| pair[0] > pair[1]).count() == 1 => {
+                    format!("{early} sent before {late}")
+                }
+                _ => format!(
+                    "sent as {}",
+                    shortened(order.iter().filter_map(name).collect()).join(", ")
+                ),
+            }
+        }
+        Way::Twins { copies, .. } => {
+            let twins: Vec<_> = played
+                .requests
+                .iter()
+                .filter(|request| request.role == Role::Twin)
+                .collect();
+            let spreads = twins.chunks(*copies).filter_map(|twins| {
+                let times = || twins.iter().map(|twin| twin.exchange.sent);
+                Some(times().max()? - times().min()?)
+            });
+            match (copies, spreads.max().unwrap_or_default().as_millis()) {
+                (2, 0) => "twins sent under 1 ms apart".to_owned(),
+                (2, ms) => format!("twins sent {ms} ms apart"),
+                (_, ms) => format!("{copies} twins sent within {} ms", ms + 1),
+            }
+        }
+        Way::Rollback => "each event rolled back first".to_owned(),
+        Way::Burst => "different events sent at once".to_owned(),
+        Way::Cut(Cut::BeforeAnswer) => {
+            "each connection cut before its answer, and the event retried".to_owned()
+        }
+        Way::Cut(Cut::InBody) => {
+            "each connection cut within its body, and the event retried".to_owned()
+        }
+        Way::Attack(attack) => format!(
+            "the real events came after requests with their ids, {}",
+            attack.description()
+        ),
+    }
+}

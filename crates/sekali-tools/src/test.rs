@@ -1,0 +1,155 @@
+//! `sekali test`: applies events to a test database in many orders and with duplicates, and compares the rows.
+//!
+//! [`runner`] applies one order, [`rows`] makes the results of two runs comparable, [`search`] finds and shortens the orders
+//! that end differently, and [`explain`] words the report. [`ending`] compares the rows with a scenario's ending, and [`unused`] lists
+//! what never happened. Nothing is sent anywhere, and nothing is committed.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::Context as _;
+use clap::Args;
+use sekali_db::Sandbox;
+use sekali_model::clock::Clock;
+use sekali_node::config::args::ConfigArgs;
+use sekali_node::config::parse_database;
+use sekali_node::files;
+
+use super::samples::SampleArgs;
+use super::trial::{Case, CaseResult, Report, ReportArgs, orders, unless_interrupted};
+
+mod diff;
+mod ending;
+mod expect;
+mod explain;
+mod keys;
+mod preview;
+mod rows;
+mod runner;
+mod search;
+mod subject;
+mod tables;
+mod unused;
+
+pub(crate) use preview::preview;
+use runner::Runner;
+use search::Search;
+use subject::Subject;
+
+/// How many random orders are run if there are too many events for all orders.
+const SHUFFLES: usize = 200;
+
+#[derive(Debug, Args)]
+pub struct Test {
+    #[command(flatten)]
+    config: ConfigArgs,
+    /// Files with one event, or one per line, in the order in which they happened. `-` is standard input
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Source whose effects are tested [default: the only one]
+    #[arg(long, value_name = "ID")]
+    source: Option<String>,
+    /// Test database that has your tables, empty: sqlite:PATH, postgres://…, mysql://… or env:NAME
+    #[arg(long, value_name = "URL")]
+    database: String,
+    #[command(flatten)]
+    samples: SampleArgs,
+    /// SQL that creates the rows which your application has before the events arrive
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
+    /// Compare the final rows and messages with this TOML file
+    #[arg(long, value_name = "FILE")]
+    expect: Option<PathBuf>,
+    /// Write the --expect file instead, unless there is a fault other than a wrong ending
+    #[arg(long, requires = "expect")]
+    update: bool,
+    /// Leave a table or a column out of the comparison (repeatable)
+    #[arg(long, value_name = "TABLE[.COLUMN]")]
+    ignore: Vec<String>,
+    /// Number of random orders, besides the swaps of neighbours [default: every order of up to 6 events, otherwise 200]
+    #[arg(long, value_name = "COUNT")]
+    shuffles: Option<u16>,
+    /// Seed of the random orders
+    #[arg(long, default_value_t = 0)]
+    seed: u64,
+    #[command(flatten)]
+    report: ReportArgs,
+}
+
+impl Test {
+    pub async fn run(self) -> anyhow::Result<u8> {
+        let (began, mut report) = (Instant::now(), Report::default());
+        let ended = self.prepare_and_test(&mut report).await;
+        self.report.finish("test", &report, ended, began.elapsed())
+    }
+
+    async fn prepare_and_test(&self, report: &mut Report) -> anyhow::Result<()> {
+        let subject = Subject::read(self)?;
+        let expected = self.expect.as_deref().filter(|_| !self.update);
+        let expected = expected.map(expect::read).transpose()?;
+        let database = parse_database("--database", &self.database)?;
+        let schema = subject.config.store.schema.as_deref();
+        let sandbox = Sandbox::open(database, schema, Clock::manual(0)).await;
+        let sandbox = sandbox.context("could not open the test database")?;
+        let ended = unless_interrupted(self.test(&subject, &sandbox, expected, report)).await;
+        let closed = sandbox.close().await;
+        match (ended, closed) {
+            (Err(error), Err(other)) => {
+                Err(error.context(format!("{:#}", anyhow::Error::new(other))))
+            }
+            (ended, closed) => ended.and(closed.map_err(Into::into)),
+        }
+    }
+
+    async fn test(
+        &self,
+        subject: &Subject,
+        sandbox: &Sandbox,
+        expected: Option<rows::Tables>,
+        report: &mut Report,
+    ) -> anyhow::Result<()> {
+        let len = subject.events.len();
+        let orders = match self.shuffles {
+            None if len <= orders::MAX_EXHAUSTIVE => orders::all(&Vec::from_iter(0..len)),
+            count => orders::sample(len, self.seed, count.map_or(SHUFFLES, usize::from)),
+        };
+        let runner = Runner::start(subject, sandbox, &self.ignore).await?;
+        let found = Search::run(runner, &orders).await?;
+        explain::report(subject, &found, report);
+        report.cases.extend(ending::passed(subject, &found));
+        unused::report(subject, &found, report);
+        report
+            .prominent_notes
+            .extend(ending::notes(subject, &found));
+        let guesses = subject.config.guesses(Some(&subject.source.id));
+        report.cases.extend(
+            guesses
+                .into_iter()
+                .map(|guess| Case::new("guess", CaseResult::Fault, guess.message)),
+        );
+        // They join the report last, because they must not keep `--update` from writing the file that accepts them.
+        let mut wrong_endings = ending::faults(subject, &found);
+        if let Some(path) = &self.expect {
+            let case = match expected {
+                Some(expected) => expect::compare(path, &expected, &found),
+                None => expect::update(path, &found, report)?,
+            };
+            if case.result == CaseResult::Ok && !self.update {
+                let meant = wrong_endings.drain(..);
+                report.notes.extend(
+                    meant.map(|fault| format!("{}, as {} expects", fault.verdict, path.display())),
+                );
+            }
+            report.cases.push(case);
+        }
+        report.cases.extend(wrong_endings);
+        Ok(())
+    }
+}
+
+/// Reads a file that an option names. Windows editors begin one with a byte order mark.
+fn read_text(option: &str, path: &Path) -> anyhow::Result<String> {
+    let text = files::read_to_string(path)
+        .with_context(|| format!("{option}: could not read {}", path.display()))?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}

@@ -1,0 +1,133 @@
+//! Lists the rows and columns in which two results differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::rows::{Normalizer, Row, Tables};
+use crate::trial::{spelled, spelled_apart};
+
+/// A value that differs, or a row that only one side has.
+#[derive(Clone, Debug, Serialize)]
+pub(super) struct Difference {
+    pub(super) table: String,
+    /// The row's key, or all its values if it has none.
+    pub(super) row: String,
+    /// `None` if a whole row is missing on one side.
+    pub(super) column: Option<String>,
+    /// The value on each side. For a whole row, the side that has it has `row`.
+    pub(super) values: [Option<String>; 2],
+}
+
+/// A table with one of its columns, or with `None` for its set of rows.
+pub(super) type Place = (String, Option<String>);
+
+impl Difference {
+    pub(super) fn place(&self) -> Place {
+        (self.table.clone(), self.column.clone())
+    }
+
+    /// Describes it in one line. `sides` says when each value holds, such as `after A`.
+    pub(super) fn describe(&self, sides: [&str; 2]) -> String {
+        let Self { table, row, .. } = self;
+        let row = if row.is_empty() {
+            table.clone()
+        } else {
+            format!("{table} ({row})")
+        };
+        let Some(column) = &self.column else {
+            let side = sides[usize::from(self.values[0].is_none())];
+            return format!("{row}: this row exists only {side}");
+        };
+        let [one, other] = spelled_apart([0, 1].map(|side| self.values[side].as_deref()));
+        format!(
+            "{row}: {column} is {one} {}, and {other} {}",
+            sides[0], sides[1]
+        )
+    }
+}
+
+pub(super) fn compare(normalizer: &Normalizer, sides: [&Tables; 2]) -> Vec<Difference> {
+    let mut differences = Vec::new();
+    for table in BTreeSet::from_iter(sides.iter().flat_map(|side| side.keys())) {
+        let keys = normalizer.unique.get(table).map_or(&[][..], Vec::as_slice);
+        let [left, mut right] =
+            surplus(sides.map(|side| side.get(table).map_or(&[][..], Vec::as_slice)));
+        let difference = |row: &Row, column: Option<&String>, values| Difference {
+            table: table.clone(),
+            row: name(row, keys, column),
+            column: column.cloned(),
+            values,
+        };
+        let whole = |row: &Row| Some(name(row, &[], None));
+        for row in left {
+            let Some(other) = counterpart(row, &right, keys).map(|index| right.remove(index))
+            else {
+                differences.push(difference(row, None, [whole(row), None]));
+                continue;
+            };
+            for column in BTreeSet::from_iter(row.keys().chain(other.keys())) {
+                let values = [row, other].map(|row| row.get(column).cloned());
+                if values[0] != values[1] {
+                    differences.push(difference(row, Some(column), values));
+                }
+            }
+        }
+        differences.extend(
+            right
+                .into_iter()
+                .map(|row| difference(row, None, [None, whole(row)])),
+        );
+    }
+    differences
+}
+
+/// Returns the rows of each side that the other lacks.
+fn surplus(sides: [&[Row]; 2]) -> [Vec<&Row>; 2] {
+    let mut counts = BTreeMap::<&Row, [usize; 2]>::new();
+    for (side, rows) in sides.into_iter().enumerate() {
+        rows.iter()
+            .for_each(|row| counts.entry(row).or_default()[side] += 1);
+    }
+    [0, 1].map(|side| {
+        let extra = counts
+            .iter()
+            .map(|(row, count)| (*row, count[side].saturating_sub(count[1 - side])));
+        extra
+            .flat_map(|(row, count)| std::iter::repeat_n(row, count))
+            .collect()
+    })
+}
+
+/// Finds the row with the same key. Without a key, it finds the most similar row.
+fn counterpart(row: &Row, others: &[&Row], keys: &[Vec<String>]) -> Option<usize> {
+    if let Some(key) = key_of(row, keys) {
+        let has_key = |other: &&Row| {
+            key.iter()
+                .all(|column| other.get(column) == row.get(column))
+        };
+        return others.iter().position(has_key);
+    }
+    let likeness = |index: &usize| {
+        row.iter()
+            .filter(|(column, value)| others[*index].get(*column) == Some(value))
+            .count()
+    };
+    (0..others.len()).rev().max_by_key(likeness)
+}
+
+fn key_of<'k>(row: &Row, keys: &'k [Vec<String>]) -> Option<&'k Vec<String>> {
+    keys.iter()
+        .find(|key| key.iter().all(|column| row.contains_key(column)))
+}
+
+/// Names a row by its key, or else by its values other than `except`.
+fn name(row: &Row, keys: &[Vec<String>], except: Option<&String>) -> String {
+    let key = key_of(row, keys);
+    let is_shown = |column: &String| key.map_or(Some(column) != except, |key| key.contains(column));
+    let shown = row.iter().filter(|(column, _)| is_shown(column));
+    let parts: Vec<String> = shown
+        .map(|(column, value)| format!("{column} = {}", spelled(Some(value))))
+        .collect();
+    parts.join(", ")
+}

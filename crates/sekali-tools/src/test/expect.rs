@@ -1,0 +1,142 @@
+//! `--expect`: the final rows and messages as a TOML file, with a `[[table]]` for each row.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::path::Path;
+
+use anyhow::{Context as _, bail};
+use sekali_model::text::unsafe_text::escape_json;
+use toml::Value;
+
+use super::rows::{Row, Tables};
+use super::search::Found;
+use super::{diff, read_text};
+use crate::samples::edit;
+use crate::trial::{Case, CaseResult, Report, shortened};
+
+const HEAD: &str = "# The rows that `sekali test` expects. `--update` writes this file. NULL and generated keys are left out.\n";
+
+pub(super) fn read(path: &Path) -> anyhow::Result<Tables> {
+    let name = path.display();
+    if !path.exists() {
+        bail!("--expect: there is no file {name}; --update writes it");
+    }
+    let written: std::collections::BTreeMap<String, Vec<toml::Table>> =
+        toml::from_str(&read_text("--expect", path)?)
+            .with_context(|| format!("--expect: {name} must have a [[TABLE]] for each row"))?;
+    let cell = |(column, value): (String, Value)| match value {
+        Value::String(text) => Ok((column, text)),
+        Value::Integer(number) => Ok((column, number.to_string())),
+        _ => bail!(
+            "--expect: in {name}, write the value of {column} in quotes, as the database spells it"
+        ),
+    };
+    let table = |rows: Vec<toml::Table>| {
+        rows.into_iter()
+            .map(|row| row.into_iter().map(cell).collect())
+            .collect::<anyhow::Result<Vec<Row>>>()
+    };
+    written
+        .into_iter()
+        .map(|(name, rows)| Ok((name, table(rows)?)))
+        .collect()
+}
+
+pub(super) fn compare(path: &Path, expected: &Tables, found: &Found) -> Case {
+    let (name, normalizer) = (path.display(), &found.normalizer);
+    let mut expected = expected.clone();
+    for (table, column) in &normalizer.ignored {
+        for row in expected.get_mut(table).into_iter().flatten() {
+            row.remove(column);
+        }
+        expected
+            .entry(table.clone())
+            .or_default()
+            .retain(|row| !row.is_empty());
+    }
+    let differences = diff::compare(normalizer, [&found.rows(true), &expected]);
+    if differences.is_empty() {
+        return Case::new(
+            "expect",
+            CaseResult::Ok,
+            format!("the rows are those in {name}"),
+        );
+    }
+    let describe =
+        |difference: &diff::Difference| difference.describe(["after the events", "in the file"]);
+    Case {
+        details: shortened(differences.iter().map(describe).collect()),
+        remedy: Some("if the rows are right, run again with --update".to_owned()),
+        facts: [("differences".to_owned(), serde_json::json!(differences))]
+            .into_iter()
+            .collect(),
+        ..Case::new(
+            "expect",
+            CaseResult::Fault,
+            format!("the rows differ from those in {name}"),
+        )
+    }
+}
+
+/// Writes the file, unless the report has a fault. The rows would then not be worth expecting.
+pub(super) fn update(path: &Path, found: &Found, report: &Report) -> anyhow::Result<Case> {
+    let name = path.display();
+    if report.count(CaseResult::Fault) > 0 {
+        return Ok(Case::new(
+            "expect",
+            CaseResult::Skipped,
+            format!("{name} was not written, because of the faults"),
+        ));
+    }
+    let mut text = HEAD.to_owned();
+    for (table, rows) in found.rows(true) {
+        for row in rows {
+            let _ = writeln!(text, "\n[[{}]]", key(&table));
+            for (column, value) in row {
+                let _ = writeln!(text, "{} = {}", key(&column), quoted(&value));
+            }
+        }
+    }
+    replace(path, &text).with_context(|| format!("could not write {name}"))?;
+    Ok(Case::new(
+        "expect",
+        CaseResult::Ok,
+        format!("{name} was written"),
+    ))
+}
+
+/// Writes a file so that a full disk leaves the former one whole.
+fn replace(path: &Path, text: &str) -> std::io::Result<()> {
+    use std::os::unix::fs::PermissionsExt as _;
+    if path.exists() && !path.is_file() {
+        return std::fs::write(path, text);
+    }
+    let path = path.canonicalize().or_else(|_| std::path::absolute(path))?;
+    let mut new = tempfile::Builder::new()
+        .permissions(std::fs::Permissions::from_mode(0o666))
+        .tempfile_in(path.parent().unwrap_or(&path))?;
+    new.write_all(text.as_bytes())?;
+    new.persist(&path).map(drop).map_err(|failed| failed.error)
+}
+
+fn key(name: &str) -> String {
+    let is_bare = !name.is_empty()
+        && name
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+    if is_bare {
+        name.to_owned()
+    } else {
+        escape_json(&edit::quoted(name)).into_owned()
+    }
+}
+
+/// JSON is easier to read in a literal string, which has no escapes.
+fn quoted(text: &str) -> String {
+    let is_plain = !text.contains(['\'', '\n']) && escape_json(text) == text;
+    if is_plain && text.contains(['"', '\\']) {
+        format!("'{text}'")
+    } else {
+        escape_json(&edit::quoted(text)).into_owned()
+    }
+}

@@ -1,0 +1,92 @@
+//! Applies events once, to tables in a scratch database, so that `init` can show what its file does.
+
+use std::collections::BTreeSet;
+
+use sekali_db::{Database, Sandbox, is_same_table};
+use sekali_engine::sources::effect::{Effect, NeededRow};
+use sekali_model::clock::Clock;
+use sekali_node::config::Config;
+
+use super::runner::Runner;
+use super::search::Trouble;
+use super::subject::Subject;
+use super::{explain, rows};
+use crate::samples::{Sample, with_events};
+
+/// Returns lines that show the resulting rows, and the events that were lost. `config` has one source, and `schema` is for SQLite.
+pub(crate) async fn preview(
+    config: Config,
+    schema: String,
+    samples: Vec<Sample>,
+) -> anyhow::Result<Vec<String>> {
+    let mut subject = Subject::new(config, None, |source| with_events(samples, source))?;
+    let needed = rows_of_application(&subject);
+    subject.setup = Some(schema + &needed.iter().map(insert).collect::<String>());
+    let folder = tempfile::tempdir()?;
+    let sandbox = Sandbox::open(
+        Database::Sqlite(folder.path().join("scratch.db")),
+        None,
+        Clock::manual(0),
+    )
+    .await?;
+    let runner = Runner::start(&subject, &sandbox, &[]).await;
+    // The advice around the cause is about a test database of the user's.
+    let runner = runner.map_err(|error| anyhow::anyhow!("{}", error.root_cause()))?;
+    let run = runner.run(&Vec::from_iter(0..subject.events.len())).await?;
+    let tables = runner
+        .normalizer
+        .normalize(&run.after, &run.before, &run.present);
+    let mut lines = rows::listing(&tables);
+    for table in BTreeSet::from_iter(needed.iter().map(|row| &row.table)) {
+        lines.push(format!(
+            "the trial began with the rows that these events need in {table}"
+        ));
+    }
+    if let Some(fate) = run.fates.iter().find(|fate| Trouble::of(fate).is_some()) {
+        let cause = explain::cause(fate).unwrap_or_default();
+        lines.push(format!(
+            "warning: {} was not applied: {cause}",
+            subject.events[fate.event].name
+        ));
+    } else if tables.is_empty() {
+        lines.push("no row is left".to_owned());
+    }
+    sandbox.close().await?;
+    Ok(lines)
+}
+
+/// Lists the rows that the events need, and that no effect creates.
+fn rows_of_application(subject: &Subject) -> BTreeSet<NeededRow> {
+    let is_created = |table: &str| {
+        let mut rows = subject.source.effects.iter().filter_map(Effect::any_row);
+        rows.any(|row| row.write.kind().inserts() && is_same_table(row.key.table(), table))
+    };
+    subject
+        .events
+        .iter()
+        .flat_map(|event| event.readings.iter().flatten())
+        .filter(|reading| reading.is_taken)
+        .flat_map(|reading| &reading.needed_rows)
+        .filter(|row| !row.key.is_empty() && !is_created(&row.table))
+        .cloned()
+        .collect()
+}
+
+fn insert(row: &NeededRow) -> String {
+    let (columns, values): (Vec<String>, Vec<String>) = row
+        .key
+        .iter()
+        .map(|(column, value)| {
+            (
+                format!("\"{column}\""),
+                format!("'{}'", value.replace('\'', "''")),
+            )
+        })
+        .unzip();
+    format!(
+        "insert or ignore into \"{}\" ({}) values ({});\n",
+        row.table,
+        columns.join(", "),
+        values.join(", ")
+    )
+}

@@ -1,0 +1,429 @@
+//! Delivers the events in one order to the real engine, and reads what became of them and of the tables.
+//!
+//! The events arrive a millisecond apart. Then the clock leaps ahead until no event waits any more.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+use sekali_db::{Database, ReadTable, Sandbox, TableName, TextRows};
+use sekali_engine::engine::{EngineOptions, Stepper};
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_engine::store::results::{EventResult, ReadEventResults, ReadQueuedMessages};
+use sekali_model::clock::Clock;
+use sekali_model::event::Delivery;
+use sekali_model::reason::{Outcome, Reason, Status};
+use serde::Serialize;
+
+use super::rows::{MESSAGES, Normalizer, RawTables};
+use super::subject::Subject;
+use super::tables::{self, Filled};
+use crate::trial::noise::Present;
+use crate::trial::orders::Order;
+
+/// The resolution of `current_timestamp` on SQLite and MySQL.
+const CLOCK_TICK: Duration = Duration::from_secs(1);
+/// How much later the events arrive after each [`Runner::repeat`]. It changes every part of a date and time but the year and month.
+const LATER_MS: i64 = ((24 + 1) * 3600 + 61) * 1000 + 1;
+/// How far the clock leaps after each round in which no waiting event was finished, in seconds. The last one passes any timeout.
+const LEAPS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
+
+pub(super) struct Runner<'s> {
+    pub(super) subject: &'s Subject,
+    pub(super) normalizer: Normalizer,
+    sandbox: &'s Sandbox,
+    options: EngineOptions,
+    filled: Filled,
+    /// The rows of the filled tables after the set-up statements.
+    untouched: RawTables,
+    watched: Vec<TableName>,
+    before: Arc<RawTables>,
+    /// When the transaction began, by the real clock.
+    began_ms: i64,
+    /// When the events arrive, by the engine's clock.
+    arrival_ms: i64,
+}
+
+/// How one order ended.
+pub(super) struct Run {
+    pub(super) order: Order,
+    /// The rows before the first event.
+    pub(super) before: Arc<RawTables>,
+    /// The rows at the end, and the messages as if they were a table.
+    pub(super) after: RawTables,
+    pub(super) present: Present,
+    ended: Instant,
+    pub(super) fates: Vec<Fate>,
+    pub(super) messages: Vec<Message>,
+}
+
+/// What became of one delivery of an event.
+#[derive(Clone, Debug)]
+pub(super) struct Fate {
+    /// The event's index.
+    pub(super) event: usize,
+    pub(super) outcome: Outcome,
+    /// The event's state at the end, if this delivery stored it.
+    pub(super) result: Option<EventResult>,
+    pub(super) has_waited_for_row: bool,
+}
+
+/// A message or a forward that would have been sent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub(super) struct Message {
+    #[serde(skip)]
+    index: usize,
+    pub(super) event: String,
+    pub(super) to: String,
+    pub(super) topic: Option<String>,
+    /// The output of its transform.
+    pub(super) body: Option<String>,
+    /// Why it could not be built.
+    pub(super) problem: Option<String>,
+}
+
+impl<'s> Runner<'s> {
+    /// Prepares the sandbox, and checks the effects against its tables.
+    pub(super) async fn start(
+        subject: &'s Subject,
+        sandbox: &'s Sandbox,
+        ignore: &[String],
+    ) -> anyhow::Result<Self> {
+        let mut runner = Self {
+            subject,
+            normalizer: Normalizer::default(),
+            sandbox,
+            options: subject.engine_options(sandbox.store().clock()),
+            filled: Filled::find(sandbox, subject).await?,
+            untouched: RawTables::new(),
+            watched: Vec::new(),
+            before: Arc::default(),
+            began_ms: 0,
+            arrival_ms: subject.arrival_ms(),
+        };
+        runner.begin().await?;
+        let mut described = BTreeMap::new();
+        for table in &runner.watched {
+            let read = sandbox.store().read(ReadTable::new(&table.name)).await?;
+            described.insert(table.name.clone(), read.unwrap_or_default());
+        }
+        runner.normalizer = Normalizer::new(
+            &runner.watched,
+            &described,
+            &Vec::from_iter(runner.filled.names()),
+            &subject.source,
+            sandbox.store().database(),
+        );
+        for name in ignore {
+            runner.normalizer.ignore(name, &described)?;
+        }
+        Ok(runner)
+    }
+
+    /// Runs each order twice more, and learns what differs from its first run. Returns the new runs.
+    ///
+    /// They are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a server, the
+    /// second also gets other keys from the counters.
+    pub(super) async fn repeat(&mut self, firsts: &[&Run]) -> anyhow::Result<Vec<[Run; 2]>> {
+        for first in firsts {
+            tokio::time::sleep_until((first.ended + CLOCK_TICK).into()).await;
+        }
+        self.arrival_ms += LATER_MS;
+        self.begin().await?;
+        let mut all = Vec::new();
+        for first in firsts {
+            let again = [self.run(&first.order).await?, self.run(&first.order).await?];
+            let runs = [*first, &again[0], &again[1]];
+            self.normalizer
+                .learn(&runs.map(|run| (&run.after, &run.present)));
+            all.push(again);
+        }
+        Ok(all)
+    }
+
+    /// Lists the tables in which a change would not be noticed.
+    pub(super) fn unchecked(&self) -> Vec<String> {
+        let names = self.filled.names();
+        names
+            .filter(|name| !self.untouched.contains_key(*name))
+            .map(str::to_owned)
+            .collect()
+    }
+
+    async fn begin(&mut self) -> anyhow::Result<()> {
+        let (sandbox, subject) = (self.sandbox, self.subject);
+        self.began_ms = Clock::System.now_ms();
+        let has_set_up = sandbox.begin(subject.setup.as_deref()).await?;
+        for check in subject.source.checks() {
+            let checked = sandbox.store().write(check).await;
+            checked
+                .map_err(|error| subject.config.placed(error))
+                .with_context(|| misfit(sandbox.store().database(), has_set_up))?;
+        }
+        self.untouched = self.filled.read(sandbox).await?;
+        if let Some((name, sql)) = &subject.before {
+            let ran = sandbox.script(sql).await;
+            ran.map_err(|error| before_failed(name, error))?;
+            self.filled.check(sandbox, &self.untouched, name).await?;
+        }
+        sandbox.mark().await?;
+        self.watched = self.filled.others(sandbox).await?;
+        self.before = Arc::new(tables::read(sandbox, &self.watched).await?);
+        Ok(())
+    }
+
+    /// Runs an order from the start.
+    pub(super) async fn run(&self, order: &[usize]) -> anyhow::Result<Run> {
+        self.rewind().await?;
+        self.deliver(order, &self.subject.source, &self.options)
+            .await
+    }
+
+    /// Runs an order from the start, and then delivers further events to a [variant](Subject::variant) of the source.
+    pub(super) async fn run_with(
+        &self,
+        order: &[usize],
+        further: &[usize],
+        variant: Sources,
+    ) -> anyhow::Result<Run> {
+        self.run(order).await?;
+        let source = variant
+            .iter()
+            .next()
+            .cloned()
+            .context("there is no source")?;
+        let options = EngineOptions {
+            sources: variant,
+            ..self.subject.engine_options(&self.options.clock)
+        };
+        self.deliver(further, &source, &options).await
+    }
+
+    async fn rewind(&self) -> anyhow::Result<()> {
+        // SQLite never yields, and a signal has to be noticed.
+        tokio::task::yield_now().await;
+        self.sandbox.rewind().await?;
+        let clock = &self.options.clock;
+        clock.advance(self.arrival_ms - clock.now_ms());
+        Ok(())
+    }
+
+    async fn deliver(
+        &self,
+        order: &[usize],
+        source: &Source,
+        options: &EngineOptions,
+    ) -> anyhow::Result<Run> {
+        let clock = &options.clock;
+        let engine = Stepper::new(self.sandbox.store(), options);
+        let (mut fates, mut stored) = (Vec::new(), BTreeMap::new());
+        for index in order {
+            clock.advance(1);
+            for receipt in engine
+                .deliver(vec![self.delivery(*index, source, clock)])
+                .await?
+            {
+                if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
+                    stored.insert(seq, fates.len());
+                }
+                fates.push(Fate {
+                    event: *index,
+                    outcome: receipt.outcome,
+                    result: None,
+                    has_waited_for_row: false,
+                });
+            }
+        }
+        self.finish_waits(&engine, &stored, &mut fates).await?;
+        let mut after = tables::read(self.sandbox, &self.watched).await?;
+        let messages = self.messages(&stored, &fates).await?;
+        after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
+        Ok(Run {
+            order: order.to_vec(),
+            before: self.before.clone(),
+            after,
+            present: Present::since(self.began_ms, Some(self.arrival_ms)),
+            ended: Instant::now(),
+            fates,
+            messages,
+        })
+    }
+
+    /// Fails if the last run wrote a table that had rows, or one whose changes cannot be undone.
+    pub(super) async fn check_last_run(&self) -> anyhow::Result<()> {
+        let writer = "a trigger, a function or a foreign key";
+        self.filled
+            .check(self.sandbox, &self.untouched, writer)
+            .await?;
+        self.sandbox.rewind().await?;
+        for (name, table) in tables::read(self.sandbox, &self.watched).await? {
+            let before = self
+                .before
+                .get(&name)
+                .map(|table| BTreeSet::from_iter(&table.rows));
+            ensure!(
+                before == Some(BTreeSet::from_iter(&table.rows)),
+                "the table {name} has rows after a rollback, and they stay there. Another program writes it, or it has no transactions, as \
+                 with MyISAM"
+            );
+        }
+        Ok(())
+    }
+
+    fn delivery(&self, index: usize, source: &Source, clock: &Clock) -> Delivery {
+        let tested = &self.subject.events[index];
+        let mut event = tested.event.clone();
+        if tested.has_random_id {
+            event.event_id += &clock.now_ms().to_string();
+        }
+        Delivery {
+            source: source.sender.clone(),
+            event,
+            received_at: clock.now_ms(),
+            started: Instant::now(),
+            remote_address: None,
+            only_if_known: None,
+        }
+    }
+
+    /// Lets time pass until no event is pending, or the pending ones have outlasted every timeout. `stored` maps each event's number in the
+    /// inbox to its index in `fates`.
+    async fn finish_waits(
+        &self,
+        engine: &Stepper,
+        stored: &BTreeMap<i64, usize>,
+        fates: &mut [Fate],
+    ) -> anyhow::Result<()> {
+        let Some(&from_seq) = stored.keys().next() else {
+            return Ok(());
+        };
+        let (clock, mut leaps, mut was_pending) = (&self.options.clock, LEAPS.iter(), usize::MAX);
+        loop {
+            let mut due = Vec::new();
+            for result in self
+                .sandbox
+                .store()
+                .read(ReadEventResults { from_seq })
+                .await?
+            {
+                let index = stored.get(&result.seq);
+                let fate = &mut fates
+                    [*index.context("another program stores events in the test database")?];
+                due.extend(
+                    result
+                        .due_at
+                        .filter(|_| result.status.is_some_and(Status::is_pending)),
+                );
+                fate.has_waited_for_row |= result.reason == Some(Reason::WaitingForRow);
+                fate.result = Some(result);
+            }
+            if due.len() < was_pending {
+                (leaps, was_pending) = (LEAPS.iter(), due.len());
+            }
+            let Some((due_at, leap)) = due.into_iter().min().zip(leaps.next()) else {
+                return Ok(());
+            };
+            clock.advance((due_at - clock.now_ms()).max(leap * 1000));
+            engine.apply_due().await?;
+        }
+    }
+
+    async fn messages(
+        &self,
+        stored: &BTreeMap<i64, usize>,
+        fates: &[Fate],
+    ) -> anyhow::Result<Vec<Message>> {
+        let source = &self.subject.source;
+        let message = |fate: &Fate, to: &str| Message {
+            index: fate.event,
+            event: self.subject.events[fate.event].name.clone(),
+            to: to.to_owned(),
+            topic: None,
+            body: None,
+            problem: None,
+        };
+        let is_forwarded = |fate: &&Fate| {
+            source.forward().is_some()
+                && fate
+                    .result
+                    .as_ref()
+                    .is_some_and(|result| result.status == Some(Status::Processed))
+        };
+        let forwarded = fates.iter().filter(is_forwarded);
+        let mut messages: Vec<_> = forwarded
+            .map(|fate| message(fate, "the application"))
+            .collect();
+        if let Some(&from_seq) = stored.keys().next()
+            && source
+                .effects
+                .iter()
+                .any(|effect| effect.destination().is_some())
+        {
+            for queued in self
+                .sandbox
+                .store()
+                .read(ReadQueuedMessages { from_seq })
+                .await?
+            {
+                messages.extend(stored.get(&queued.inbox_seq).map(|index| {
+                    Message {
+                        topic: queued.topic,
+                        body: queued
+                            .body
+                            .map(|body| String::from_utf8_lossy(&body).into_owned()),
+                        problem: queued.problem,
+                        ..message(&fates[*index], &queued.destination)
+                    }
+                }));
+            }
+        }
+        messages.sort();
+        Ok(messages)
+    }
+}
+
+fn as_table(messages: &[Message]) -> TextRows {
+    let row = |message: &Message| {
+        let Message {
+            event,
+            to,
+            topic,
+            body,
+            ..
+        } = message.clone();
+        vec![Some(event), Some(to), topic, body]
+    };
+    TextRows {
+        columns: ["event", "to", "topic", "body"].map(str::to_owned).into(),
+        rows: messages.iter().map(row).collect(),
+    }
+}
+
+/// Adds a rule to the error if the statements broke it. The servers' own words for that are hard to understand.
+fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
+    let error = anyhow::Error::new(error);
+    let text = format!("{error:#}");
+    let rule = if text.contains("XAER_") {
+        "; it must not commit, lock or truncate tables, or change their definitions"
+    } else if text.contains("transaction commands") {
+        "; it must not commit"
+    } else {
+        ""
+    };
+    error.context(format!("--before {name} failed{rule}"))
+}
+
+/// Says why the test database may lack what an effect needs.
+fn misfit(database: &Database, has_set_up: bool) -> String {
+    let advice = match database {
+        _ if !has_set_up => {
+            "store.setup was not run, because MySQL could not undo it; run it on the test database first"
+        }
+        Database::Sqlite(path) if !path.exists() => {
+            "the file does not exist; create your tables in it, or name their SQL in store.setup"
+        }
+        _ => "it needs your application's tables",
+    };
+    format!("an effect does not fit the test database {database}: {advice}")
+}

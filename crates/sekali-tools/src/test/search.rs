@@ -1,0 +1,433 @@
+//! Runs all orders, and finds the shortest pairs of them that end differently.
+//!
+//! Every order is compared with the given one. Before a difference counts, both orders are run again, which shows the columns that
+//! differ for another reason.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::ensure;
+use sekali_model::reason::{Outcome, Reason, Status};
+use sekali_terminal::output;
+
+use super::diff::{self, Difference, Place};
+use super::ending::{self, WrongEnding};
+use super::rows::{MESSAGES, Normalizer, Tables};
+use super::runner::{Fate, Run, Runner};
+use super::unused;
+use crate::trial::Progress;
+use crate::trial::noise::without_offsets;
+use crate::trial::orders;
+use crate::trial::orders::{MAX_EXHAUSTIVE, Order};
+
+/// The search ends after this many pairs. More would mostly repeat their causes.
+const MAX_PAIRS: usize = 5;
+/// How many other orders are repeated although they seem to end alike.
+const MAX_REPEATED: usize = 10;
+/// From this many orders on, the user is told how long they take.
+const MANY_ORDERS: usize = 100;
+
+/// The result of a search.
+pub(super) struct Found {
+    pub(super) normalizer: Normalizer,
+    /// The run of the given order.
+    pub(super) given: Run,
+    /// Whether the given order changes a row at any point, or queues a message.
+    pub(super) has_effect: bool,
+    /// How many orders were run, without those that have duplicates, and how many of them ended differently.
+    pub(super) orders: (usize, usize),
+    pub(super) pairs: Vec<Pair>,
+    /// What went wrong with each event.
+    pub(super) troubles: BTreeMap<(usize, Trouble), Occurrence>,
+    /// A duplicate that was taken for a new event, and then failed.
+    pub(super) failed_duplicate: Option<Fate>,
+    /// The tables in which a change would not have been noticed.
+    pub(super) unchecked: Vec<String>,
+    /// Whether an order queued other messages than the given one.
+    pub(super) do_messages_differ: bool,
+    /// The columns that do not show how the story ends.
+    pub(super) wrong_endings: Vec<WrongEnding>,
+    /// The indexes of the effects that run, but without which the rows are the same.
+    pub(super) idle_effects: Vec<usize>,
+}
+
+/// Two orders of the same events that end differently.
+pub(super) struct Pair {
+    pub(super) runs: [Run; 2],
+    pub(super) has_duplicates: bool,
+}
+
+/// A way in which an event is lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Trouble {
+    DeadLetter,
+    WaitsForEver,
+    /// Admission took it for a variant or a replay of another event.
+    Refused,
+}
+
+/// The first run with a trouble, and the number of all such runs.
+pub(super) struct Occurrence {
+    pub(super) order: Order,
+    pub(super) fate: Fate,
+    pub(super) runs: usize,
+}
+
+pub(super) struct Search<'s> {
+    runner: Runner<'s>,
+    given: Run,
+    /// The given order's rows, normalized with what is known so far.
+    expected: Tables,
+    /// The places that a pair already explains.
+    explained: BTreeSet<Place>,
+    pairs: Vec<Pair>,
+    troubles: BTreeMap<(usize, Trouble), Occurrence>,
+}
+
+impl Found {
+    /// Returns the rows that the given order left, and with `has_messages` its messages too.
+    pub(super) fn rows(&self, has_messages: bool) -> Tables {
+        let mut tables = rows(&self.normalizer, &self.given, has_messages);
+        for value in tables
+            .values_mut()
+            .flatten()
+            .flat_map(|row| row.values_mut())
+        {
+            *value = without_offsets(value);
+        }
+        tables
+    }
+
+    pub(super) fn differences(&self, pair: &Pair) -> Vec<Difference> {
+        differences(
+            &self.normalizer,
+            &pair.runs[0],
+            &pair.runs[1],
+            pair.has_duplicates,
+        )
+    }
+}
+
+fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
+    let mut tables = normalizer.normalize(&run.after, &run.before, &run.present);
+    if !has_messages {
+        tables.remove(MESSAGES);
+    }
+    tables
+}
+
+pub(super) fn differences(
+    normalizer: &Normalizer,
+    one: &Run,
+    other: &Run,
+    has_messages: bool,
+) -> Vec<Difference> {
+    let [one, other] = [one, other].map(|run| rows(normalizer, run, has_messages));
+    diff::compare(normalizer, [&one, &other])
+}
+
+impl<'s> Search<'s> {
+    /// `orders` starts with the given order.
+    pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
+        let duplicated = orders::with_duplicates(orders[0].len());
+        let given = runner.run(&orders[0]).await?;
+        runner.check_last_run().await?;
+        announce(&runner, orders).await?;
+        let mut progress = Progress::new(orders.len());
+        progress.step("orders");
+        let mut search = Self {
+            expected: rows(&runner.normalizer, &given, false),
+            runner,
+            explained: BTreeSet::new(),
+            pairs: Vec::new(),
+            troubles: BTreeMap::new(),
+            given,
+        };
+        note_troubles(&mut search.troubles, &search.given);
+        let mut failed_duplicate = None;
+        for order in &duplicated {
+            let run = search.runner.run(order).await?;
+            failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
+            search.compare(&run, true).await?;
+        }
+        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Arc<Run>>);
+        // For each event, a run in which it comes last and that seems to end alike.
+        let mut lasts = BTreeMap::new();
+        for order in &orders[1..] {
+            if search.pairs.len() >= MAX_PAIRS {
+                break;
+            }
+            progress.step("orders");
+            let run = Arc::new(search.runner.run(order).await?);
+            ran += 1;
+            if ran == orders.len() {
+                search.runner.check_last_run().await?;
+            }
+            note_troubles(&mut search.troubles, &run);
+            if search.compare(&run, false).await? {
+                differing += 1;
+            } else if lasts.len() < MAX_REPEATED {
+                lasts.entry(order.last()).or_insert_with(|| run.clone());
+            }
+            let differs =
+                |run: &Run| run.messages != search.given.messages && search.has_other_messages(run);
+            if !other_messages.as_deref().is_some_and(differs) && differs(&run) {
+                other_messages = Some(run);
+            }
+        }
+        search.repeat(&[]).await?;
+        // A mask may have hidden a value that an event gives, in a place where the given order has a varying one.
+        if search.runner.normalizer.has_masks() {
+            search
+                .repeat(&Vec::from_iter(lasts.values().map(Arc::as_ref)))
+                .await?;
+            for run in lasts.values() {
+                differing += usize::from(search.compare(run, false).await?);
+            }
+        }
+        // A lost event is a fault already, and would be the cause of these.
+        let (mut wrong_endings, mut idle_effects) = (Vec::new(), Vec::new());
+        if search
+            .given
+            .fates
+            .iter()
+            .all(|fate| Trouble::of(fate).is_none())
+        {
+            wrong_endings = ending::find_wrong(&search.runner, &search.given).await?;
+            idle_effects = unused::find_idle(&search.runner, &search.given).await?;
+        }
+        Ok(Found {
+            wrong_endings,
+            idle_effects,
+            has_effect: search.has_effect().await?,
+            do_messages_differ: other_messages.is_some_and(|run| search.has_other_messages(&run)),
+            failed_duplicate,
+            unchecked: search.runner.unchecked(),
+            normalizer: search.runner.normalizer,
+            given: search.given,
+            orders: (ran, differing),
+            pairs: search.pairs,
+            troubles: search.troubles,
+        })
+    }
+
+    /// Finds a delivery that fails although its event does not in the given order.
+    fn failed_duplicate(&self, run: &Run) -> Option<Fate> {
+        let is_troubled = |event| self.troubles.keys().any(|(other, _)| *other == event);
+        let has_failed = |fate: &&Fate| {
+            fate.result.is_some() && Trouble::of(fate).is_some() && !is_troubled(fate.event)
+        };
+        run.fates.iter().find(has_failed).cloned()
+    }
+
+    fn has_other_messages(&self, run: &Run) -> bool {
+        let places = self.places(&self.given, run, true);
+        places.iter().any(|(table, _)| table == MESSAGES)
+    }
+
+    /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
+    async fn compare(&mut self, run: &Run, has_duplicates: bool) -> anyhow::Result<bool> {
+        if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
+            return Ok(false);
+        }
+        let new =
+            |search: &Self| &search.places(&search.given, run, has_duplicates) - &search.explained;
+        for repeated in [&[][..], &[run]] {
+            if !new(self).is_empty() {
+                self.repeat(repeated).await?;
+            }
+        }
+        let new = new(self);
+        if !new.is_empty() {
+            let pair = self.shorten(&run.order, &new, has_duplicates).await?;
+            let shown = self.places(&pair.runs[0], &pair.runs[1], has_duplicates);
+            self.explained.extend(shown);
+            self.pairs.push(pair);
+        }
+        Ok(!self.places(&self.given, run, has_duplicates).is_empty())
+    }
+
+    fn places(&self, one: &Run, other: &Run, has_messages: bool) -> BTreeSet<Place> {
+        let all = differences(&self.runner.normalizer, one, other, has_messages);
+        all.iter().map(Difference::place).collect()
+    }
+
+    /// Repeats the given order and those of `others`. Fails if the results of one order cannot be made equal.
+    async fn repeat(&mut self, others: &[&Run]) -> anyhow::Result<()> {
+        let firsts = [&[&self.given], others].concat();
+        for (first, again) in firsts.iter().zip(self.runner.repeat(&firsts).await?) {
+            let places = again
+                .iter()
+                .flat_map(|again| self.places(first, again, false));
+            let tables = BTreeSet::from_iter(places.map(|(table, _)| table));
+            ensure!(
+                tables.is_empty(),
+                "two runs of the same order leave different rows in {}, so orders cannot be compared; remove what is random, or use --ignore",
+                Vec::from_iter(tables).join(", ")
+            );
+        }
+        self.expected = rows(&self.runner.normalizer, &self.given, false);
+        Ok(())
+    }
+
+    /// Finds the fewest events that show a difference in one of these places.
+    ///
+    /// It first drops events from `order`, ever fewer at a time. What is left may still be longer than another pair, so if there are few
+    /// enough events, it then tries every order of every smaller set.
+    async fn shorten(
+        &self,
+        order: &Order,
+        places: &BTreeSet<Place>,
+        has_duplicates: bool,
+    ) -> anyhow::Result<Pair> {
+        let mut best = self.pair(order.clone(), has_duplicates).await?;
+        let mut len = best.runs[0].order.len().div_ceil(2);
+        loop {
+            let count = best.runs[0].order.len();
+            for dropped in best.runs[0].order.clone().chunks(len) {
+                let rest = best.runs[1]
+                    .order
+                    .iter()
+                    .filter(|event| !dropped.contains(event));
+                let pair = self.pair(rest.copied().collect(), has_duplicates).await?;
+                if self.shows(&pair, places) {
+                    best = pair;
+                }
+            }
+            if len == 1 && best.runs[0].order.len() == count {
+                break;
+            }
+            len = len.div_ceil(2);
+        }
+        let all = [&self.given.order, &best.runs[0].order]
+            .into_iter()
+            .find(|all| all.len() <= MAX_EXHAUSTIVE);
+        for events in subsets(
+            all.filter(|_| !has_duplicates).map_or(&[], |all| all),
+            best.runs[0].order.len(),
+        ) {
+            let natural = self.runner.run(&events).await?;
+            for order in orders::all(&events).into_iter().skip(1) {
+                let run = self.runner.run(&order).await?;
+                if !self.places(&natural, &run, false).is_disjoint(places) {
+                    return Ok(Pair {
+                        runs: [natural, run],
+                        has_duplicates,
+                    });
+                }
+            }
+        }
+        Ok(best)
+    }
+
+    /// Runs an order, and its events once each in the given order.
+    async fn pair(&self, order: Order, has_duplicates: bool) -> anyhow::Result<Pair> {
+        let natural = Order::from_iter(BTreeSet::from_iter(order.iter().copied()));
+        Ok(Pair {
+            runs: [
+                self.runner.run(&natural).await?,
+                self.runner.run(&order).await?,
+            ],
+            has_duplicates,
+        })
+    }
+
+    fn shows(&self, pair: &Pair, places: &BTreeSet<Place>) -> bool {
+        !self
+            .places(&pair.runs[0], &pair.runs[1], pair.has_duplicates)
+            .is_disjoint(places)
+    }
+
+    /// Later events may undo earlier ones, so the shorter beginnings of the given order count too.
+    async fn has_effect(&self) -> anyhow::Result<bool> {
+        let normalizer = &self.runner.normalizer;
+        let has_changed = |run: &Run| {
+            rows(normalizer, run, true)
+                != normalizer.normalize(&run.before, &run.before, &run.present)
+        };
+        let (order, given) = (&self.given.order, &self.given);
+        if has_changed(given) {
+            return Ok(true);
+        }
+        let is_applied = |fate: &&Fate| {
+            fate.result
+                .as_ref()
+                .is_some_and(|result| result.status == Some(Status::Processed))
+        };
+        for fate in given.fates.iter().filter(is_applied) {
+            if has_changed(&self.runner.run(&order[..=fate.event]).await?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Says how long many orders will take. It times one of them, since the first run also prepares every statement.
+async fn announce(runner: &Runner<'_>, orders: &[Order]) -> anyhow::Result<()> {
+    let len = orders.len();
+    if len >= MANY_ORDERS {
+        let began = Instant::now();
+        runner.run(&orders[len / 2]).await?;
+        let took = began
+            .elapsed()
+            .saturating_mul(len.try_into().unwrap_or(u32::MAX));
+        let seconds = took.as_secs() + 1;
+        output::note(&format!(
+            "{len} orders will take about {seconds} s; --shuffles 10 runs fewer"
+        ));
+    }
+    Ok(())
+}
+
+/// Lists the sets of at least two and fewer than `limit` events, the smallest first.
+fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
+    let chosen = |mask: u32| {
+        let members = events
+            .iter()
+            .enumerate()
+            .filter(|(bit, _)| mask >> bit & 1 == 1);
+        members.map(|(_, event)| *event).collect::<Order>()
+    };
+    let mut all: Vec<Order> = (0..1 << events.len()).map(chosen).collect();
+    all.retain(|set| (2..limit).contains(&set.len()));
+    all.sort_by_key(Vec::len);
+    all
+}
+
+fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, run: &Run) {
+    for fate in &run.fates {
+        if let Some(trouble) = Trouble::of(fate) {
+            let occurrence = troubles
+                .entry((fate.event, trouble))
+                .or_insert_with(|| Occurrence {
+                    order: run.order.clone(),
+                    fate: fate.clone(),
+                    runs: 0,
+                });
+            occurrence.runs += 1;
+        }
+    }
+}
+
+impl Trouble {
+    pub(super) fn of(fate: &Fate) -> Option<Self> {
+        let Some(result) = &fate.result else {
+            return (fate.outcome != Outcome::Duplicate).then_some(Self::Refused);
+        };
+        match (result.status?, result.reason) {
+            (Status::DeadLetter, Some(Reason::Constraint | Reason::RowMissing))
+                if fate.has_waited_for_row =>
+            {
+                Some(Self::WaitsForEver)
+            }
+            (_, Some(Reason::TransitionTimedOut)) | (Status::Received, _) => {
+                Some(Self::WaitsForEver)
+            }
+            // An event that fails in every round will run out of attempts.
+            (Status::DeadLetter | Status::Failed | Status::Processing, _) => Some(Self::DeadLetter),
+            _ => None,
+        }
+    }
+}

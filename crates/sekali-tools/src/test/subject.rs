@@ -1,0 +1,202 @@
+//! What is tested: a source, its events, and the statements that prepare the database.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sekali_engine::engine::EngineOptions;
+use sekali_engine::sources::effect::{EffectDefinition, Reading};
+use sekali_engine::sources::forward::{Call, Calling, Forwarder};
+use sekali_engine::sources::outbox::Destination;
+use sekali_engine::sources::source::{Source, Sources};
+use sekali_model::clock::Clock;
+use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
+use sekali_model::limits::Limits;
+use sekali_node::config::Config;
+
+use super::{Test, read_text};
+use crate::samples::scenarios::Ending;
+use crate::samples::{Sample, describe};
+
+/// A busy CI machine must not turn an effect into a dead letter.
+const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Long enough that no lease is renewed, which would interleave with the transaction that holds it.
+const LEASE: Duration = Duration::from_secs(3600);
+
+pub(super) struct Subject {
+    pub(super) config: Config,
+    pub(super) source: Arc<Source>,
+    pub(super) events: Vec<TestEvent>,
+    pub(super) setup: Option<String>,
+    /// The name and the text of the `--before` file.
+    pub(super) before: Option<(String, String)>,
+    sources: Sources,
+}
+
+/// One event. Those of a batch count one by one, because a provider may batch them differently when it retries.
+pub(super) struct TestEvent {
+    pub(super) name: String,
+    pub(super) event: NewEvent,
+    /// Whether the source has no ids, and so gives each delivery another.
+    pub(super) has_random_id: bool,
+    pub(super) ending: Option<Ending>,
+    /// What each effect finds in it, if that effect matches its type.
+    pub(super) readings: Vec<Option<Reading>>,
+    /// Whether it is of the environment that the source does not run.
+    pub(super) is_kept_out: bool,
+}
+
+impl TestEvent {
+    /// Returns whether the effect with this index matches its type and its content.
+    pub(super) fn is_taken_by(&self, effect: usize) -> bool {
+        self.readings[effect]
+            .as_ref()
+            .is_some_and(|reading| reading.is_taken)
+    }
+}
+
+/// Takes the place of an application, and accepts every event.
+struct Accepting;
+
+impl Forwarder for Accepting {
+    fn call(&self, call: Call) -> Calling<'_> {
+        // Handlers have to name the receipt of the request.
+        let line = call
+            .body
+            .split(|byte| *byte == b'\n')
+            .next()
+            .filter(|_| call.headers.contains_key("sekali-signature"));
+        let head = line.and_then(|line| serde_json::from_slice::<serde_json::Value>(line).ok());
+        let done = head
+            .map(|head| serde_json::json!({ "sekali": 1, "key": head["key"], "result": "done" }));
+        Box::pin(std::future::ready(Ok(StoredAnswer {
+            status: 200,
+            headers: Vec::new(),
+            body: done.map_or_else(Vec::new, |done| done.to_string().into()),
+        })))
+    }
+}
+
+impl Subject {
+    pub(super) fn read(test: &Test) -> anyhow::Result<Self> {
+        let mut config = test.config.load()?;
+        // A scenario is made up, so it belongs to no environment.
+        if test.samples.scenario.is_some() {
+            config.ignore_environments();
+        }
+        let before = test
+            .before
+            .as_ref()
+            .map(|path| read_text("--before", path).map(|sql| (path.display().to_string(), sql)));
+        let load = |source: &Source| test.samples.load_for(&test.files, source);
+        let subject = Self::new(config, test.source.as_deref(), load)?;
+        Ok(Self {
+            setup: subject.config.setup()?,
+            before: before.transpose()?,
+            ..subject
+        })
+    }
+
+    /// Creates a subject that needs no statements. `load` returns the requests, each with its events.
+    pub(super) fn new(
+        config: Config,
+        id: Option<&str>,
+        load: impl FnOnce(&Source) -> anyhow::Result<Vec<(Sample, Vec<NewEvent>)>>,
+    ) -> anyhow::Result<Self> {
+        let id = &config.source_or_only(id)?.id;
+        let sources = config.sources_without_secrets()?;
+        let source = sources.get(id).cloned();
+        let source = source.ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
+        let ids = config.destination.iter().map(|destination| &destination.id);
+        let destinations: Vec<_> = ids.map(|id| Destination::fetched(id)).collect();
+        let checked = sources.check_destinations(&destinations);
+        checked.map_err(|error| config.placed(error))?;
+        let mut events = Vec::new();
+        for (sample, parts) in load(&source)? {
+            let is_batch = parts.len() > 1;
+            for (index, (event, again)) in
+                parts.into_iter().zip(sample.events(&source)?).enumerate()
+            {
+                let mut sample = sample.clone();
+                if is_batch {
+                    sample.place += &format!("[{index}]");
+                }
+                let stored = ClaimedEvent::new(&event, &source.id, 0, None, 0);
+                let environments = source
+                    .environment_of(&stored)
+                    .zip(source.only_environment());
+                events.push(TestEvent {
+                    ending: sample.ending,
+                    readings: source.readings(&stored),
+                    is_kept_out: environments.is_some_and(|(own, wanted)| own != wanted),
+                    name: describe(&sample, std::slice::from_ref(&event), &source),
+                    has_random_id: event.event_id != again.event_id,
+                    event,
+                });
+            }
+        }
+        Ok(Self {
+            events,
+            setup: None,
+            before: None,
+            config,
+            source,
+            sources,
+        })
+    }
+
+    /// Builds a copy of the source with other effects. It has another id, so no event is a duplicate or late for it.
+    pub(super) fn variant(
+        &self,
+        edit: impl Fn(usize, &EffectDefinition) -> Option<EffectDefinition>,
+    ) -> anyhow::Result<Sources> {
+        let mut config = self.config.clone();
+        let mut source = config.source_or_only(Some(&self.source.id))?.clone();
+        "sekali-test".clone_into(&mut source.id);
+        source.effect = (source.effect.iter().enumerate())
+            .filter_map(|(index, effect)| edit(index, effect))
+            .collect();
+        config.source = vec![source];
+        config.sources_without_secrets()
+    }
+
+    /// Names an effect with its line, such as `upsert orders (sekali.toml:12)`.
+    pub(super) fn effect_name(&self, index: usize) -> String {
+        let name = self.source.effects[index].name();
+        match self
+            .config
+            .place_of(&format!("source.{}.effect[{index}]", self.source.id))
+        {
+            Some(place) => format!("{name} ({place})"),
+            None => name.to_owned(),
+        }
+    }
+
+    pub(super) fn engine_options(&self, clock: &Clock) -> EngineOptions {
+        let limits = self.config.limits();
+        EngineOptions {
+            limits: Limits {
+                lease: LEASE,
+                effect_timeout: limits.effect_timeout.max(EFFECT_TIMEOUT),
+                ..limits
+            },
+            clock: clock.clone(),
+            forwarder: Some(Arc::new(Accepting)),
+            ..EngineOptions::new(self.sources.clone())
+        }
+    }
+
+    /// Returns a time at which all events have happened, in milliseconds UTC. It is not the second of one, so a column can tell them apart.
+    pub(super) fn arrival_ms(&self) -> i64 {
+        let events = self.events.iter();
+        let times = events.filter_map(|one| Some(one.event.position.occurred_at? / 1_000_000));
+        times.fold(Clock::System.now_ms(), i64::max) + 2000
+    }
+
+    /// Lists the events of an order by name.
+    pub(super) fn spell(&self, order: &[usize]) -> Vec<&str> {
+        order
+            .iter()
+            .map(|index| &*self.events[*index].name)
+            .collect()
+    }
+}

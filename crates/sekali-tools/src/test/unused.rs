@@ -1,0 +1,155 @@
+//! Reports what never happened in a test: types that no event had, paths that were never found, and effects that did nothing.
+//!
+//! A few events cannot show that a setting is wrong, so these are notes. It is a fault if the preset knows that no event ever fits.
+
+use std::collections::BTreeMap;
+
+use sekali_engine::sources::effect::{Effect, Reading, UnknownName};
+
+use super::runner::{Run, Runner};
+use super::search::{Found, differences};
+use super::subject::Subject;
+use crate::trial::{Case, CaseResult, Report, shortened};
+
+/// Finds the effects that look for a row, and without which the given order ends with the same rows.
+pub(super) async fn find_idle(runner: &Runner<'_>, given: &Run) -> anyhow::Result<Vec<usize>> {
+    let subject = runner.subject;
+    let mut idle = Vec::new();
+    for (index, effect) in subject.source.effects.iter().enumerate() {
+        let may_miss = effect.statements().is_some()
+            || effect.row().is_some_and(|row| !row.write.kind().inserts());
+        let Some(last) = subject
+            .events
+            .iter()
+            .rposition(|event| event.is_taken_by(index))
+        else {
+            continue;
+        };
+        let is_compared = !runner
+            .normalizer
+            .ignored
+            .iter()
+            .any(|(table, column)| effect.may_write(table, Some(column)));
+        // Other effects may be invalid without this one.
+        if may_miss
+            && is_compared
+            && let Ok(variant) =
+                subject.variant(|other, effect| (other != index).then(|| effect.clone()))
+        {
+            // Later events may overwrite what it did.
+            let order = &given.order[..=last];
+            let with = runner.run(order).await?;
+            let without = runner.run_with(&[], order, variant).await?;
+            if differences(&runner.normalizer, &with, &without, false).is_empty() {
+                idle.push(index);
+            }
+        }
+    }
+    Ok(idle)
+}
+
+pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
+    let payloads = subject.source.payloads();
+    for (index, effect) in subject.source.effects.iter().enumerate() {
+        let name = subject.effect_name(index);
+        let readings: Vec<&Reading> = subject
+            .events
+            .iter()
+            .filter_map(|event| event.readings[index].as_ref())
+            .collect();
+        let types = matched_types(subject, effect);
+        let paths = found_paths(&readings);
+        for unknown in effect.unknown_names(&payloads) {
+            // The provider may have added it since.
+            let has_occurred = [&types, &paths]
+                .iter()
+                .any(|seen| seen.get(&*unknown.written) == Some(&true));
+            if !has_occurred && !subject.config.check.accepts(&unknown.warning) {
+                report_unknown(unknown, report);
+            }
+        }
+        if let Some(types) = never(&types) {
+            report
+                .notes
+                .push(format!("{name}: when matched no event with {types}"));
+        }
+        if let Some(paths) = never(&paths) {
+            report.notes.push(format!("{name}: never found {paths}"));
+        }
+        if let Some(condition) = effect.condition()
+            && !readings.is_empty()
+            && readings.iter().all(|reading| !reading.is_taken)
+        {
+            report
+                .prominent_notes
+                .push(format!("{name}: its condition was never true: {condition}"));
+        }
+        if found.has_effect && found.idle_effects.contains(&index) {
+            let text = format!(
+                "{name} ran, but changed no row; if it needs one of yours, create that with --before"
+            );
+            report.prominent_notes.push(text);
+        }
+    }
+    let kept_out = subject.events.iter().filter(|event| event.is_kept_out);
+    let names: Vec<String> = kept_out.map(|event| event.name.clone()).collect();
+    if let Some(environment) = subject.source.only_environment()
+        && !names.is_empty()
+    {
+        report.prominent_notes.push(format!(
+            "environment = \"{environment}\" kept out {}",
+            shortened(names).join(", ")
+        ));
+    }
+}
+
+fn report_unknown(unknown: UnknownName, report: &mut Report) {
+    let code = unknown.warning.code;
+    if unknown.is_fatal {
+        let remedy = format!(
+            "correct it; if the provider has added it since, write accept = [\"{code}\"] under [check]"
+        );
+        report.cases.push(Case {
+            remedy: Some(remedy),
+            ..Case::new("names", CaseResult::Fault, unknown.warning.message)
+        });
+    } else {
+        report.prominent_notes.push(unknown.warning.message);
+    }
+}
+
+/// Returns for each pattern of an effect's `when` whether it matched an event.
+fn matched_types<'e>(subject: &Subject, effect: &'e Effect) -> BTreeMap<&'e str, bool> {
+    let has_matched = |pattern| {
+        subject
+            .events
+            .iter()
+            .any(|one| effect.takes_by(pattern, &one.event.event_type))
+    };
+    effect
+        .written_types()
+        .map(|pattern| (pattern, has_matched(pattern)))
+        .collect()
+}
+
+/// Returns for each path that an effect looked for whether any event had it.
+fn found_paths<'r>(readings: &[&'r Reading]) -> BTreeMap<&'r str, bool> {
+    let mut paths = BTreeMap::new();
+    for (path, is_found) in readings
+        .iter()
+        .filter(|reading| reading.is_taken)
+        .flat_map(|reading| &reading.values)
+    {
+        *paths.entry(&**path).or_default() |= *is_found;
+    }
+    paths
+}
+
+fn never(seen: &BTreeMap<&str, bool>) -> Option<String> {
+    let names: Vec<&str> = seen
+        .iter()
+        .filter(|(_, is_seen)| !**is_seen)
+        .map(|(name, _)| *name)
+        .collect();
+    (!names.is_empty()).then(|| names.join(", "))
+}

@@ -1,0 +1,286 @@
+//! The report of `test` and `storm`, as text, JSON and JUnit XML, and their exit codes.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use clap::Args;
+use indicatif::ProgressBar;
+use sekali_model::text::counted;
+use sekali_terminal::exit_code::{DONE, FAILED};
+use sekali_terminal::output;
+use serde::Serialize;
+use serde_json::{Map, Value};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::traffic;
+
+mod junit;
+pub(crate) mod noise;
+pub(crate) mod orders;
+
+/// The exit code of a run that could not be completed.
+pub const COULD_NOT_RUN: u8 = 2;
+
+/// The options that choose the forms of the report.
+#[derive(Debug, Args)]
+pub(crate) struct ReportArgs {
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+    /// Also write the report to this file, as JUnit XML
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+}
+
+/// What a run has found so far.
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct Report {
+    pub(crate) cases: Vec<Case>,
+    /// What is worth knowing, but is no fault.
+    pub(crate) notes: Vec<String>,
+    /// What is wrong unless the user means it.
+    pub(crate) prominent_notes: Vec<String>,
+    /// The lines that show the result. The JSON has it among the facts.
+    #[serde(skip)]
+    pub(crate) result: Vec<String>,
+    /// What was run, as the last line says it.
+    pub(crate) summary: String,
+    /// Further members of the JSON.
+    #[serde(flatten)]
+    pub(crate) facts: Map<String, Value>,
+}
+
+/// One question that a run asked.
+#[derive(Debug, Serialize)]
+pub(crate) struct Case {
+    pub(crate) name: String,
+    pub(crate) result: CaseResult,
+    /// The answer in one line.
+    pub(crate) verdict: String,
+    /// The evidence for a fault, line by line.
+    pub(crate) details: Vec<String>,
+    pub(crate) remedy: Option<String>,
+    /// The command that runs this case alone.
+    pub(crate) repeat: Option<String>,
+    /// Further members of the JSON.
+    #[serde(flatten)]
+    pub(crate) facts: Map<String, Value>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum CaseResult {
+    Ok,
+    Skipped,
+    Fault,
+}
+
+impl Case {
+    pub(crate) fn new(name: &str, result: CaseResult, verdict: impl Into<String>) -> Self {
+        Self {
+            name: name.to_owned(),
+            result,
+            verdict: verdict.into(),
+            details: Vec::new(),
+            remedy: None,
+            repeat: None,
+            facts: Map::new(),
+        }
+    }
+
+    /// Lists the lines below the verdict.
+    pub(crate) fn explanation(&self) -> impl Iterator<Item = String> {
+        let remedy = self.remedy.iter().map(|remedy| format!("remedy: {remedy}"));
+        let repeat = self
+            .repeat
+            .iter()
+            .map(|command| format!("repeat: {command}"));
+        self.details.iter().cloned().chain(remedy).chain(repeat)
+    }
+}
+
+impl CaseResult {
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Skipped => "skip",
+            Self::Fault => "FAULT",
+        }
+    }
+}
+
+impl Report {
+    pub(crate) fn count(&self, result: CaseResult) -> usize {
+        self.cases
+            .iter()
+            .filter(|case| case.result == result)
+            .count()
+    }
+
+    fn print(&self, is_complete: bool, took: Duration) {
+        self.result.iter().for_each(|line| output::line(line));
+        for case in &self.cases {
+            output::line(&format!(
+                "{:6}{:12}{}",
+                case.result.word(),
+                format!("{} ", case.name),
+                case.verdict
+            ));
+            case.explanation()
+                .for_each(|text| output::line(&format!("      {text}")));
+        }
+        self.notes
+            .iter()
+            .for_each(|note| output::line(&format!("note: {note}")));
+        for note in &self.prominent_notes {
+            output::line(&format!("NOTE  {note}"));
+        }
+        let result = match self.count(CaseResult::Fault) {
+            _ if !is_complete => return,
+            0 => "passed".to_owned(),
+            faults => format!("failed with {}", counted(faults, "fault")),
+        };
+        let advice = match self.prominent_notes.len() {
+            0 => String::new(),
+            len => format!(", with {} to read", counted(len, "NOTE")),
+        };
+        output::line(&format!(
+            "{result}: {} in {:.1} s{advice}",
+            self.summary,
+            took.as_secs_f64()
+        ));
+    }
+}
+
+impl ReportArgs {
+    /// Writes the report, also that of a run that ended in an error, and returns the exit code.
+    pub(crate) fn finish(
+        &self,
+        command: &str,
+        report: &Report,
+        ended: anyhow::Result<()>,
+        took: Duration,
+    ) -> anyhow::Result<u8> {
+        let error = ended.as_ref().err().map(|error| format!("{error:#}"));
+        let has_passed = ended.is_ok() && report.count(CaseResult::Fault) == 0;
+        if self.json {
+            let mut json = serde_json::to_value(report)?;
+            json["ok"] = has_passed.into();
+            json["error"] = error.clone().into();
+            json["seconds"] = took.as_secs_f64().into();
+            output::json(&json)?;
+        } else {
+            report.print(ended.is_ok(), took);
+        }
+        let written = self.junit.iter().try_for_each(|path| {
+            std::fs::write(path, junit::write(command, report, error.as_deref(), took))
+                .with_context(|| format!("could not write {}", path.display()))
+        });
+        ended.and(written)?;
+        Ok(if has_passed { DONE } else { FAILED })
+    }
+}
+
+/// Runs `work` until it ends, or until SIGINT, SIGTERM or SIGHUP.
+pub(crate) async fn unless_interrupted<T>(
+    work: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let interrupted = sekali_node::run::shutdown_signal()?;
+    let mut hangup = signal(SignalKind::hangup()).context("could not listen for signals")?;
+    tokio::select! {
+        biased;
+        _ = hangup.recv() => anyhow::bail!("interrupted"),
+        () = interrupted => anyhow::bail!("interrupted"),
+        ended = work => ended,
+    }
+}
+
+/// Shows how far a run is: as a bar on a terminal, and otherwise as a line now and then.
+pub(crate) struct Progress {
+    bar: ProgressBar,
+    shown_at: Instant,
+}
+
+impl Progress {
+    pub(crate) fn new(len: usize) -> Self {
+        Self {
+            bar: traffic::progress(Some(len)),
+            shown_at: Instant::now(),
+        }
+    }
+
+    /// Counts a step that is about to begin.
+    pub(crate) fn step(&mut self, name: &str) {
+        const INTERVAL: Duration = Duration::from_secs(5);
+        self.bar.set_message(name.to_owned());
+        self.bar.inc(1);
+        if self.bar.is_hidden() && self.shown_at.elapsed() >= INTERVAL {
+            let (done, len) = (self.bar.position(), self.bar.length().unwrap_or_default());
+            output::note(&format!("{done} of {len}: {name}"));
+            self.shown_at = Instant::now();
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.bar.finish_and_clear();
+    }
+}
+
+/// Spells a value of a row, on one line.
+pub(crate) fn spelled(value: Option<&str>) -> String {
+    match value {
+        None => "NULL".to_owned(),
+        Some(number) if number.parse::<f64>().is_ok_and(f64::is_finite) => number.to_owned(),
+        Some(text) => super::samples::edit::quoted(text),
+    }
+}
+
+/// Spells two values that differ. Long ones are cut to the part around their first difference.
+pub(crate) fn spelled_apart(values: [Option<&str>; 2]) -> [String; 2] {
+    const SHOWN: usize = 80;
+    let [one, other] = values.map(Option::unwrap_or_default);
+    let same = one
+        .chars()
+        .zip(other.chars())
+        .take_while(|(a, b)| a == b)
+        .count();
+    let is_long = one.len().max(other.len()) > SHOWN;
+    let start = if is_long {
+        same.saturating_sub(SHOWN / 3)
+    } else {
+        0
+    };
+    values.map(|value| {
+        let cut = value.map(|text| {
+            let part: String = text.chars().skip(start).take(SHOWN).collect();
+            let mark = |is_cut: bool| if is_cut { "…" } else { "" };
+            format!(
+                "{}{part}{}",
+                mark(start > 0),
+                mark(text.chars().count() > start + SHOWN)
+            )
+        });
+        spelled(cut.as_deref())
+    })
+}
+
+/// Keeps the first lines of a list, and says how many more there are.
+pub(crate) fn shortened(mut lines: Vec<String>) -> Vec<String> {
+    const SHOWN: usize = 12;
+    if lines.len() > SHOWN + 1 {
+        let more = lines.split_off(SHOWN).len();
+        lines.push(format!("and {more} more; --json lists all"));
+    }
+    lines
+}
+
+/// Returns whether a database's URL holds a password, and so must not be printed.
+pub(crate) fn has_password(url: &str) -> bool {
+    let login = url
+        .split_once("://")
+        .and_then(|(_, rest)| rest.rsplit_once('@'));
+    login.is_some_and(|(login, _)| login.contains(':')) || url.contains("password=")
+}
