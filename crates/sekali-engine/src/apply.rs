@@ -12,7 +12,7 @@
 //!
 //! Leases are renewed during the work, so a live worker keeps its events.
 //!
-//! Code that only asks what stored events would write, such as a rebuild, uses [`stored`].
+//! Replays, imports, notices and forwards are in [`side_paths`].
 
 use std::collections::BTreeSet;
 use std::iter::repeat;
@@ -32,27 +32,21 @@ use crate::store::{LeasedRows, Leases};
 
 mod awaited;
 mod batch;
-pub mod compare;
 mod decide;
-pub mod fetcher;
 mod fit;
-mod forward;
 mod load;
 mod prepare;
-pub mod recall;
-mod replay;
-pub mod stored;
-mod synchronous;
+pub mod side_paths;
 mod worker;
 mod write;
 
 pub(crate) use fit::Fits;
 pub use fit::find_table_lock;
-pub(crate) use forward::groups::AllForwardGroups;
 pub(crate) use load::Owners;
 use prepare::{Exclusion, Prepared, source_of};
-pub use synchronous::Applier;
-pub(crate) use synchronous::LeasedEvent;
+pub(crate) use side_paths::forward::groups::AllForwardGroups;
+pub use side_paths::synchronous::Applier;
+pub(crate) use side_paths::synchronous::LeasedEvent;
 pub(crate) use worker::Worker;
 use worker::filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub(crate) use worker::watchdog::Watchdog;

@@ -28,17 +28,17 @@ mod judge;
 mod outcomes;
 mod outgoing;
 mod probe;
-mod pull;
 mod rate;
 mod sends;
+mod side_paths;
 
 use chains::{by_destination, chains};
 use health::Health;
 use judge::retired;
 use outcomes::Outcomes;
-pub use pull::{Pull, PullOptions, PulledMessage};
 use rate::RateLimiter;
 use sends::InFlightSends;
+pub use side_paths::pull::{Pull, PullOptions, PulledMessage};
 
 /// How many claims of one destination are worked on at once.
 const CLAIMS_AT_ONCE: u32 = 4;

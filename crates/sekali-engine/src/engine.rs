@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::admit::admission::{Admission, AdmissionTasks};
-use crate::apply::fetcher::Fetchers;
+use crate::apply::side_paths::fetcher::Fetchers;
 use crate::apply::{
     AllForwardGroups, Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues,
 };

@@ -9,7 +9,7 @@ use std::time::Duration;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::recall::{Recall, Recalled, Unsendable};
+use sekali_engine::apply::side_paths::recall::{Recall, Recalled, Unsendable};
 use sekali_engine::sources::app::{Action, AppEvent, TooOld};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{PastEvent, ReadPast};

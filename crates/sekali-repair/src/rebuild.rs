@@ -10,7 +10,7 @@ use sekali_db::{
     Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableColumn,
     TableCopy, Transaction, Write, WriteKind,
 };
-use sekali_engine::apply::stored::{Owners, may_write};
+use sekali_engine::apply::side_paths::stored::{Owners, may_write};
 use sekali_engine::sources::effect::{
     Effect, OrderedTable, RowEffect, WrittenTable, check_name, table_identity,
 };

@@ -29,15 +29,13 @@ use crate::sources::mapping::{
 use crate::sources::source::Source;
 use crate::store::VariantRow;
 
-mod again;
-mod notices;
-mod objects;
+mod side_paths;
 mod usable;
 
-pub(crate) use again::{Reread, reread};
-pub use notices::announced_event;
-pub use objects::{ObjectEvent, Purpose};
 pub use sekali_verify::parse_time;
+pub(crate) use side_paths::again::{Reread, reread};
+pub use side_paths::notices::announced_event;
+pub use side_paths::objects::{ObjectEvent, Purpose};
 use usable::{Needs, Verdict, initial_state};
 
 /// A larger document is parsed again by the worker. Otherwise queued requests could take many times the memory of their bodies.
@@ -321,7 +319,7 @@ impl ParsedDelivery<'_> {
 
     fn map(&self, lookup: Lookup<'_>, raw: RawEvent<'_>) -> Result<NewEvent, Refusal> {
         if self.notices == Notices::Recognised && self.source.fetch().is_some() {
-            notices::map(self.source, lookup, self.arrival, raw)
+            side_paths::notices::map(self.source, lookup, self.arrival, raw)
         } else {
             map_event(self.source, lookup, self.arrival, raw)
         }

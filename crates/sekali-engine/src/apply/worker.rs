@@ -9,19 +9,18 @@ use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
 use super::awaited::Waiters;
-use super::fetcher::Fetchers;
 use super::fit::Fits;
-use super::forward::groups::AllForwardGroups;
 use super::load::Owners;
+use super::side_paths::fetcher::Fetchers;
+use super::side_paths::forward::groups::AllForwardGroups;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
 use crate::queue::wake::Wake;
 use crate::sources::forward::Forwarder;
 use crate::sources::source::Sources;
 use crate::store::Grants;
 
-mod fail;
+pub(super) mod fail;
 pub(super) mod filtering;
-mod notices;
 mod rounds;
 mod schedule;
 mod waits;

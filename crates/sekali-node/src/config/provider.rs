@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::fetcher::{Fetcher, Fetchers};
+use sekali_engine::apply::side_paths::fetcher::{Fetcher, Fetchers};
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, SourceDefinition, Sources};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
-use sekali_engine::apply::compare::{Candidate, ComparedRow, compare};
+use sekali_engine::apply::side_paths::import::{Candidate, ComparedRow, compare};
 use sekali_engine::sources::objects::Object;
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::{ObjectEvent, Purpose};
-use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::apply::side_paths::fetcher::Fetched;
 use sekali_engine::sources::objects::BareNotices;
 use sekali_engine::store::IsStored;
 use sekali_model::error::chain;

@@ -2,7 +2,7 @@
 
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
-use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::apply::side_paths::fetcher::Fetched;
 use sekali_engine::sources::objects::Confirmation;
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};

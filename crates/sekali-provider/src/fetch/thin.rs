@@ -3,7 +3,7 @@
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
 use sekali_engine::admit::identify::{ObjectEvent, Purpose};
-use sekali_engine::apply::fetcher::Fetched;
+use sekali_engine::apply::side_paths::fetcher::Fetched;
 use sekali_engine::sources::objects::ThinEvents;
 use sekali_engine::sources::source::Notice;
 use sekali_engine::store::history;

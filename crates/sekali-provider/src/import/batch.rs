@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::compare::{ComparedRow, RowState};
+use sekali_engine::apply::side_paths::import::{ComparedRow, RowState};
 use sekali_model::event::NewEvent;
 use sekali_model::facts::AllowedEffects;
 use sekali_model::reason::Status;

@@ -9,7 +9,7 @@
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use sekali_engine::apply::compare::ComparedRow;
+use sekali_engine::apply::side_paths::import::ComparedRow;
 
 use super::store::{Mark, digest};
 use crate::api::envelope::StateTime;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::is_same_table;
-use sekali_engine::apply::compare::{ComparedRow, RowState};
+use sekali_engine::apply::side_paths::import::{ComparedRow, RowState};
 use sekali_engine::sources::effect::{Effect, RowEffect};
 use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sekali_engine::apply::compare::{ColumnDifference, ComparedRow, RowState};
+use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow, RowState};
 use sekali_engine::sources::effect::Narrowing;
 
 use super::Difference;

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use sekali_engine::admit::identify::ObjectEvent;
-use sekali_engine::apply::compare::Candidate;
+use sekali_engine::apply::side_paths::import::Candidate;
 use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::event::NewEvent;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
-use sekali_engine::apply::compare::{ColumnDifference, ComparedRow};
+use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow};
 use sekali_model::text::counted;
 use sekali_status::findings::{Findings, Job};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sekali_engine::apply::recall::Unsendable;
+use sekali_engine::apply::side_paths::recall::Unsendable;
 use sekali_model::handled::HandlerReport;
 
 /// What the user has said about the handlers that receipts name, and that are gone.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
-use sekali_engine::apply::stored::{Loader, OpaqueWrite, Reach};
+use sekali_engine::apply::side_paths::stored::{Loader, OpaqueWrite, Reach};
 use sekali_engine::sources::effect::{RowEffect, RowId, TableWrite};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::decode_origins;

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn};
-use sekali_engine::apply::stored::{Loader, TableEvent};
+use sekali_engine::apply::side_paths::stored::{Loader, TableEvent};
 use sekali_engine::sources::effect::{ListRows, RowId};
 use sekali_order::ListId;
 

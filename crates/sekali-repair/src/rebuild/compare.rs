@@ -3,7 +3,7 @@
 //! The row before is always that of the original table. A rebuild into another table thus reports what a swap would change.
 
 use sekali_db::{Cell, Conn, Write};
-use sekali_engine::apply::stored::Loader;
+use sekali_engine::apply::side_paths::stored::Loader;
 
 use super::report::Report;
 use super::write::{Base, Failed, RowWriter};

@@ -1,7 +1,7 @@
 //! Leaves the values alone that a [guard](sekali_order::Guard) keeps from the workers too.
 
 use sekali_db::{Cell, Conn};
-use sekali_engine::apply::stored::Loader;
+use sekali_engine::apply::side_paths::stored::Loader;
 use sekali_order::SharedRow;
 use sekali_order::rebuild::Guarded;
 

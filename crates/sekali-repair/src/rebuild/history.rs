@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
-use sekali_engine::apply::stored::{Loader, TableEvent, may_write};
+use sekali_engine::apply::side_paths::stored::{Loader, TableEvent, may_write};
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{EventSummary, ReadAppliedEffects, find_entity};

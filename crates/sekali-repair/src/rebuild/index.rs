@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::apply::stored::{Loader, OpaqueWrite, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{Loader, OpaqueWrite, Reach, TableEvent};
 use sekali_engine::sources::source::Source;
 use sekali_model::reason::Status;
 use sekali_order::Origin;

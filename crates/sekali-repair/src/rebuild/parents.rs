@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{DbError, Result};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
-use sekali_engine::apply::stored::Loader;
+use sekali_engine::apply::side_paths::stored::Loader;
 use sekali_engine::sources::effect::{KeyShape, RowId, RowLookup, table_identity};
 
 use super::write::{Base, Failed, RowWriter};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use sekali_db::error::{Error, Result};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::apply::stored::{Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{Reach, TableEvent};
 use sekali_engine::sources::effect::{Effect, RowId, WrittenTable};
 use sekali_engine::store::origins::may_order_rows;
 use sekali_model::order::EffectOrder;

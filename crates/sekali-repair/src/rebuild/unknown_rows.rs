@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
-use sekali_engine::apply::stored::{Loader, Owners, PlannedEvent, TableEvent};
+use sekali_engine::apply::side_paths::stored::{Loader, Owners, PlannedEvent, TableEvent};
 use sekali_engine::sources::effect::{ListEffect, ListReader, Plan, RowId, table_identity};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::{find_entity, find_event};

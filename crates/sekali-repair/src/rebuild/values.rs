@@ -1,6 +1,6 @@
 //! The order's types for a folded row, with the values of stored events.
 
-use sekali_engine::apply::stored::{ComputedWrite, TableEvent};
+use sekali_engine::apply::side_paths::stored::{ComputedWrite, TableEvent};
 use sekali_order::rebuild::{self, Computed};
 
 /// A write whose values are known, and its event.

@@ -2,7 +2,7 @@
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
-use sekali_engine::apply::stored::{ComputedWrite, Loader, TableEvent};
+use sekali_engine::apply::side_paths::stored::{ComputedWrite, Loader, TableEvent};
 use sekali_order::RowChange;
 
 use super::guards::GuardedColumns;

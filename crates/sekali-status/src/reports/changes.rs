@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 use bytes::Bytes;
 use sekali_db::error::Result;
 use sekali_db::{Cell, Store};
-use sekali_engine::apply::stored::plan_rows;
+use sekali_engine::apply::side_paths::stored::plan_rows;
 use sekali_engine::sources::effect::{PlannedRow, RowEffect};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{AppliedEffects, ReadAppliedEffects, ReadPast};

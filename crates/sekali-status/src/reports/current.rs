@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
-use sekali_engine::apply::stored::plan_rows;
+use sekali_engine::apply::side_paths::stored::plan_rows;
 use sekali_engine::sources::effect::{
     Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Tables, Transition,
     ValueDefinition, ValuePath,

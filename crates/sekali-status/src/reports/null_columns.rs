@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
-use sekali_engine::apply::stored::PlannedEvent;
+use sekali_engine::apply::side_paths::stored::PlannedEvent;
 use sekali_engine::sources::effect::{Effect, Plan, RowEffect};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::read_event;

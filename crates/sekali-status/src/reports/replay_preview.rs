@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::apply::stored::would_deliver;
+use sekali_engine::apply::side_paths::stored::would_deliver;
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::{
     EventFilter, FindRedrivable, FindSpan, NextEvents, ReadPast, WithoutOvertaken,

@@ -34,12 +34,12 @@ const MIN_ROW_HOLD: Duration = Duration::from_secs(2);
 const MAX_ROW_HOLD: Duration = Duration::from_secs(60);
 
 /// The event's next state after a failure.
-pub(super) struct NextState {
-    pub(super) status: Status,
-    pub(super) reason: Reason,
-    pub(super) detail: Option<Detail>,
-    pub(super) next_attempt_in: Option<Duration>,
-    pub(super) refunds_attempt: bool,
+pub(in crate::apply) struct NextState {
+    pub(in crate::apply) status: Status,
+    pub(in crate::apply) reason: Reason,
+    pub(in crate::apply) detail: Option<Detail>,
+    pub(in crate::apply) next_attempt_in: Option<Duration>,
+    pub(in crate::apply) refunds_attempt: bool,
 }
 
 /// An event that has failed.
@@ -181,7 +181,7 @@ impl Worker {
     }
 
     /// Gives an event that has run nothing its next state.
-    pub(super) async fn leave(
+    pub(in crate::apply) async fn leave(
         &self,
         event: &ClaimedEvent,
         leases: &Mutex<Leases>,
@@ -359,11 +359,11 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     }
 }
 
-pub(super) fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
+pub(in crate::apply) fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0))
 }
 
-pub(super) fn retry_or_give_up(
+pub(in crate::apply) fn retry_or_give_up(
     event: &ClaimedEvent,
     failure: &Failure,
     retry: Retry,

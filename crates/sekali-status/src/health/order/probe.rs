@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction};
-use sekali_engine::apply::stored::{ComputedWrite, Loader, Owners, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{ComputedWrite, Loader, Owners, Reach, TableEvent};
 use sekali_engine::sources::effect::{Effect, RowId, RowKey, WrittenTable};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::order::EffectOrder;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::apply::stored::{Loader, Owners, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{Loader, Owners, Reach, TableEvent};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::ReadAppliedEffects;
 use sekali_model::order::EffectOrder;

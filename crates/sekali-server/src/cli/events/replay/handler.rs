@@ -4,7 +4,7 @@ use anyhow::bail;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_engine::apply::recall::Unsendable;
+use sekali_engine::apply::side_paths::recall::Unsendable;
 use sekali_engine::store::PausedDestinations;
 use sekali_model::text::{counted, shell_word};
 use sekali_node::config::Config;

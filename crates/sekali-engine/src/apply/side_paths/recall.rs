@@ -9,10 +9,10 @@ use sekali_model::placed::Placed;
 use sekali_model::reason::Reason;
 use sekali_order::{Occasion, SortKey, TiePlace};
 
-use super::decide::place;
-use super::load::{Loader, Owners};
-use super::prepare::{Exclusion, Prepared, prepare};
-use super::write::messages::planned;
+use crate::apply::decide::place;
+use crate::apply::load::{Loader, Owners};
+use crate::apply::prepare::{Exclusion, Prepared, prepare};
+use crate::apply::write::messages::planned;
 use crate::sources::app::{AppEvent, FORWARD};
 use crate::sources::outbox::Destination;
 use crate::sources::source::{ORIGIN_HEADER, Sources};

@@ -5,7 +5,7 @@ use http::HeaderMap;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 
-use super::{Arrival, RawEvent, map_event};
+use crate::admit::identify::{Arrival, RawEvent, map_event};
 use crate::sources::mapping::MappedFields;
 use crate::sources::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source};
 
@@ -94,7 +94,11 @@ impl ObjectEvent {
         })
     }
 
-    pub(super) fn complete(&self, source: &Source, found: &mut MappedFields<'_>) {
+    pub(in crate::admit::identify) fn complete(
+        &self,
+        source: &Source,
+        found: &mut MappedFields<'_>,
+    ) {
         found.event_type = Some(self.event_type.clone());
         found.scope.get_or_insert_with(|| self.tenant.clone());
         let has_own_place = found.version.is_some() || source.objects.own_events.is_some();

@@ -5,7 +5,7 @@ use sekali_model::facts::EventOrigin;
 use sekali_model::headers;
 use sekali_verify::{EventIds, Request, View};
 
-use super::{Arrival, Notices, ParsedDelivery, RawEvent, Refusal};
+use crate::admit::identify::{Arrival, Notices, ParsedDelivery, RawEvent, Refusal};
 use crate::sources::source::Source;
 
 /// What a stored body is under the current configuration.

@@ -9,8 +9,8 @@ use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 
-use super::load::Planned;
-use super::prepare::{Prepared, prepare};
+use crate::apply::load::Planned;
+use crate::apply::prepare::{Prepared, prepare};
 use crate::sources::effect::ObjectForm;
 use crate::sources::source::Sources;
 

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use sekali_model::event::ClaimedEvent;
 use sekali_model::headers;
 
-pub use super::load::{Loader, Owners};
-use super::prepare::{Prepared, plans, prepare};
 use super::replay::plan_delivery;
+pub use crate::apply::load::{Loader, Owners};
+use crate::apply::prepare::{Prepared, plans, prepare};
 use crate::sources::effect::{Plan, PlannedRow};
 use crate::sources::source::{Source, Sources};
 use crate::store::PastEvent;

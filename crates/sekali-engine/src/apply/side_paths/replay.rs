@@ -14,11 +14,11 @@ use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
 use sekali_order::Occasion;
 
-use super::decide::place;
-use super::load::{Loader, Owners};
-use super::prepare::{Prepared, prepare};
-use super::worker::Worker;
-use super::write::messages::{Messages, PendingMessage, planned};
+use crate::apply::decide::place;
+use crate::apply::load::{Loader, Owners};
+use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::worker::Worker;
+use crate::apply::write::messages::{Messages, PendingMessage, planned};
 use crate::queue::wake::Wake;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
@@ -246,7 +246,7 @@ enum ReplayAction {
 }
 
 /// An event whose messages are delivered again.
-pub(super) struct ReplayedMessages {
+pub(in crate::apply) struct ReplayedMessages {
     prepared: Prepared,
     status: Status,
     is_superseded: bool,
@@ -320,7 +320,7 @@ async fn messages_for<'e>(
 }
 
 /// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
-pub(super) fn plan_delivery(
+pub(in crate::apply) fn plan_delivery(
     sources: &Sources,
     past: PastEvent,
     to: &str,

@@ -14,10 +14,10 @@ use sekali_model::reason::Status;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::chains::{chains, split_first};
-use super::judge::ms;
-use super::outgoing::outgoing;
-use super::{DestinationState, Relay, SendResult};
+use crate::deliver::chains::{chains, split_first};
+use crate::deliver::judge::ms;
+use crate::deliver::outgoing::outgoing;
+use crate::deliver::{DestinationState, Relay, SendResult};
 use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, held};
 use crate::queue::wake::Wake;
 use crate::sources::outbox::{Answer, Message};

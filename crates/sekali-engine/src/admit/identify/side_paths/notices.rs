@@ -10,13 +10,13 @@ use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
 use sha2::{Digest as _, Sha256};
 
-use super::{Arrival, RawEvent, Refusal, map_event};
+use crate::admit::identify::{Arrival, RawEvent, Refusal, map_event};
 use crate::sources::mapping::{IdGenerator, Lookup};
 use crate::sources::objects::Fetch;
 use crate::sources::source::{Announced, NOTICE_TYPE, Notice, Source};
 
 /// Maps one event of a delivery, which may be a notice.
-pub(super) fn map(
+pub(in crate::admit::identify) fn map(
     source: &Source,
     lookup: Lookup<'_>,
     arrival: Arrival<'_>,

@@ -13,13 +13,13 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
 
-use super::prepare::Prepared;
-use super::worker::Worker;
+use crate::apply::prepare::Prepared;
+use crate::apply::worker::Worker;
 use crate::sources::app::AppAnswer;
 use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
 use crate::store::{Leases, StoreAnswers};
 
-pub(super) mod groups;
+pub(in crate::apply) mod groups;
 mod handlers;
 mod order;
 
@@ -34,7 +34,7 @@ impl Worker {
     ///
     /// If the calls take much longer than recent ones, no more are started. The remaining events wait for a later
     /// claim.
-    pub(super) async fn forward_all(
+    pub(in crate::apply) async fn forward_all(
         &self,
         events: Vec<Prepared>,
         leases: &Mutex<Leases>,
@@ -68,7 +68,7 @@ impl Worker {
     }
 
     /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
-    pub(super) async fn store_answers(&self, events: &[Prepared]) {
+    pub(in crate::apply) async fn store_answers(&self, events: &[Prepared]) {
         let answers: BTreeMap<_, _> = events
             .iter()
             .filter(|prepared| !prepared.plans.is_empty())

@@ -13,11 +13,11 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::{Detail, Reason, Status};
 
-use super::Worker;
-use super::fail::{NextState, age, retry_or_give_up};
-use super::filtering::WorkerTurn;
 use crate::admit::identify::announced_event;
-use crate::apply::fetcher::Fetched;
+use crate::apply::side_paths::fetcher::Fetched;
+use crate::apply::worker::Worker;
+use crate::apply::worker::fail::{NextState, age, retry_or_give_up};
+use crate::apply::worker::filtering::WorkerTurn;
 use crate::sources::objects::Fetch;
 use crate::sources::source::Notice;
 use crate::store::readmit::as_delivery;

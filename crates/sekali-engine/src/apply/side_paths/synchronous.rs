@@ -18,7 +18,7 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
-use super::worker::Worker;
+use crate::apply::worker::Worker;
 use crate::queue::claims::held;
 use crate::sources::source::Source;
 use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};

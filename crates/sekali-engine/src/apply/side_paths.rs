@@ -1,0 +1,18 @@
+//! What an ordinary webhook never passes through. Each uses the steps of `apply`, so it follows the same rules of order.
+//!
+//! | module | is for |
+//! | --- | --- |
+//! | `synchronous`, `forward` | senders that wait for an answer, and applications that give it |
+//! | `notices`, [`fetcher`] | deliveries whose object has to be read from the provider |
+//! | `replay`, [`recall`] | stored events that an operator has applied or sent again |
+//! | [`import`] | comparing a provider's objects with the rows |
+//! | [`stored`] | asking what stored events would write, as a rebuild does |
+
+pub mod fetcher;
+pub(super) mod forward;
+pub mod import;
+mod notices;
+pub mod recall;
+pub(super) mod replay;
+pub mod stored;
+pub(super) mod synchronous;

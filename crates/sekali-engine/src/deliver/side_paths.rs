@@ -1,0 +1,3 @@
+//! The messages that the relay does not send, because a worker pulls them.
+
+pub(super) mod pull;
