@@ -46,7 +46,7 @@ pub(crate) use load::Owners;
 use prepare::{Exclusion, Prepared, source_of};
 pub(crate) use side_paths::forward::groups::AllForwardGroups;
 pub use side_paths::synchronous::Applier;
-pub(crate) use side_paths::synchronous::LeasedEvent;
+pub use side_paths::synchronous::LeasedEvent;
 pub(crate) use worker::Worker;
 use worker::filtering::{Filtering, PreparedEvents, WorkerTurn};
 pub(crate) use worker::watchdog::Watchdog;

@@ -1,5 +1,5 @@
 //! The way of a webhook: [`admit`] stores it once, [`queue`] hands it to a worker, [`apply`] runs its effects, and
-//! [`deliver`] sends it onward. `receive` puts HTTP in front, and [`engine`] starts and stops all of it.
+//! [`deliver`] sends it onward. `sekali_http` puts HTTP in front, and [`engine`] starts and stops all of it.
 //!
 //! [`sources`] holds what users configure, and [`store`] the statements about Sekali's tables. What only operators need
 //! is in `sekali_status`, `sekali_repair` and `sekali_provider`.
@@ -13,7 +13,5 @@ pub mod compat;
 pub mod deliver;
 pub mod engine;
 pub mod queue;
-#[cfg(feature = "axum")]
-pub mod receive;
 pub mod sources;
 pub mod store;

@@ -8,3 +8,5 @@ pub(crate) mod mapping;
 pub mod objects;
 pub mod outbox;
 pub mod source;
+
+pub use mapping::traceparent;

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
-use sekali_engine::receive::tls_connector;
 use sekali_engine::sources::outbox::{Answer, Message};
+use sekali_http::client::tls_connector;
 
 mod json;
 mod lines;

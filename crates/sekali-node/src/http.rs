@@ -1,4 +1,4 @@
-//! The HTTP listeners, and the routes that the server adds to those of [`sekali_engine::receive`].
+//! The HTTP listeners, and the routes that the server adds to those of [`sekali_http::receive`].
 //!
 //! A listener limits the number of connections, and the time that a request's head may take.
 
@@ -8,8 +8,8 @@ use axum::Router;
 use axum::routing::get;
 use sekali_db::Store;
 use sekali_engine::engine::Engine;
-use sekali_engine::receive::Receiver;
 use sekali_engine::sources::source::Sources;
+use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_status::health::HealthSettings;
 

@@ -9,9 +9,8 @@ use std::time::Duration;
 
 use http::Uri;
 use sekali_db::error::{Error, Result};
-use sekali_engine::receive::fetch::{FetchClient, FetchLimits, FetchPolicy};
-use sekali_engine::receive::tls_connector;
 use sekali_engine::sources::source::{ApiSettings, Source, SourceDefinition};
+use sekali_http::client::{FetchClient, FetchLimits, FetchPolicy, tls_connector};
 use sekali_verify::api::{Api, Auth, Call, RateHeaders};
 use sekali_verify::{Settings, Span};
 use tokio::time::Instant;

@@ -10,7 +10,7 @@ use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderValue, Request, Uri};
 use http_body_util::Full;
 use indicatif::{ProgressBar, ProgressStyle};
-use sekali_engine::receive::fetch::{Connector, FetchError, Transport, tls_connector};
+use sekali_http::client::{Connector, FetchError, Transport, tls_connector};
 use tokio::sync::{Mutex, mpsc};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

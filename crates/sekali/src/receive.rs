@@ -17,7 +17,8 @@
 //! # }
 //! ```
 
-pub use sekali_engine::receive::{
-    Applications, Idempotent, KeyOptions, MemoryBudget, MemoryShare, Once, PublicUrl, Receiver,
-    ReceiverOptions, tls_connector,
+pub use sekali_http::applications::Applications;
+pub use sekali_http::client::tls_connector;
+pub use sekali_http::receive::{
+    Idempotent, KeyOptions, MemoryBudget, MemoryShare, Once, PublicUrl, Receiver, ReceiverOptions,
 };

@@ -162,11 +162,10 @@ impl From<ForwardConfig> for ForwardSettings {
 
 /// Which answers are final, besides a 2xx.
 #[derive(Clone, Debug)]
-pub(crate) enum FinalAnswers {
+pub enum FinalAnswers {
     /// Client errors that are about the request itself.
     ClientErrors,
     /// The same client errors plus redirects, for idempotent routes.
-    #[cfg(feature = "axum")]
     ClientErrorsAndRedirects,
     /// The statuses of `forward.final`.
     Listed(Vec<u16>),
@@ -176,7 +175,6 @@ impl FinalAnswers {
     fn contains(&self, status: u16) -> bool {
         match self {
             Self::ClientErrors => (400..500).contains(&status) && !NOT_FINAL.contains(&status),
-            #[cfg(feature = "axum")]
             Self::ClientErrorsAndRedirects => {
                 (300..400).contains(&status) || Self::ClientErrors.contains(status)
             }
@@ -449,7 +447,7 @@ pub(crate) fn forward_failed(message: String) -> Failure {
 }
 
 /// Returns the part of a final response that is stored, or a retryable failure for any other result.
-pub(crate) fn judge(
+pub fn judge(
     answer: Result<StoredAnswer, String>,
     final_answers: &FinalAnswers,
     now_ms: i64,

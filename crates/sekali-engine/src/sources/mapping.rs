@@ -25,7 +25,8 @@ mod values;
 
 pub(crate) use fields::{Fault, MappedFields, MappedKey};
 pub(crate) use rules::{Matched, Rules};
-pub(crate) use values::{IdGenerator, Lookup, TimeFormats, traceparent};
+pub use values::traceparent;
+pub(crate) use values::{IdGenerator, Lookup, TimeFormats};
 
 /// How a source's payload is read.
 #[derive(Clone, Debug)]

@@ -71,7 +71,7 @@ const UNUSED_SECRET: &str = "whsec_dGhpcy1zZWNyZXQtaXMtbmV2ZXItdXNlZA==";
 
 /// Where a source's events come in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Entrance {
+pub enum Entrance {
     /// At `/hooks/{path}`.
     Hook,
     /// At an idempotent route of the application. Only that route can handle them.
@@ -154,7 +154,8 @@ pub struct Source {
     /// The form of the key with which new events are forwarded.
     pub(crate) key_form: KeyForm,
     /// Where its events come in.
-    pub(crate) entrance: Entrance,
+    #[doc(hidden)]
+    pub entrance: Entrance,
     /// The duration of a synchronous request's lease. `None` for an asynchronous source.
     pub(crate) sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
@@ -162,7 +163,8 @@ pub struct Source {
     /// The values that its effects read from parts of the request that are not stored.
     pub(crate) context: ContextPaths,
     /// The answers that its preset gives to some requests.
-    pub(crate) answer_forms: &'static [AnswerForm],
+    #[doc(hidden)]
+    pub answer_forms: &'static [AnswerForm],
     ordered_tables: OnceLock<Vec<OrderedTable>>,
     null_words: &'static [String],
     max_body: Option<usize>,
@@ -422,7 +424,8 @@ impl Source {
     }
 
     /// Returns whether the user's code writes the answers to its events.
-    pub(crate) fn is_answered_by_user(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_answered_by_user(&self) -> bool {
         self.forward.iter().any(|forward| forward.app().is_none())
             || self.effects.iter().any(Effect::is_handler)
     }

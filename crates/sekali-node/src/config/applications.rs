@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use anyhow::Context as _;
-use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::{ForwardFormat, Forwarder};
 use sekali_engine::sources::outbox::Handlers;
 use sekali_engine::sources::source::Sources;
+use sekali_http::applications::Applications;
 use sekali_status::handlers::{Application, ApplicationId};
 use sekali_status::health::ALERTS;
 use sekali_status::test_delivery::AppClient;

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
-use sekali_engine::receive::{MemoryBudget, MemoryShare};
+use sekali_http::receive::{MemoryBudget, MemoryShare};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Every connection has a buffer of this size. Providers' heads fit into it, so they pass even if the budget is used up.

@@ -20,8 +20,8 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::{
     BatchSpanProcessor, SpanData, SpanEvents, SpanLinks, SpanProcessor as _,
 };
-use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::{Call, Forwarder as _};
+use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::Status;

@@ -10,7 +10,7 @@ use http::{HeaderMap, Method, StatusCode};
 use http_body_util::Full;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::receive::fetch::FetchError;
+use sekali_http::client::FetchError;
 use sekali_model::backoff::Backoff;
 use sekali_model::error::chain;
 use sekali_model::retry_after::{self, Syntax};

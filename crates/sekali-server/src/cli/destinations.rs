@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
-use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::Forwarder;
+use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::{or_dash, time};

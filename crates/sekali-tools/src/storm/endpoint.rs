@@ -15,7 +15,7 @@ use http::{HeaderValue, Uri, header};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper_util::rt::TokioIo;
-use sekali_engine::receive::tls_connector;
+use sekali_http::client::tls_connector;
 use sekali_node::files;
 use sekali_verify::Outgoing;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -23,20 +23,19 @@ use crate::queue::claims::held;
 use crate::sources::source::Source;
 use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
 
-#[cfg(feature = "axum")]
 mod routes;
 
 /// An event that is leased to a request.
 #[derive(Clone, Debug)]
-pub(crate) struct LeasedEvent {
+pub struct LeasedEvent {
     /// The event's number in the inbox.
-    pub(crate) seq: i64,
+    pub seq: i64,
     /// The lease.
-    pub(crate) lease: RequestLease,
+    pub lease: RequestLease,
     /// The event as it was stored.
-    pub(crate) event: NewEvent,
+    pub event: NewEvent,
     /// When the delivery arrived. Identifies the delivery row that gets the result.
-    pub(crate) received_at: i64,
+    pub received_at: i64,
 }
 
 /// The maximum number of concurrent transactions per source, if the store has more than one writer.
@@ -122,7 +121,8 @@ impl Applier {
     }
 
     /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
-    pub(crate) async fn apply_leased(&self, source: &str, held: LeasedEvent) -> Result<Answered> {
+    #[doc(hidden)]
+    pub async fn apply_leased(&self, source: &str, held: LeasedEvent) -> Result<Answered> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, answered) = oneshot::channel();
         let caller = CallerGuard(Arc::new(AtomicBool::new(true)));

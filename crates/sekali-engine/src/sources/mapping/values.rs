@@ -183,7 +183,7 @@ impl IdGenerator {
 }
 
 /// Returns the W3C trace context, if it has the shape of version 00.
-pub(crate) fn traceparent(headers: &HeaderMap) -> Option<String> {
+pub fn traceparent(headers: &HeaderMap) -> Option<String> {
     let text = headers.get("traceparent")?.to_str().ok()?;
     let has_shape = text.len() == 55
         && text

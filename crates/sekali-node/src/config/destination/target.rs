@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Error;
-use sekali_engine::receive::Applications;
 use sekali_engine::sources::forward::{FixedHeaders, ForwardConfig, Forwarder, HeaderEncoding};
 use sekali_engine::sources::outbox::{Destination, Endpoint, Handlers, Publisher};
 use sekali_engine::sources::source::Span;
+use sekali_http::applications::Applications;
 use sekali_model::clock::Clock;
 use serde::Deserialize;
 

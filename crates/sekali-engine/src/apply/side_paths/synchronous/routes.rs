@@ -21,7 +21,8 @@ const STORE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Applier {
     /// Runs `work` while renewing the event's lease, then stores its answer or its failure.
-    pub(crate) async fn answer(
+    #[doc(hidden)]
+    pub async fn answer(
         &self,
         source: &str,
         held: LeasedEvent,

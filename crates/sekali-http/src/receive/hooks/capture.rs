@@ -9,13 +9,13 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
+use sekali_engine::store::KeepRejected;
 use sekali_model::headers::is_credential;
 use sekali_model::reason::Reason;
 use sekali_verify::{Request, RequestField, Scheme, Secret, Verifier};
 use sha2::{Digest as _, Sha256};
 
 use super::HookRequest;
-use crate::store::KeepRejected;
 
 /// Query parameters that may hold a token, in addition to those that `is_credential` recognizes.
 const TOKEN_PARAMETERS: [&str; 4] = ["code", "k", "key", "sig"];

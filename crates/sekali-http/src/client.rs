@@ -15,16 +15,16 @@ use bytes::Bytes;
 
 mod address;
 mod cache;
-mod client;
 mod connector;
+mod limited;
 mod policy;
 mod stream;
 mod tls;
 mod transport;
 
 pub(crate) use cache::{CacheLifetimes, KeyCache};
-pub use client::{FetchClient, FetchLimits};
 pub use connector::Connector;
+pub use limited::{FetchClient, FetchLimits};
 pub use policy::FetchPolicy;
 pub use tls::tls_connector;
 pub use transport::Transport;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::receive::fetch::{FetchPolicy, Fetching};
+use crate::client::{FetchPolicy, Fetching};
 
 const START: i64 = 1_700_000_000_000;
 const SECOND: i64 = 1000;

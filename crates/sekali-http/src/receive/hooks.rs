@@ -13,6 +13,9 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
+use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::sources::source::Source;
+use sekali_engine::sources::traceparent;
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 
@@ -20,10 +23,7 @@ use super::ReceiverState;
 use super::answer::{CustomBody, HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
 use super::proxies::{client_address, public_url};
-use crate::admit::identify::{Arrival, identify};
-use crate::receive::fetch::FetchError;
-use crate::sources::mapping::traceparent;
-use crate::sources::source::Source;
+use crate::client::FetchError;
 
 mod admit;
 mod apply;

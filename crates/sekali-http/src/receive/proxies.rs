@@ -9,8 +9,7 @@ use std::net::IpAddr;
 use http::header::HOST;
 use http::request::Parts;
 use http::{HeaderMap, Uri};
-
-use crate::sources::source::Addresses;
+use sekali_engine::sources::source::Addresses;
 
 use super::ReceiverOptions;
 

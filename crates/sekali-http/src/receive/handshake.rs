@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use crate::store::{HandshakeOutcome, NoteHandshake};
 use axum::response::{IntoResponse as _, Response};
 use http::{HeaderValue, StatusCode};
+use sekali_engine::store::{HandshakeOutcome, NoteHandshake};
 use sekali_verify::{Handshake, Rejection, Reply};
 
 use super::ReceiverState;

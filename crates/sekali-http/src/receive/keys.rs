@@ -8,14 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::Result;
+use sekali_engine::sources::source::{Source, Sources};
 use sekali_verify::{KeyDocument, KeyDocuments};
 
 use super::KeyOptions;
-use crate::receive::fetch::{
+use crate::client::{
     CacheLifetimes, Fetch, FetchClient, FetchError, FetchLimits, FetchPolicy, FetchRequest,
     KeyCache,
 };
-use crate::sources::source::{Source, Sources};
 
 /// The documents that were fetched, and the client that fetches them.
 pub(crate) struct Keys {

@@ -2,11 +2,10 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderName, HeaderValue, StatusCode, header};
+use sekali_engine::sources::source::Answers;
 use sekali_model::event::{AnswerText, StoredAnswer};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::AnswerForm;
-
-use crate::sources::source::Answers;
 
 /// The header that carries the request's id.
 pub(crate) const REQUEST_ID: &str = "x-request-id";

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use http_body_util::Full;
 use sekali_db::error::Result;
+use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_model::event::StoredAnswer;
 
-use super::fetch::{FetchClient, FetchLimits, FetchPolicy};
-use crate::sources::forward::{Call, Calling, Forwarder};
+use crate::client::{FetchClient, FetchLimits, FetchPolicy};
 
 /// The default size limit of a response body.
 const MAX_ANSWER_BYTES: usize = 1 << 20;

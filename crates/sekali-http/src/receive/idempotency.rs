@@ -2,7 +2,7 @@
 //! answer.
 //!
 //! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
-//! [`crate::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
+//! [`sekali_engine::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
 //! attempt.
 
 use std::convert::Infallible;
@@ -18,6 +18,10 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderName, Request};
 use http_body_util::BodyExt as _;
+use sekali_engine::admit::identify::{Arrival, identify};
+use sekali_engine::apply::LeasedEvent;
+use sekali_engine::sources::forward::{FinalAnswers, judge};
+use sekali_engine::sources::source::Source;
 use sekali_model::event::{Delivery, NewEvent, Receipt, StoredAnswer};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::NoDocuments;
@@ -27,10 +31,6 @@ use tower::{Layer, Service};
 use super::Receiver;
 use super::answer::{CustomBody, HttpAnswer, request_id};
 use super::body::{BodyLimits, receive};
-use crate::admit::identify::{Arrival, identify};
-use crate::apply::LeasedEvent;
-use crate::sources::forward::{FinalAnswers, judge};
-use crate::sources::source::Source;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 /// The `Retry-After` value, in seconds.

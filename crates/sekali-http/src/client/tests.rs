@@ -19,9 +19,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::*;
 
-const CA: &[u8] = include_bytes!("../../../../../fixtures/tls/ca.pem");
-const CERTIFICATE: &[u8] = include_bytes!("../../../../../fixtures/tls/server.pem");
-const KEY: &[u8] = include_bytes!("../../../../../fixtures/tls/server.key.pem");
+const CA: &[u8] = include_bytes!("../../../../fixtures/tls/ca.pem");
+const CERTIFICATE: &[u8] = include_bytes!("../../../../fixtures/tls/server.pem");
+const KEY: &[u8] = include_bytes!("../../../../fixtures/tls/server.key.pem");
 
 /// A server on a port of its own.
 struct Server {

@@ -1,6 +1,7 @@
 //! Answers and records refused deliveries.
 
 use bytes::Bytes;
+use sekali_engine::admit::identify::{Refusal, identify_late};
 use sekali_model::event::Rejected;
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::observer;
@@ -8,7 +9,6 @@ use sekali_model::reason::{Outcome, Reason};
 use sekali_verify::{Rejection, SignatureProblem, StaleReason, TimestampProblem};
 
 use super::HookRequest;
-use crate::admit::identify::{Refusal, identify_late};
 use crate::receive::answer::{CustomBody, HttpAnswer};
 
 /// The default `Retry-After`, in seconds.

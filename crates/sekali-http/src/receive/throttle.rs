@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::sources::source::{RateLimit, Sources};
+use sekali_engine::sources::source::{RateLimit, Sources};
 
 /// The limit on tracked addresses. Full buckets are evicted first, since they are the same as new ones.
 const MAX_ADDRESSES: usize = 10_000;

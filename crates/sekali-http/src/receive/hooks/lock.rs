@@ -5,7 +5,7 @@ use sekali_model::event::NewEvent;
 
 use super::HookRequest;
 #[cfg(feature = "redis-lock")]
-use crate::queue::lock::{Acquired, LockGuard, LockKey};
+use sekali_engine::queue::lock::{Acquired, LockGuard, LockKey};
 
 /// The guard of a request's Redis lock, if it has one.
 #[derive(Default)]

@@ -1,5 +1,6 @@
 //! Applies the event of a synchronous source before answering. Duplicates get the stored answer.
 
+use sekali_engine::apply::LeasedEvent;
 use sekali_model::event::{Answered, NewEvent, Receipt, StoredAnswer};
 use sekali_model::observer;
 use sekali_model::reason::{Outcome, Reason, Status};
@@ -7,7 +8,6 @@ use sekali_model::reason::{Outcome, Reason, Status};
 use super::HookRequest;
 use super::admit::LogLabels;
 use super::refuse::RETRY_AFTER;
-use crate::apply::LeasedEvent;
 use crate::receive::answer::{CustomBody, HttpAnswer};
 
 impl HookRequest<'_> {

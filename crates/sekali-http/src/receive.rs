@@ -8,6 +8,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::Router;
+use sekali_engine::admit::admission::Admission;
+use sekali_engine::apply::Applier;
+use sekali_engine::engine::Engine;
+use sekali_engine::sources::source::{Addresses, Entrance, RateLimit, Sources};
+use sekali_engine::store::Ping;
 
 use axum::response::Response;
 use axum::routing::any;
@@ -18,20 +23,13 @@ use sekali_model::clock::Clock;
 use sekali_model::observer::Observer;
 use tokio::sync::watch;
 
-use crate::admit::admission::Admission;
-use crate::apply::Applier;
-use crate::engine::Engine;
 #[cfg(feature = "redis-lock")]
-use crate::queue::lock::Lock;
+use sekali_engine::queue::lock::Lock;
 #[cfg(doc)]
-use crate::sources::source::Source;
-use crate::sources::source::{Addresses, Entrance, RateLimit, Sources};
-use crate::store::Ping;
+use sekali_engine::sources::source::Source;
 
 mod answer;
-mod applications;
 mod body;
-pub mod fetch;
 mod handshake;
 mod hooks;
 mod idempotency;
@@ -41,9 +39,7 @@ mod public_url;
 mod store_health;
 mod throttle;
 
-pub use applications::Applications;
 pub use body::{MemoryBudget, MemoryShare};
-pub use fetch::tls_connector;
 pub use idempotency::{Idempotent, Once};
 pub use public_url::PublicUrl;
 
