@@ -178,6 +178,7 @@ pub enum LogFormat {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct LogConfig {
+    /// Text or JSON.
     pub format: LogFormat,
     /// `error`, `warn`, `info`, `debug`, or directives such as `info,sekali=debug`.
     pub level: Option<String>,
@@ -192,6 +193,7 @@ pub struct Config {
     /// A file with the variables that this one names and the environment lacks.
     env_file: Option<PathBuf>,
     pub(crate) server: ServerConfig,
+    /// The database.
     pub store: StoreConfig,
     pub(crate) worker: WorkerConfig,
     pub(crate) retention: RetentionConfig,
@@ -204,14 +206,18 @@ pub struct Config {
     pub(crate) admin: Option<AdminConfig>,
     /// If absent, no alerts are emitted.
     pub(crate) alerts: Option<AlertsConfig>,
+    /// The warnings that are accepted.
     pub check: CheckConfig,
+    /// The format and level of the log.
     pub log: LogConfig,
     pub(crate) metrics: MetricsConfig,
     /// If absent, no traces are sent.
     pub trace: Option<TraceConfig>,
     /// Sources and destinations that were removed on purpose, and may still have pending work.
     pub retired: Vec<String>,
+    /// The `[[source]]` tables.
     pub source: Vec<SourceDefinition>,
+    /// The `[[destination]]` tables.
     pub destination: Vec<DestinationConfig>,
     #[serde(skip)]
     pub(crate) resolver: Resolver,

@@ -67,6 +67,7 @@ impl Hits {
         }
     }
 
+    /// Returns whether the text was not found at all.
     pub fn is_empty(&self) -> bool {
         self.whole.is_empty() && self.partial.is_empty()
     }
@@ -85,6 +86,7 @@ impl Hits {
         }
     }
 
+    /// Adds the matches of another search.
     pub fn merge(&mut self, other: Self) {
         self.whole.extend(other.whole);
         self.partial.extend(other.partial);

@@ -194,8 +194,11 @@ impl Transaction for SettleLost {
 /// Settles the lost deliveries within a window that was compared with the provider's log. Those that are still missing are
 /// then reported as missing events.
 pub struct SettleCompared {
+    /// The id of the source.
     pub source: Arc<str>,
+    /// The start of the window, in milliseconds UTC.
     pub since_ms: i64,
+    /// Its end.
     pub until_ms: i64,
 }
 

@@ -37,6 +37,7 @@ const EXPECTED: &str = include_str!("../demo/research-events.final.json");
 /// How long to wait for accepted events to be applied.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The arguments of `sekali demo`.
 #[derive(Debug, Args)]
 pub struct Demo {
     /// Keep the server running afterwards, and print commands to explore the result
@@ -61,6 +62,7 @@ struct DemoServer {
 }
 
 impl Demo {
+    /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;
         let traffic = DemoTraffic::new(EVENTS, self.seed)?;

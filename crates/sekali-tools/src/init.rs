@@ -45,6 +45,7 @@ mod store_schema;
 mod summary;
 mod trial;
 
+/// The arguments of `sekali init`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(group = ArgGroup::new("payload").args(["preset", "sample", "add"]).multiple(true))]
 #[command(group = ArgGroup::new("target").args(["table", "app"]))]
@@ -93,6 +94,7 @@ pub struct Init {
 }
 
 impl Init {
+    /// Runs the command, and returns its exit code.
     pub async fn run(mut self) -> anyhow::Result<u8> {
         let path = self.path.take().unwrap_or_else(|| DEFAULT_FILE.into());
         let preset = self.preset.as_deref().and_then(Preset::find);

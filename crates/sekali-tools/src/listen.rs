@@ -35,6 +35,7 @@ const RECONNECT_DELAY: Duration = Duration::from_secs(1);
 /// How much of an error's body is shown.
 const MAX_EXCERPT_BYTES: usize = 500;
 
+/// The arguments of `sekali listen`.
 #[derive(Debug, Args)]
 pub struct Listen {
     /// URL of a pull destination: http://SERVER:8687/pull/DESTINATION
@@ -91,6 +92,7 @@ struct ListenSession {
 }
 
 impl Listen {
+    /// Runs the command, and returns its exit code.
     pub async fn run(mut self) -> anyhow::Result<u8> {
         (self.from, self.to) = (
             resolve_url("URL", &self.from)?,

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::samples::scenarios;
 
+/// The arguments of `sekali providers`.
 #[derive(Debug, Args)]
 pub struct Providers {
     /// Provider to show in detail
@@ -26,6 +27,7 @@ pub struct Providers {
 }
 
 impl Providers {
+    /// Runs the command, and returns its exit code.
     pub fn run(self) -> anyhow::Result<u8> {
         let presets = match &self.name {
             Some(name) => {

@@ -27,6 +27,7 @@ use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, s
 
 mod doubts;
 
+/// The arguments of `sekali send`.
 #[derive(Debug, Args)]
 pub struct Send {
     #[command(flatten)]
@@ -93,6 +94,7 @@ fn parse_rate(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "the rate must be a number above 0".to_owned())
 }
 
+/// Splits an argument of the form `NAME=VALUE`.
 pub fn parse_setting(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -112,6 +114,7 @@ struct Signer {
 }
 
 impl Send {
+    /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer()?;
         let (requests, len) = self.requests(&signer)?;

@@ -56,6 +56,7 @@ const MAX_EVENTS: usize = 100;
     group = ArgGroup::new("resets").args(["reset", "reset_command"]).required(true),
     group = ArgGroup::new("checks").args(["check", "check_command"]).required(true),
 )]
+/// The arguments of `sekali storm`.
 pub struct Storm {
     #[command(flatten)]
     config: ConfigArgs,
@@ -125,6 +126,7 @@ pub struct Storm {
 }
 
 impl Storm {
+    /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let (began, mut report, mut failed) = (Instant::now(), Report::default(), Vec::new());
         let mut ended = unless_interrupted(self.storm(&mut report, &mut failed)).await;

@@ -39,6 +39,7 @@ use subject::Subject;
 /// How many random orders are run if there are too many events for all orders.
 const SHUFFLES: usize = 200;
 
+/// The arguments of `sekali test`.
 #[derive(Debug, Args)]
 pub struct Test {
     #[command(flatten)]
@@ -77,6 +78,7 @@ pub struct Test {
 }
 
 impl Test {
+    /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let (began, mut report) = (Instant::now(), Report::default());
         let ended = self.prepare_and_test(&mut report).await;

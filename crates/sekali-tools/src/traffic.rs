@@ -36,6 +36,7 @@ impl SendTarget {
         &self.path
     }
 
+    /// Reads a URL. With `https`, the usual root certificates are trusted.
     pub fn parse(url: &str) -> anyhow::Result<Self> {
         Self::with_roots(url, None)
     }
@@ -88,7 +89,9 @@ impl SendTarget {
 /// One request, signed and ready.
 #[derive(Clone, Debug)]
 pub struct SignedRequest {
+    /// The headers, with the signature.
     pub headers: HeaderMap,
+    /// The body that was signed.
     pub body: Bytes,
     /// Overrides the target's path and query.
     pub path: Option<String>,

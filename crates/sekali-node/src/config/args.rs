@@ -22,6 +22,7 @@ impl ConfigArgs {
         self.load_quietly().inspect(note_env_file)
     }
 
+    /// Loads the configuration, and prints nothing.
     pub fn load_quietly(&self) -> anyhow::Result<Config> {
         let path = self
             .config
@@ -52,6 +53,7 @@ impl ConfigArgs {
     }
 }
 
+/// Says on standard error which variables came from `env_file`, once for each process.
 pub fn note_env_file(config: &Config) {
     static NOTED: Once = Once::new();
     if let Some(note) = config.resolver.note() {
@@ -59,6 +61,7 @@ pub fn note_env_file(config: &Config) {
     }
 }
 
+/// Logs which variables came from `env_file`.
 pub fn log_env_file(config: &Config) {
     if let Some(note) = config.resolver.note() {
         tracing::info!(event = "config.env_file_read", "{note}");

@@ -23,15 +23,20 @@ use super::Config;
 pub struct Provider<'c> {
     config: &'c Config,
     sources: &'c Sources,
+    /// The source as it runs.
     pub source: &'c Arc<Source>,
+    /// Its table in the file.
     pub settings: &'c SourceDefinition,
 }
 
 /// Something that a server asks a provider again and again.
 #[derive(Clone)]
 pub enum Schedule {
+    /// Compares the stored events with the provider's log.
     Reconcile(Arc<Reconciler>),
+    /// Compares rows with the provider's objects, at this interval.
     Import(Arc<Importer>, Job, Duration),
+    /// Checks the endpoint at the provider, at this interval.
     Endpoint(Arc<EndpointCheck>, Duration),
 }
 
@@ -57,6 +62,7 @@ impl Schedule {
 }
 
 impl Config {
+    /// Pairs each of the built sources with its settings.
     pub fn providers<'c>(&'c self, sources: &'c Sources) -> impl Iterator<Item = Provider<'c>> {
         self.source.iter().filter_map(|settings| {
             Some(Provider {
@@ -68,6 +74,7 @@ impl Config {
         })
     }
 
+    /// Pairs one source with its settings. Fails if no source has this id.
     pub fn provider<'c>(&'c self, sources: &'c Sources, id: &str) -> Result<Provider<'c>> {
         self.providers(sources)
             .find(|provider| provider.settings.id == id)
@@ -112,6 +119,7 @@ impl Provider<'_> {
         self.settings.reconcile.as_ref()?.start
     }
 
+    /// Builds what compares the source with its provider's log.
     pub fn reconciler(&self) -> Result<Reconciler> {
         let keys_ms = self.config.retention_of(&self.settings.id).keys_ms;
         Reconciler::from_definition(

@@ -22,6 +22,7 @@ const BODIES_PER_QUERY: usize = 100;
 
 /// An event that is not erased, with what tells its customer.
 pub struct EventBody {
+    /// Its number in the inbox.
     pub seq: i64,
     pub(super) source: String,
     scope: String,
@@ -159,10 +160,13 @@ pub struct LookedBack {
 /// The bodies to read.
 #[derive(Clone, Debug)]
 pub struct Scan {
+    /// The ids of the sources.
     pub sources: Vec<String>,
     /// The tenant, or `None` for all.
     pub scope: Option<String>,
+    /// Which of their events are read.
     pub reads: Reads,
+    /// The range of the inbox.
     pub seqs: Range<i64>,
 }
 
@@ -173,11 +177,13 @@ pub enum Reads {
     Unknown,
     /// Also those in which it found none.
     WithoutId,
+    /// All events.
     All,
 }
 
 /// The result of a scan.
 pub struct Scanned<T> {
+    /// What the bodies have yielded.
     pub found: Vec<T>,
     /// `None` if it has read all bodies.
     pub(crate) looked_back: Option<LookedBack>,

@@ -23,7 +23,9 @@ pub(crate) struct Unhandled {
 
 /// An event that could run all of its effects.
 pub struct SentEvent {
+    /// Its number in the inbox.
     pub seq: i64,
+    /// Its type.
     pub event_type: String,
 }
 
@@ -69,10 +71,13 @@ impl Transaction for ReadSent {
     }
 }
 
-/// Records a payment. [`Unhandled`] describes the fields.
+/// Records a payment.
 pub struct SaveUnhandled {
+    /// The object that was paid.
     pub entity: EntityKey,
+    /// Only events after this one can end the problem.
     pub after_seq: i64,
+    /// The types of the events that would end it.
     pub awaited: Vec<String>,
 }
 

@@ -85,9 +85,21 @@ pub enum Dismissal {
     /// The events up to this `seq` have lost against one with another offset.
     ShiftedUpTo(i64),
     /// Events of this type get this detail code, because they do not match their effects.
-    Mismatch { event_type: String, detail: String },
+    Mismatch {
+        /// The type of the events.
+        event_type: String,
+        /// What they lack.
+        detail: String,
+    },
     /// Asking its provider has found this so often, at this time.
-    Found { cause: String, count: u64, at: i64 },
+    Found {
+        /// The cause, as the comparison has named it.
+        cause: String,
+        /// How many rows had it.
+        count: u64,
+        /// When it was found, in milliseconds UTC.
+        at: i64,
+    },
     /// Its events do nothing, for this cause.
     #[serde(untagged)]
     Idle(IdleCause),

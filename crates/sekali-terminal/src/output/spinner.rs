@@ -12,6 +12,7 @@ pub struct Spinner {
 }
 
 impl Spinner {
+    /// Starts to show the text.
     pub fn new(text: &'static str) -> Self {
         let bar = ProgressBar::new_spinner().with_message(text);
         bar.enable_steady_tick(Duration::from_millis(120));

@@ -377,7 +377,9 @@ impl Transaction for ReadDismissed {
 
 /// Accepts these causes of a source's problems, and the ones that were dismissed before.
 pub struct DismissCauses {
+    /// The id of the source.
     pub source: String,
+    /// What is accepted from now on.
     pub causes: Dismissed,
 }
 

@@ -92,13 +92,17 @@ impl Transaction for ReadVanishedFields {
 /// What can be wrong with a field.
 #[derive(Clone, Copy)]
 pub enum FieldFault {
+    /// The sender no longer sends it.
     Vanished,
+    /// It has another shape.
     Changed,
 }
 
 /// Accepts one fault for all fields of a source that have it.
 pub struct DismissFields {
+    /// The id of the source.
     pub source: String,
+    /// Which of its fields are accepted.
     pub fault: FieldFault,
 }
 
