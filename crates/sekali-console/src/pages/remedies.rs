@@ -3,8 +3,7 @@
 use sekali_model::text::url_encode;
 use sekali_status::health::{Health, HealthProblem, ProblemKind};
 
-use super::components::url;
-use super::sources::source_section;
+use super::components::{source_section, url};
 
 /// The place to deal with a problem.
 pub(super) struct Remedy {

@@ -11,17 +11,12 @@ use sekali_repair::actions;
 use sekali_status::health::{Health, SourceProblem};
 use sekali_status::watch::event_types::{EventTypeRow, SourceTypes, read_event_types};
 
-use super::components::{advice, at, form_key, table, text, url, why};
+use super::components::{advice, at, form_key, source_section, table, text, url, why};
 use super::event_rows::result_badge;
 use super::handler::{render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::Admin;
-
-/// Returns the address of a source's event types and its "Dismiss" buttons.
-pub(super) fn source_section(id: &str) -> String {
-    format!("/sources#source-{}", url_encode(id))
-}
 
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Sources", async |visitor, health| {

@@ -467,7 +467,7 @@ static PAYLOADS: Insert = Insert::new(
 fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
     let mut rows = Rows::with_capacity(6, stored.len());
     for ((seq, delivery), headers) in stored.iter().zip(headers) {
-        if erased::is_erased(delivery) {
+        if known::is_erased(delivery) {
             continue;
         }
         let context = delivery.event.context.as_deref();

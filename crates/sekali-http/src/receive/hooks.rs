@@ -3,16 +3,16 @@
 //!
 //! The futures of rare branches are boxed. Every request would otherwise allocate and copy their kilobytes.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::{ConnectInfo, State};
+use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::request::Parts;
-use http::{Extensions, HeaderValue, Method, Request, StatusCode, header};
+use http::{HeaderValue, Method, Request, StatusCode, header};
 use sekali_engine::admit::identify::{Arrival, identify};
 use sekali_engine::sources::source::Source;
 use sekali_engine::sources::traceparent;
@@ -22,7 +22,7 @@ use sekali_verify::{AnswerForm, Rejection, Verified, payload};
 use super::ReceiverState;
 use super::answer::{CustomBody, HttpAnswer, plain, request_id};
 use super::body::{BodyLimits, receive as receive_body};
-use super::proxies::{client_address, public_url};
+use super::proxies::{client_address, peer, public_url};
 use crate::client::FetchError;
 
 mod admit;
@@ -82,15 +82,6 @@ pub(crate) async fn receive(
     };
     let (parts, body) = request.into_parts();
     delivery.answer(&parts, body).await
-}
-
-/// Returns the peer address that Sekali's server or axum attached to the request.
-pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
-    extensions.get::<SocketAddr>().copied().or_else(|| {
-        extensions
-            .get::<ConnectInfo<SocketAddr>>()
-            .map(|info| info.0)
-    })
 }
 
 pub(super) fn unknown_source(state: &ReceiverState) -> Response {

@@ -4,11 +4,12 @@
 //! hop from the connection's peer towards the sender, up to the first untrusted address. Malformed headers are ignored.
 //! This module never refuses a request.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
+use axum::extract::ConnectInfo;
 use http::header::HOST;
 use http::request::Parts;
-use http::{HeaderMap, Uri};
+use http::{Extensions, HeaderMap, Uri};
 use sekali_engine::sources::source::Addresses;
 
 use super::ReceiverOptions;
@@ -70,7 +71,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     if let Some(base) = &config.public_url {
         return format!("{base}{target}");
     }
-    let peer = super::hooks::peer(&parts.extensions);
+    let peer = peer(&parts.extensions);
     let hop = peer
         .and_then(|peer| find_sender(peer.ip(), &parts.headers, &config.trusted_proxies).1)
         .unwrap_or_default();
@@ -179,6 +180,15 @@ fn is_host(text: &str) -> bool {
         && text
             .parse::<http::uri::Authority>()
             .is_ok_and(|authority| !authority.host().is_empty())
+}
+
+/// Returns the peer address that Sekali's server or axum attached to the request.
+pub(super) fn peer(extensions: &Extensions) -> Option<SocketAddr> {
+    extensions.get::<SocketAddr>().copied().or_else(|| {
+        extensions
+            .get::<ConnectInfo<SocketAddr>>()
+            .map(|info| info.0)
+    })
 }
 
 #[cfg(test)]

@@ -12,9 +12,9 @@ use sekali_status::outages::SettleCompared;
 use tokio::time::Instant;
 
 use super::evidence::Evidence;
-use super::listed::{EntryReader, Listed};
+use super::listed::{EntryReader, FirstEntry, Listed};
 use super::log::LogReader;
-use super::obstacles::{FirstEntry, safe_from};
+use super::obstacles::safe_from;
 use super::rest::{Limits, Rest};
 use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
 use crate::api::ProviderApi;

@@ -15,7 +15,6 @@ use sekali_verify::{Environment, Pointer, Repeats, ValueSource, ValueSources, Ve
 use sha2::{Digest as _, Sha256};
 
 use super::log::LogEntry;
-use super::obstacles::FirstEntry;
 use super::{MissingEvent, Obstacle, Reconciler};
 use crate::api::item::{ApiRequest, Item};
 use crate::reconcile::store::EventKey;
@@ -326,4 +325,12 @@ impl EntryReader<'_> {
         }
         event.position.event_id.clone_from(&event.event_id);
     }
+}
+
+/// The earliest entry of an event that has been read. A log of deliveries has one for each attempt.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct FirstEntry {
+    pub(super) at_ms: i64,
+    /// Whether the log says that an earlier one exists.
+    pub(super) is_redelivery: bool,
 }

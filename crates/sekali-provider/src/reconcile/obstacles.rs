@@ -9,19 +9,11 @@ use sekali_model::headers;
 use sekali_verify::api::LogKind;
 
 use super::compare::Run;
-use super::listed::Listed;
+use super::listed::{FirstEntry, Listed};
 use super::log::LogReader;
 use super::{Obstacle, Reconciler};
 use crate::api::state::PRUNED_SKEW_MS;
 use crate::reconcile::store::{FindOldest, IsChangedSince};
-
-/// The earliest entry of an event that has been read. A log of deliveries has one for each attempt.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FirstEntry {
-    pub(super) at_ms: i64,
-    /// Whether the log says that an earlier one exists.
-    pub(super) is_redelivery: bool,
-}
 
 /// Returns the time before which a listed event may have been applied, although the inbox lacks it. Returns `None` if the source has
 /// received no event and has no `reconcile.start`. Then that is true of every listed event.

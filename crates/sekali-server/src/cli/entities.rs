@@ -22,6 +22,7 @@ use super::audit;
 
 mod customers;
 mod erase;
+mod lists;
 mod remains;
 mod search;
 

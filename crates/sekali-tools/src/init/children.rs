@@ -2,9 +2,9 @@
 
 use sekali_db::{TableColumn, is_same_table};
 
-use super::columns::{ENTITY_ID, Lookup, MappedColumn, Matcher, RowMap};
+use super::columns::{Lookup, MappedColumn, Matcher, RowMap};
 use super::names::{normalize, things_in};
-use super::object::Object;
+use super::object::{ENTITY_ID, Object};
 
 /// How the elements of a list fill a table.
 pub(super) struct ListMap {

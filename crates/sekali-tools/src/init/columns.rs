@@ -13,7 +13,6 @@ use super::names::{normalize, referent, things_in};
 use super::object::{Field, Object};
 use super::sample::SamplePayload;
 
-pub(super) const ENTITY_ID: &str = "event:entity_id";
 pub(super) const NO_FIELD: &str = "no such field is known";
 
 /// A column and its value source.

@@ -6,10 +6,10 @@ use sekali_node::config::GUESS_MARK;
 use sekali_verify::Missing;
 
 use super::children::ListMap;
-use super::columns::{ENTITY_ID, Lookup, MappedColumn, RowMap, is_filter};
+use super::columns::{Lookup, MappedColumn, RowMap, is_filter};
 use super::forms::map_form;
 use super::guesses::{column_mark, marks};
-use super::object::Object;
+use super::object::{ENTITY_ID, Object};
 use super::{quoted, states};
 
 /// Returns the effects as TOML. They are commented out if the key is unknown or no column is mapped.

@@ -2,7 +2,8 @@
 
 use sekali_verify::{PayloadForm, PayloadObject};
 
-use super::columns::{ENTITY_ID, MappedColumn, RowMap};
+use super::columns::{MappedColumn, RowMap};
+use super::object::ENTITY_ID;
 
 /// Returns `None` if the form's events cannot name the row, or have nothing to write.
 pub(super) fn map_form(map: &RowMap, object: &PayloadObject, form: &PayloadForm) -> Option<RowMap> {

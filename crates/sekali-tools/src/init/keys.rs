@@ -5,8 +5,9 @@ use sekali_db::TableColumn;
 use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
-use super::columns::{ENTITY_ID, MappedColumn, MatchStrength, Matcher, fits};
+use super::columns::{MappedColumn, MatchStrength, Matcher, fits};
 use super::names::normalize;
+use super::object::ENTITY_ID;
 
 /// Why a column may be the key, from the best reason to the weakest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

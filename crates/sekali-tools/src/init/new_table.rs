@@ -6,9 +6,9 @@ use sekali_db::{Database, Table};
 use sekali_engine::sources::effect::check_name;
 use sekali_verify::FieldKind;
 
-use super::columns::{ENTITY_ID, MappedColumn, RowMap};
+use super::columns::{MappedColumn, RowMap};
 use super::names::normalize;
-use super::object::{Field, Object};
+use super::object::{ENTITY_ID, Field, Object};
 
 /// The table's columns, apart from the primary key `id`.
 pub(super) struct NewTable(Vec<Field>);

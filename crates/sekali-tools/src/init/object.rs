@@ -9,9 +9,9 @@ use sekali_verify::{
     singular,
 };
 
-use super::columns::ENTITY_ID;
 use super::names::{holds, normalize, things_in};
 
+pub(super) const ENTITY_ID: &str = "event:entity_id";
 /// The prefix of the fields of a list's element.
 const ELEMENT: &str = "item:/";
 

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use sekali_db::{Cell, RowFinder};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::facts::AllowedEffects;
-use sekali_model::order::Position;
 use sekali_verify::ValueSource;
 use serde::{Deserialize, Serialize};
 
@@ -44,15 +43,6 @@ impl Narrowing {
             .iter()
             .any(|own| own.0 == table && own.1 == column)
     }
-}
-
-/// Returns whether an object came without a time. It is placed on the first day of 1970, which no column should get.
-pub(super) fn is_undated(position: &Position) -> bool {
-    const DAY_NS: i64 = 86_400_000_000_000;
-    position.is_import()
-        && position
-            .occurred_at
-            .is_some_and(|at| (0..DAY_NS).contains(&at))
 }
 
 /// Which part of an event's body is the object, as opposed to what Sekali has made up around it.

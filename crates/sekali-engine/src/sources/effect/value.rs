@@ -6,13 +6,13 @@ use std::collections::HashMap;
 use sekali_db::Cell;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
+use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 use sekali_verify::{Json, Path, ValueSource};
 use uuid::{NoContext, Timestamp, Uuid};
 
 use super::computed::Computed;
 use super::filter::FilterError;
-use super::imports::is_undated;
 use super::path::{ValuePath, ValuePaths};
 use super::{EventField, FieldRef, ValueDefinition, context, money};
 use crate::sources::mapping::Lookup;
@@ -424,4 +424,13 @@ fn event_field(event: &ClaimedEvent, field: EventField) -> Cell {
 fn instant(nanoseconds: i128) -> String {
     jiff::Timestamp::from_nanosecond(nanoseconds)
         .map_or_else(|_| String::new(), |at| at.to_string())
+}
+
+/// Returns whether an object came without a time. It is placed on the first day of 1970, which no column should get.
+fn is_undated(position: &Position) -> bool {
+    const DAY_NS: i64 = 86_400_000_000_000;
+    position.is_import()
+        && position
+            .occurred_at
+            .is_some_and(|at| (0..DAY_NS).contains(&at))
 }

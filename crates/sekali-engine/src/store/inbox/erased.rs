@@ -5,13 +5,10 @@ use std::borrow::Cow;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
 use sekali_db::{Conn, Kind};
-use sekali_model::event::{Delivery, InitialState, Provenance};
-use sekali_model::reason::{Reason, Status};
+use sekali_model::event::{Delivery, Provenance};
 
-use super::known::{ExistingEvent, find_known};
+use super::known::{ERASED, ExistingEvent, find_known};
 use crate::store::erasures::{ErasureKey, Mark, revive};
-
-const ERASED: InitialState = InitialState::Settled(Status::Erased, Reason::ErasedByOperator);
 
 static MARKS: Select = Select::new(
     "erased_at, version",
@@ -19,11 +16,6 @@ static MARKS: Select = Select::new(
     "digest = {0}",
     &[Kind::Key],
 );
-
-/// Returns whether [`screen`] has erased a delivery, so that nothing of its content may be stored.
-pub(super) fn is_erased(delivery: &Delivery) -> bool {
-    delivery.event.initial_state == ERASED
-}
 
 /// Erases the deliveries that are from before the erasure of their entity, customer or tenant. A later one brings its entity back.
 pub(super) async fn screen(conn: &mut Conn<'_>, all: &mut Cow<'_, [Delivery]>) -> Result<()> {

@@ -11,7 +11,6 @@ use sekali_model::event::{
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
-use super::erased::is_erased;
 use super::{EventKey, request_lease, request_token};
 use crate::store::answers::read_answer;
 use crate::store::payloads::StoredBody;
@@ -348,4 +347,12 @@ pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result
         .await
         .step("read a payload")
         .map(Option::flatten)
+}
+
+pub(super) const ERASED: InitialState =
+    InitialState::Settled(Status::Erased, Reason::ErasedByOperator);
+
+/// Returns whether `erased::screen` has erased a delivery, so that nothing of its content may be stored.
+pub(super) fn is_erased(delivery: &Delivery) -> bool {
+    delivery.event.initial_state == ERASED
 }

@@ -11,7 +11,7 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState, NewEvent};
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 
-use super::known::find_known;
+use super::known::{find_known, is_erased};
 use super::{Admit, erased, exceptions, key};
 use crate::store::attempts::insert_attempts;
 use crate::store::operator_attempt;
@@ -41,7 +41,7 @@ pub(crate) async fn replace(
     let mut all: Cow<'_, [Delivery]> = exceptions::restore_former_ids(conn, &all).await?;
     erased::screen(conn, &mut all).await?;
     let (delivery, id) = (&all[0], &stored.position.event_id);
-    if erased::is_erased(delivery) {
+    if is_erased(delivery) {
         return Err(conflict(format!(
             "{id} is about an entity or a customer that was erased; erase it with `sekali events erase`"
         )));

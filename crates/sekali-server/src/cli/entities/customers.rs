@@ -11,7 +11,7 @@ use sekali_repair::erasure::{HasTenants, StoredEvent};
 use sekali_terminal::output;
 use serde_json::{Value, json};
 
-use super::search::{MAX_LISTED, listed};
+use super::lists::{MAX_LISTED, listed};
 use super::shell_quote;
 
 /// Returns the sources, to read customers from bodies. A mistake in one must not keep a person from being found or erased.

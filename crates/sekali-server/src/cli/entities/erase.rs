@@ -16,10 +16,10 @@ use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::customers::sources_if_valid;
+use super::lists::{MAX_LISTED, listed};
 use super::remains::{Remains, note_customer_ids_left, note_what_is_left, print_shared};
 use super::search::{
-    MAX_LISTED, Match, entity_json, entity_row, fail_if_damaged, listed, matches, parse_text,
-    print_matches, search,
+    Match, entity_json, entity_row, fail_if_damaged, matches, parse_text, print_matches, search,
 };
 use super::{quoted_list, shell_quote};
 use crate::cli::audit;

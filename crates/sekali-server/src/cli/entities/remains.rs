@@ -10,7 +10,7 @@ use sekali_terminal::output;
 use serde_json::Value;
 
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};
-use super::search::{MAX_LISTED, listed};
+use super::lists::{MAX_LISTED, listed};
 
 /// What a plan leaves of its events' customers. Read it before erasing.
 #[derive(Default)]

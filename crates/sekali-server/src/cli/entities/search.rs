@@ -17,11 +17,10 @@ use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::customers::{CustomerEvents, print_customers, sources_if_valid};
+use super::lists::{MAX_LISTED, abridged, listed};
 use super::shell_quote;
 use crate::cli::audit;
 
-/// The most entities or events that a summary names.
-pub(super) const MAX_LISTED: usize = 20;
 /// The most addresses or ids that a line shows.
 const MAX_WORDS: usize = 3;
 
@@ -256,19 +255,6 @@ pub(super) fn entity_row(entity: &EntityKey) -> Vec<String> {
     .into()
 }
 
-/// Lists the first events by number, as in "#3, #4 and 12 more".
-pub(super) fn listed(seqs: &[i64]) -> String {
-    abridged(seqs.iter().map(|seq| format!("#{seq}")), MAX_LISTED)
-}
-
 fn words(hits: &Hits) -> String {
     abridged(hits.words().iter().cloned(), MAX_WORDS)
-}
-
-fn abridged(mut items: impl Iterator<Item = String>, max: usize) -> String {
-    let first: Vec<String> = items.by_ref().take(max).collect();
-    match items.count() {
-        0 => first.join(", "),
-        more => format!("{} and {more} more", first.join(", ")),
-    }
 }
