@@ -9,6 +9,7 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
+use sekali_model::warning::Command;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -125,7 +126,7 @@ impl Engine {
         options: EngineOptions,
         fetchers: Fetchers,
     ) -> Result<Self> {
-        for warning in store.warnings() {
+        for warning in Command::Serve.select(store.warnings()) {
             tracing::warn!(
                 target: "sekali::engine",
                 event = "store.warning",

@@ -37,6 +37,7 @@ mod status;
 mod store;
 mod token;
 mod verify;
+mod warnings;
 
 /// Receives webhooks and applies each event once.
 ///

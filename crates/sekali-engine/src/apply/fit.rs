@@ -17,7 +17,7 @@ use sekali_db::{
 };
 use sekali_model::error::chain;
 use sekali_model::reason::Reason;
-use sekali_model::warning::{Warning, WarningCode};
+use sekali_model::warning::{Command, Warning, WarningCode};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
@@ -227,7 +227,7 @@ impl Fits {
             match &checked {
                 Ok(Err(_)) => {}
                 Ok(Ok(warnings)) => {
-                    for warning in warnings {
+                    for warning in Command::Serve.select(warnings) {
                         tracing::warn!(target: "sekali::engine", event = "effect.warning", "{warning}");
                     }
                     let is_flawless = flaw(warnings).is_none();

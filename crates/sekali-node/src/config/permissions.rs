@@ -11,7 +11,7 @@ use super::references::references;
 
 impl Config {
     /// Warns of secret files that every user of the machine can change or replace.
-    pub fn writable_secrets(&self) -> Vec<Warning> {
+    pub(super) fn writable_secrets(&self) -> Vec<Warning> {
         let document = self.document();
         let mut paths =
             BTreeSet::from_iter(references("file:", &document).into_iter().map(Path::new));

@@ -1,4 +1,4 @@
-//! The warnings of `sekali check`, for settings that are valid but probably unintended.
+//! The warnings that need only the file, for settings that are valid but probably unintended.
 
 use std::time::Duration;
 
@@ -8,15 +8,17 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
 use sekali_status::health::ALERTS;
 
-use sekali_model::warning::{Warning, WarningCode};
+use sekali_model::warning::{Command, Search, Warning, WarningCode};
 use sekali_verify::{Preset, ValueSource};
 
 use super::Config;
 use super::explain::pasted;
 
 impl Config {
-    /// Lists the warnings for this configuration.
-    pub fn warnings(&self, sources: &Sources) -> Vec<Warning> {
+    /// Lists the warnings about this configuration that a command shows.
+    pub fn warnings(&self, sources: &Sources, command: Command) -> Vec<Warning> {
+        // Comparing every effect with every other takes long in a large file.
+        let compares_effects = command.runs(Search::Effects);
         let limits = self.limits();
         let workers = self.worker.count.unwrap_or(2);
         let mut warnings: Vec<_> = self
@@ -28,9 +30,11 @@ impl Config {
             .chain(self.implicit_missing())
             .chain(self.old_revisions())
             .chain(self.odd_event_types())
-            .chain(sources.risks())
-            .chain(self.guesses(None))
             .collect();
+        if compares_effects {
+            warnings.extend(sources.risks());
+        }
+        warnings.extend(self.guesses(None));
         if sources.received().next().is_none() {
             warnings.push(Warning::new(
                 WarningCode::NoSource,
@@ -58,9 +62,11 @@ impl Config {
                 );
                 warnings.push(Warning::new(WarningCode::ShortLease, message));
             }
-            for effect in &source.effects {
-                warnings.extend(races(&source.id, effect).map(|race| {
-                    Warning::new(WarningCode::TransitionRace, race).about(effect.name())
+            if compares_effects {
+                warnings.extend(source.effects.iter().flat_map(|effect| {
+                    races(&source.id, effect).map(|race| {
+                        Warning::new(WarningCode::TransitionRace, race).about(effect.name())
+                    })
                 }));
             }
             if source
@@ -82,11 +88,14 @@ impl Config {
             );
             warnings.push(Warning::new(WarningCode::LongApplyBudget, message));
         }
+        warnings.extend(self.writable_secrets());
+
+        warnings.retain(|warning| command.shows(warning.code));
         warnings
     }
 
     /// Warns of sources that cannot recognise a resend. Every preset names an event id.
-    pub fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
+    fn missing_event_ids(&self) -> impl Iterator<Item = Warning> {
         let without_id = self
             .source
             .iter()

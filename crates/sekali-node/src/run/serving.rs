@@ -19,6 +19,7 @@ use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
+use sekali_model::warning::Command;
 use sekali_status::health::{ALERTS, HealthSettings};
 use sekali_status::nodes::RequireNewNodes;
 use sekali_status::watch::last_hour::LastHour;
@@ -140,6 +141,8 @@ impl Serving {
                 schedules.extend(provider.schedules()?);
             }
         }
+        let mut warnings = config.warnings(&sources, Command::Serve);
+        warnings.sort_by_key(|warning| warning.code as usize);
         let engine = engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;
         // Nothing below can fail, so shared state may change from here on.
@@ -152,11 +155,7 @@ impl Serving {
             own_node: Some(process.node.report()),
             ..config.health()
         };
-        for warning in config
-            .missing_event_ids()
-            .chain(config.writable_secrets())
-            .chain(config.guesses(None))
-        {
+        for warning in warnings {
             tracing::warn!(target: "sekali::run::serving", event = "config.warning", "{warning}");
         }
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);

@@ -15,15 +15,15 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_http::applications::Applications;
 use sekali_model::edition::Edition;
 use sekali_model::error::chain;
-use sekali_model::warning::{Warning, WarningCode};
+use sekali_model::warning::{Command, Warning, WarningCode};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
 use sekali_node::{run, telemetry};
-use sekali_status::health::LostOrder;
-use sekali_status::reports::row_order_warnings;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use serde_json::{Value, json};
+
+use super::warnings::search_database;
 
 mod providers;
 
@@ -107,10 +107,15 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     let setup = config.setup()?.filter(|_| !is_new);
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
-    report.warn(row_order_warnings(&store, &sources).await);
-    // A database that still needs migrating cannot run this search.
-    let lost = LostOrder::find(&store, &sources).await.unwrap_or_default();
-    report.warn(lost.iter().map(LostOrder::warning).collect());
+    // A database that still needs migrating cannot run every search.
+    let found = search_database(Command::Check, &store, &sources).await;
+    report.warn(
+        found
+            .into_iter()
+            .flatten()
+            .map(|found| found.warning)
+            .collect(),
+    );
     for source in sources.iter() {
         describe_source(source, report);
         if config.public_url()?.is_none() && source.public_url.is_none() && source.signs_url() {
@@ -127,8 +132,7 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
             "destination {id}: configured (connection not tested)"
         ));
     }
-    report.warn(config.warnings(&sources));
-    report.warn(config.writable_secrets());
+    report.warn(config.warnings(&sources, Command::Check));
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
@@ -179,7 +183,8 @@ impl Report {
     }
 
     /// Prints each warning once, although several effects on one table may raise it.
-    fn warn(&mut self, warnings: Vec<Warning>) {
+    fn warn(&mut self, mut warnings: Vec<Warning>) {
+        warnings.retain(|warning| Command::Check.shows(warning.code));
         for warning in warnings {
             let is_same = |shown: &Warning| {
                 shown.message == warning.message

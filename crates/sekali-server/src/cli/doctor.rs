@@ -15,15 +15,13 @@ use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
-use sekali_model::warning::WarningCode;
+use sekali_model::warning::Command;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
-use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_status::health::{ALERTS, Health, ProblemKind, Verdict};
 use sekali_status::reports::{
-    DatabaseWarning, ReadClock, ReadDatabaseWarnings, event_warnings, recent_environments,
-    row_order_warnings,
+    DatabaseWarning, ReadClock, ReadDatabaseWarnings, recent_environments,
 };
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
@@ -31,6 +29,7 @@ use sekali_tools::traffic::{SendRate, SendReply, SendTarget, SignedRequest, prog
 use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 
+use super::warnings::{SEE_REFERENCE, search_database};
 use destinations::Tests;
 
 mod destinations;
@@ -127,11 +126,8 @@ async fn run_checks(
     for source in sources.received() {
         report(check_signature(source));
     }
-    for warning in config.missing_event_ids().chain(config.writable_secrets()) {
-        report(warned(
-            warning.to_string(),
-            "see docs/reference/warnings.md",
-        ));
+    for warning in config.warnings(&sources, Command::Doctor) {
+        report(warned(warning.to_string(), SEE_REFERENCE));
     }
     check_secret_expiry(&config)
         .into_iter()
@@ -149,11 +145,7 @@ async fn run_checks(
                 .await
                 .into_iter()
                 .for_each(&mut report);
-            check_columns(&store, &sources, &config)
-                .await
-                .into_iter()
-                .for_each(&mut report);
-            check_lists(&store, &sources, &config)
+            check_stored(&store, &sources, &config)
                 .await
                 .into_iter()
                 .for_each(&mut report);
@@ -278,10 +270,9 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
         store.database()
     ))];
     findings.extend(
-        store
-            .warnings()
-            .iter()
-            .map(|warning| warned(warning.to_string(), "see docs/reference/warnings.md")),
+        Command::Doctor
+            .select(store.warnings())
+            .map(|warning| warned(warning.to_string(), SEE_REFERENCE)),
     );
     if let Ok(database_ms) = store.read(ReadClock).await {
         let skew_ms = Clock::System.now_ms() - database_ms;
@@ -389,39 +380,17 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
     findings
 }
 
-async fn check_columns(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
-    let found = match event_warnings(store, sources).await {
-        Ok(found) => found
-            .into_iter()
-            .chain(row_order_warnings(store, sources).await),
-        Err(error) => return vec![warned(chain(&error), "see docs/run/database-roles.md")],
-    };
-    let open = found.filter(|warning| !config.check.accepts(warning));
-    open.map(|warning| warned(warning.to_string(), advice(warning.code)))
-        .collect()
-}
-
-/// Warns of rows that no list will ever delete.
-async fn check_lists(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
-    let found = match sample_unknown_rows(store, sources).await {
-        Ok(found) => found,
-        Err(error) => {
-            let remedy = "check that each list's table has an index on its parent columns, and that the role may read it";
-            return vec![warned(chain(&error), remedy)];
+/// Reports the warnings that only the database or the events can show, unless `check.accept` lists them.
+async fn check_stored(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    for found in search_database(Command::Doctor, store, sources).await {
+        match found {
+            Ok(found) if config.check.accepts(&found.warning) => {}
+            Ok(found) => findings.push(warned(found.warning.to_string(), &found.advice)),
+            Err(search) => findings.push(warned(chain(&search.error), search.advice)),
         }
-    };
-    let open = found
-        .iter()
-        .filter(|rows| !config.check.accepts(&rows.warning()));
-    open.map(|rows| {
-        let remedy = format!(
-            "`sekali rebuild {} --dry-run` lists them. {}",
-            rows.table,
-            UnknownRows::ADVICE
-        );
-        warned(rows.warning().to_string(), &remedy)
-    })
-    .collect()
+    }
+    findings
 }
 
 /// Warns if a source that names no environment has run both live and test events.
@@ -437,18 +406,6 @@ async fn check_environments(store: &Store, source: &Arc<Source>) -> Option<Docto
         text,
         "set environment = \"live\" and delete the test rows from your tables, or set environment = \"any\" if this is intended",
     ))
-}
-
-fn advice(code: WarningCode) -> &'static str {
-    match code {
-        WarningCode::AlwaysNull => {
-            "if the path is wrong, correct it and run `sekali rebuild TABLE --columns NAME`; `sekali events show ID` prints a payload"
-        }
-        WarningCode::ListCutShort => {
-            "read the whole list from the provider's API, or write the rows from their own events"
-        }
-        _ => "see docs/reference/warnings.md",
-    }
 }
 
 fn database_finding(warning: DatabaseWarning) -> DoctorFinding {

@@ -8,16 +8,17 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali_db::Store;
 use sekali_engine::sources::source::Span;
+use sekali_model::warning::Command;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
-use sekali_status::health::LostOrder;
 use sekali_status::nodes::{ConfigLag, Node, NodeState, ReadNodes, RequestReload};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use serde::Serialize;
 
 use super::audit;
+use super::warnings::search_database;
 
 const POLL: Duration = Duration::from_millis(200);
 
@@ -89,7 +90,7 @@ impl ReloadArgs {
             }
         }
         if answers.iter().any(|answer| answer.loaded) {
-            warn_of_lost_order(&config, &store).await;
+            print_warnings(&config, &store).await;
         }
         if answers.is_empty() {
             bail!("all nodes stopped before they could reload");
@@ -135,13 +136,14 @@ impl ReloadArgs {
     }
 }
 
-/// Warns if the file has renamed something whose order is stored. The reload has happened, so nothing here fails it.
-async fn warn_of_lost_order(config: &Config, store: &Store) {
+/// Prints the warnings that a changed file can cause, such as a lost order. The reload has happened, so nothing here fails it.
+async fn print_warnings(config: &Config, store: &Store) {
     let Ok(sources) = config.sources_without_secrets() else {
         return;
     };
-    for lost in LostOrder::find(store, &sources).await.unwrap_or_default() {
-        output::note(&format!("warning: {}", lost.warning()));
+    let found = search_database(Command::Reload, store, &sources).await;
+    for found in found.into_iter().flatten() {
+        output::note(&format!("warning: {}", found.warning));
     }
 }
 

@@ -46,6 +46,7 @@ mod proxies;
 mod pull;
 mod queue;
 mod reconcile;
+mod reference;
 mod released;
 mod reload;
 mod requests;
