@@ -177,7 +177,8 @@ impl ConfiguredQuery {
 
 async fn nodes(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<Node>>> {
     let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
-    call.input.page(health.nodes.all, |node| &node.report.id)
+    call.input
+        .page(health.facts.nodes.all, |node| &node.report.id)
 }
 
 async fn sources(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<SourceView>>> {

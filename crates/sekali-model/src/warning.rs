@@ -96,7 +96,7 @@ impl Command {
 mod tests {
     use super::*;
 
-    /// The other pairs have no code that would run the search, so such a declaration would be ignored.
+    /// A command never calls the other searches, so it would ignore such a declaration.
     #[test]
     fn each_command_is_able_to_run_its_searches() {
         use Command::{Check, Doctor, Reload, Serve};

@@ -129,6 +129,7 @@ impl Alerts {
         let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
         let health = Health::read(&self.store, &self.health, &is_alerted).await?;
         let unreported = health
+            .facts
             .ended_outages()
             .filter(|outage| is_unreported(outage, &sent));
         let active = unreported
@@ -138,7 +139,7 @@ impl Alerts {
         for alert in due(
             &active,
             &sent,
-            health.traffic.now_ms,
+            health.facts.traffic.now_ms,
             millis(self.settings.again),
         ) {
             if self.is_premature(&alert.data, &health).await? {
@@ -163,7 +164,7 @@ impl Alerts {
     /// Returns whether an alert would call failures resolved before their retry has succeeded, as after a redrive.
     async fn is_premature(&self, alert: &AlertData, health: &Health) -> Result<bool> {
         let id = alert.subject.clone();
-        let is_paused = health.paused.iter().any(|row| row.id == id);
+        let is_paused = health.facts.is_paused(&id);
         let question = match (alert.state, alert.kind) {
             (AlertState::Resolved, ProblemKind::EventFailing) => AwaitsRetry::Events(id),
             (AlertState::Resolved, ProblemKind::MessageFailing) if !is_paused => {
@@ -250,15 +251,7 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
 
 /// Returns whether a condition has grown since its latest alert.
 fn has_grown(kind: ProblemKind, now: &HealthProblem, then: &AlertData) -> bool {
-    use ProblemKind::{
-        EventBacklog, EventFailing, MessageBacklog, MessageFailing, Stalled, StoreUnavailable,
-    };
-    // The time of these also advances while they shrink, or stay as they are.
-    let only_counts = matches!(
-        kind,
-        EventBacklog | MessageBacklog | EventFailing | MessageFailing | Stalled | StoreUnavailable
-    );
-    now.count > then.count || (!only_counts && time(now.at) > then.at)
+    now.count > then.count || (!kind.spec().time_advances && time(now.at) > then.at)
 }
 
 fn alert(

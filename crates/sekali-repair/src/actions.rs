@@ -15,11 +15,11 @@ use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
 use sekali_status::findings::unhandled::DismissUnhandled;
-use sekali_status::health::{Health, HealthSettings, SourceProblem};
+use sekali_status::health::{Dismiss, Health, HealthSettings, ProblemKind};
 use sekali_status::outages::SettleLost;
 use sekali_status::reports::EventRow;
 use sekali_status::watch::event_types::DismissCauses;
-use sekali_status::watch::fields::{DismissFields, FieldFault};
+use sekali_status::watch::fields::DismissFields;
 
 use crate::corrections::{AcceptVariant, DismissEvent};
 use crate::pauses::{PauseDestination, ResumeDestination};
@@ -135,7 +135,7 @@ pub async fn dismiss_problem(
     actor: &Actor,
     settings: &HealthSettings,
     source: &str,
-    problem: SourceProblem,
+    kind: ProblemKind,
 ) -> Result<()> {
     const ACTION: &str = "source.dismiss";
     if !settings.source_ids().iter().any(|id| id == source) {
@@ -143,37 +143,23 @@ pub async fn dismiss_problem(
         return Err(Error::NotFound { what, name });
     }
     let health = Health::read_all(store, settings).await?;
-    let subject = format!("{problem} of {source}");
-    let fields = |fault| DismissFields {
-        source: source.to_owned(),
-        fault,
-    };
-    let is_active = health.has(problem.kind(), source);
-    match (problem, health.ignored.get(source)) {
-        (SourceProblem::EventsIgnored, Some(ignored)) => {
-            let change = DismissCauses { source: source.to_owned(), causes: ignored.causes.clone() };
-            actor.commit(store, ACTION, &subject, change).await
+    let mut notes = health.dismissable_notes.iter();
+    let found = health
+        .find(kind, source)
+        .or_else(|| notes.find(|note| note.kind == kind && note.subject == source));
+
+    let subject = format!("{kind} of {source}");
+    let source = source.to_owned();
+    match (found, kind.spec().dismissal) {
+        (Some(problem), Dismiss::Causes) => {
+            let causes = problem.to_dismiss.clone();
+            actor.commit(store, ACTION, &subject, DismissCauses { source, causes }).await
         }
-        (SourceProblem::FieldMissing, _) if is_active => {
-            actor.commit(store, ACTION, &subject, fields(FieldFault::Vanished)).await
-        }
-        (SourceProblem::FieldChanged, _) if is_active => {
-            actor.commit(store, ACTION, &subject, fields(FieldFault::Changed)).await
-        }
-        (SourceProblem::OrderLost, _) if is_active => {
-            let change = DismissCauses { source: source.to_owned(), causes: health.lost_parts(source) };
-            actor.commit(store, ACTION, &subject, change).await
-        }
-        (SourceProblem::PaymentUnhandled, _) if is_active => {
-            actor.commit(store, ACTION, &subject, DismissUnhandled(source.to_owned())).await
-        }
-        _ if let Some(causes) = health.dismissals.get(&(problem.kind(), source.to_owned())) => {
-            let change = DismissCauses { source: source.to_owned(), causes: causes.clone() };
-            actor.commit(store, ACTION, &subject, change).await
-        }
+        (Some(_), Dismiss::Fields(fault)) => actor.commit(store, ACTION, &subject, DismissFields { source, fault }).await,
+        (Some(_), Dismiss::Payments) => actor.commit(store, ACTION, &subject, DismissUnhandled(source)).await,
         // The same request may have dismissed it a moment ago.
-        _ => actor.stored_result(store).await?.ok_or(Error::Conflict {
-            problem: format!("source {source} has no problem {problem}, so nothing was dismissed; `sekali status` names the problems"),
+        (None, _) | (_, Dismiss::Never | Dismiss::Handlers) => actor.stored_result(store).await?.ok_or(Error::Conflict {
+            problem: format!("source {source} has no problem {kind}, so nothing was dismissed; `sekali status` names the problems"),
         }),
     }
 }

@@ -1,36 +1,32 @@
 //! Decides whether everything is all right. Alerts, the console, the gauge, `doctor` and `status` all ask here, so they agree.
 //!
-//! Everything comes from the database, so each node gives the same answer. To add a condition, add a [`ProblemKind`],
-//! find it in `receiver`, `queues`, `sources`, `ignored`, `order`, `provider` or `handlers`, and list it in `docs/reference/monitoring.md`.
+//! Everything comes from the database, so each node gives the same answer.
+//!
+//! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order` and `provider` has
+//! a detector for some of them, in two halves: `read` asks the database if [`Facts`] lacks something, and `detect` is a pure
+//! function from those facts to findings. `CONTRIBUTING.md` has the steps to add a problem.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use sekali_db::Store;
-use sekali_db::error::{Result, if_granted};
+use sekali_db::error::Result;
 use sekali_engine::sources::source::{Source, SourceDefinition};
-use sekali_engine::store::{PausedDestinations, PausedRow, ReadRefusedSources, Stall, read_stalls};
 use tokio::sync::watch;
 
 use crate::findings::Job;
-use crate::handlers::{Application, HandlerOverview, ReadMemories};
-use crate::nodes::{NodeReport, Nodes, ReadNodes};
-use crate::outages::{Outage, ReadOutages};
-use crate::reports::{
-    Completeness, Depth, FindAllExcluded, ReadAlertConditions, ReadContradicted, ReadDepth,
-    ReadFailing, read_completeness,
-};
-use crate::watch::event_types::Dismissed;
-use crate::watch::fields::ReadFieldProblems;
-use crate::watch::traffic::Traffic;
+use crate::handlers::Application;
+use crate::nodes::NodeReport;
 
 mod cause;
 mod clock;
+mod facts;
 mod handlers;
 mod ignored;
+mod kinds;
 mod order;
 mod problem;
 mod provider;
@@ -41,11 +37,12 @@ mod single_events;
 mod sources;
 
 pub use cause::Cause;
-pub use ignored::IgnoredEvents;
+pub use facts::Facts;
+pub use kinds::{Dismiss, HiddenBy, Level, ProblemKind, ProblemSpec, Subject};
 pub use order::{LostOrder, WatchedOrder};
-pub use problem::{HealthProblem, ProblemKind, Verdict};
+use problem::Finding;
+pub use problem::{HealthProblem, Verdict};
 pub use rules::unreachable_since;
-pub use sources::SourceProblem;
 
 /// The id of the built-in source whose events are alerts.
 pub const ALERTS: &str = "sekali";
@@ -55,7 +52,7 @@ pub const ALERTS: &str = "sekali";
 pub struct HealthSettings {
     /// The configured sources.
     pub sources: Vec<WatchedSource>,
-    /// The same, for the order of their tables. `None` if their settings are invalid.
+    /// The sources again, for watching the order of their tables. `None` if their settings are invalid.
     pub order: Option<WatchedOrder>,
     /// The ids of the configured destinations.
     pub destinations: Vec<String>,
@@ -78,6 +75,13 @@ impl HealthSettings {
     pub fn source_ids(&self) -> Vec<String> {
         let configured = self.sources.iter().map(|source| source.id.clone());
         configured.chain([ALERTS.to_owned()]).collect()
+    }
+
+    /// Lists the sources whose settings are valid.
+    fn built_sources(&self) -> impl Iterator<Item = &Arc<Source>> {
+        self.sources
+            .iter()
+            .filter_map(|source| source.built.as_ref())
     }
 }
 
@@ -129,32 +133,12 @@ pub struct Health {
     pub problems: Vec<HealthProblem>,
     /// What could not be checked.
     pub notes: Vec<String>,
-    /// The stalled sources.
-    pub stalls: Vec<Stall>,
-    /// The nodes.
-    pub nodes: Nodes,
-    /// The recent outages, and the lost deliveries that are not settled.
-    pub outages: Vec<Outage>,
-    /// The recent traffic, and the database's time.
-    pub traffic: Traffic,
-    /// The pending events and messages, and the dead letters.
-    pub depth: Depth,
-    /// The paused destinations.
-    pub paused: Vec<PausedRow>,
-    /// The last comparison with the provider's log, by source.
-    pub completeness: BTreeMap<String, Completeness>,
-    /// The handlers of each application.
-    pub handlers: Vec<HandlerOverview>,
+    /// Those of the notes that can be dismissed like a problem.
+    pub dismissable_notes: Vec<HealthProblem>,
     /// Why each destination has failed since it last took a message, if that is known.
     pub causes: BTreeMap<String, Cause>,
-    /// The destinations whose messages keep failing because it does not answer them, while it answers others.
-    pub partial_outages: BTreeSet<String>,
-    /// The sources whose events do nothing.
-    pub ignored: BTreeMap<String, IgnoredEvents>,
-    /// The tables that have lost their order, sorted by source.
-    lost_order: Vec<LostOrder>,
-    /// What a dismissal accepts of each problem of single events, by its kind and source.
-    pub dismissals: BTreeMap<(ProblemKind, String), Dismissed>,
+    /// What the database showed.
+    pub facts: Facts,
 }
 
 impl Health {
@@ -174,91 +158,68 @@ impl Health {
         settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Result<Self> {
-        let with_api = settings.sources.iter().filter(|source| source.has_log);
-        let with_api: Vec<&str> = with_api.map(|source| &*source.id).collect();
+        let facts = Facts::read(store, settings).await?;
+        let receiver = receiver::read(store, &facts).await;
+        let sources = sources::read(store, &facts).await?;
+        let queues = queues::read(store, &facts, settings).await?;
+        let ignored = ignored::read(store, &facts, settings).await?;
+        let lost_order = order::read(store, settings).await;
+        let providers = provider::read(store, settings).await?;
+
+        let findings = [
+            receiver::detect(&facts, &receiver, settings),
+            sources::detect(&facts, &sources, settings, is_alerted),
+            handlers::detect(&facts, settings),
+            queues::detect(&facts, &queues, settings, is_alerted),
+            ignored::detect(&ignored),
+            order::detect(&facts, &lost_order),
+            provider::detect(&providers),
+        ];
+        let causes = queues::outage_causes(&facts, &queues);
+        Ok(Self::new(facts, causes, findings.into_iter().flatten()))
+    }
+
+    fn new(
+        facts: Facts,
+        causes: BTreeMap<String, Cause>,
+        findings: impl Iterator<Item = Finding>,
+    ) -> Self {
         let mut health = Self {
             problems: Vec::new(),
             notes: Vec::new(),
-            traffic: Traffic::read(store).await?,
-            depth: store.read(ReadDepth).await?,
-            paused: store.read(PausedDestinations).await?,
-            completeness: read_completeness(store, &with_api).await?,
-            stalls: read_stalls(store).await?,
-            nodes: Nodes::default(),
-            handlers: Vec::new(),
-            causes: BTreeMap::new(),
-            partial_outages: BTreeSet::new(),
-            ignored: BTreeMap::new(),
-            lost_order: Vec::new(),
-            dismissals: BTreeMap::new(),
-            // Roles from an earlier release lack the newer tables, and must still get the other problems.
-            outages: if_granted(store.read(ReadOutages).await)?.unwrap_or_default(),
+            dismissable_notes: Vec::new(),
+            causes,
+            facts,
         };
-        let nodes = if_granted(store.read(ReadNodes).await)?;
-        let fields = if_granted(store.read(ReadFieldProblems).await)?;
-        let conditions = store.read(ReadAlertConditions).await?;
-        let (refused, failing) = (
-            store.read(ReadRefusedSources).await?,
-            store.read(ReadFailing).await?,
-        );
-        for source in settings
-            .sources
-            .iter()
-            .filter_map(|source| source.built.as_ref())
-            .filter(|source| source.only_environment().is_some())
-        {
-            let found = store.read(FindAllExcluded(source.clone())).await?;
-            health
-                .problems
-                .extend(found.map(|found| sources::all_excluded(source, &found)));
-        }
-        if health
-            .depth
-            .sources
-            .values()
-            .any(|queue| queue.dead_letters > 0)
-        {
-            for (id, events) in store.read(ReadContradicted).await? {
-                health.problems.push(sources::contradicted(&id, events));
+        for finding in findings {
+            match finding {
+                Finding::Problem(problem) => {
+                    debug_assert_eq!(
+                        problem.kind.spec().dismissal == Dismiss::Causes,
+                        !problem.to_dismiss.is_empty(),
+                        "{} needs both `Dismiss::Causes` and `with_dismissal`, or neither",
+                        problem.kind
+                    );
+                    health.problems.push(problem);
+                }
+                Finding::Note(note) => health.notes.push(note),
+                Finding::DismissableNote(note) => {
+                    health.notes.push(note.text.clone());
+                    health.dismissable_notes.push(note);
+                }
             }
         }
-        health.judge_receiver(store, settings, nodes).await;
-        health.judge_sources(settings, &fields.unwrap_or_default(), refused, is_alerted);
-        health.judge_variants(store, &conditions).await?;
-        if !settings.applications.is_empty() {
-            health.judge_handlers(settings, if_granted(store.read(ReadMemories).await)?);
-        }
-        // This names handlers, so it comes after them.
-        let last = health
-            .read_last_failures(store, settings, &conditions)
-            .await?;
-        health.judge_queues(settings, &conditions, failing, &last, is_alerted);
-        health.judge_ignored(store, settings).await?;
-        health.judge_order(store, settings).await;
-        health.judge_providers(store, settings).await?;
-        Ok(health)
+        health
     }
 
-    /// Returns the problems, without backlogs and dead letters that another problem explains.
+    /// Returns the problems, without those that another one explains.
     pub fn verdict(&self) -> Verdict {
         let mut problems = self.problems.clone();
-        problems.retain(|problem| match problem.kind {
-            ProblemKind::MessageBacklog => {
-                !self.has(ProblemKind::DestinationUnavailable, &problem.subject)
-                    && !self.has(ProblemKind::MessageFailing, &problem.subject)
-            }
-            ProblemKind::EventBacklog => {
-                !self.has(ProblemKind::Stalled, &problem.subject)
-                    && !self.has(ProblemKind::EventFailing, &problem.subject)
-            }
-            ProblemKind::EventDeadLetter => !self.problems.iter().any(|other| {
-                matches!(
-                    other.kind,
-                    ProblemKind::SignatureContradicted | ProblemKind::FetchFailed
-                ) && other.subject == problem.subject
-                    && other.count == problem.count
-            }),
-            _ => true,
+        problems.retain(|problem| {
+            !self
+                .problems
+                .iter()
+                .any(|other| problem.is_hidden_by(other))
         });
         problems.sort_by_key(|problem| problem.kind);
         Verdict {
@@ -268,10 +229,15 @@ impl Health {
         }
     }
 
-    /// Returns whether a source or destination has a problem of this kind.
-    pub fn has(&self, kind: ProblemKind, subject: &str) -> bool {
+    /// Returns the problem of this kind that a source or destination has.
+    pub fn find(&self, kind: ProblemKind, subject: &str) -> Option<&HealthProblem> {
         self.problems
             .iter()
-            .any(|problem| problem.kind == kind && problem.subject == subject)
+            .find(|problem| problem.kind == kind && problem.subject == subject)
+    }
+
+    /// Returns whether a source or destination has a problem of this kind.
+    pub fn has(&self, kind: ProblemKind, subject: &str) -> bool {
+        self.find(kind, subject).is_some()
     }
 }

@@ -2,7 +2,7 @@
 
 use schemars::JsonSchema;
 use sekali_repair::actions;
-use sekali_status::health::SourceProblem;
+use sekali_status::health::ProblemKind;
 use sekali_status::watch::event_types::{SourceTypes, read_event_types};
 use serde::Deserialize;
 
@@ -48,7 +48,7 @@ async fn types(call: ApiCall<SourceQuery>) -> ApiResult<SourceTypes> {
 struct DismissSourceProblem {
     /// The source's id.
     id: String,
-    /// `events_ignored`, `field_missing`, `field_changed`, `times_shifted`, `events_mismatched`, `rows_differ`, `payment_unhandled`, `endpoint_wrong` or `order_lost`.
+    #[schemars(description = format!("One of {}.", ProblemKind::dismissable_names()))]
     problem: String,
     /// The reason, for the audit log.
     why: Option<String>,
@@ -56,7 +56,7 @@ struct DismissSourceProblem {
 
 async fn dismiss(call: ApiCall<DismissSourceProblem>) -> ApiResult<Changed> {
     let DismissSourceProblem { id, problem, why } = call.input;
-    let problem: SourceProblem = problem.parse().map_err(Problem::invalid)?;
+    let problem = ProblemKind::parse_dismissable(&problem).map_err(Problem::invalid)?;
     let (admin, actor) = (&call.admin, call.actor.with_reason(why));
     actions::dismiss_problem(&admin.store, &actor, &admin.settings.health, &id, problem).await?;
     Ok(Changed { count: 1 })

@@ -179,8 +179,3 @@ pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str
 pub(super) fn name(text: &str) -> Markup {
     html! { @if !text.is_empty() { span.name title=(text) { (text) } } }
 }
-
-/// Returns the address of a source's event types and its "Dismiss" buttons.
-pub(super) fn source_section(id: &str) -> String {
-    format!("/sources#source-{}", url_encode(id))
-}

@@ -61,18 +61,19 @@ impl<'s> DestinationSummary<'s> {
             is_retired: admin.expect_destination(id).is_err(),
             health,
             depth: health
+                .facts
                 .depth
                 .destinations
                 .get(id)
                 .cloned()
                 .unwrap_or_default(),
-            paused: health.paused.iter().find(|row| row.id == id),
+            paused: health.facts.paused.iter().find(|row| row.id == id),
             attempts,
         })
     }
 
     fn state(&self) -> Markup {
-        let traffic = &self.health.traffic;
+        let traffic = &self.health.facts.traffic;
         let outage = match self.health.causes.get(self.id) {
             Some(cause) if !cause.is_unreachable() => "unavailable",
             _ => "unreachable",
@@ -97,7 +98,7 @@ impl<'s> DestinationSummary<'s> {
     }
 
     fn next_try(&self) -> Markup {
-        let traffic = &self.health.traffic;
+        let traffic = &self.health.facts.traffic;
         match self.attempts.next_at {
             None => text("-"),
             Some(_) if self.paused.is_some() => text("when resumed"),
@@ -109,7 +110,7 @@ impl<'s> DestinationSummary<'s> {
     }
 
     fn backlog(&self, period: Period) -> Chart {
-        let traffic = &self.health.traffic;
+        let traffic = &self.health.facts.traffic;
         Chart::new(period, traffic.now_ms).layer(
             "waiting",
             "accent",
@@ -156,7 +157,7 @@ pub(super) async fn list(admin: &Admin, visitor: &Visitor, health: &Health) -> P
         .destinations
         .iter()
         .map(|destination| &*destination.id);
-    let retired = health.depth.destinations.keys().map(String::as_str);
+    let retired = health.facts.depth.destinations.keys().map(String::as_str);
     let retired = retired.filter(|id| admin.expect_destination(id).is_err());
     let mut rows = Vec::new();
     for id in Vec::from_iter(configured.chain(retired)) {
@@ -184,7 +185,7 @@ pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts
         Ok(html! {
             h1 { "Destinations" }
             div data-refresh="5" { (list) }
-            div #handlers { @for overview in &health.handlers { (handlers::tables(overview)) } }
+            div #handlers { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
         })
     })
     .await
@@ -198,7 +199,7 @@ pub(super) async fn show(
     render_with_health(&admin, &request, "Destinations", async |visitor, health| {
         // A destination that is no longer configured keeps its page while it has messages.
         let is_retired = admin.expect_destination(&id).is_err();
-        if is_retired && !health.depth.destinations.contains_key(&id) {
+        if is_retired && !health.facts.depth.destinations.contains_key(&id) {
             return Err(Problem::not_found("destination", &id).into());
         }
         let which: DestinationQuery = read(query(&request))?;
@@ -209,7 +210,7 @@ pub(super) async fn show(
             ("Paused because", text(or_dash(summary.paused.and_then(|row| row.reason.as_deref())))),
             ("Waiting", text(summary.depth.pending)),
             ("Dead letters", text(summary.depth.dead_letters)),
-            ("Last answer", at_or_dash(health.traffic.last_at(Series::Reached, &id))),
+            ("Last answer", at_or_dash(health.facts.traffic.last_at(Series::Reached, &id))),
             ("Last error", summary.last_error()),
             ("Next try", summary.next_try()),
         ];
@@ -223,7 +224,7 @@ pub(super) async fn show(
                     (summary.backlog(which.period).large("Most messages at once", |_, _| None))
                 }
             }
-            @for overview in health.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(&id)) { (handlers::tables(overview)) }
+            @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(&id)) { (handlers::tables(overview)) }
             (messages)
         })
     })

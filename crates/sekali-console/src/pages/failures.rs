@@ -59,7 +59,7 @@ impl FailuresQuery {
 pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Failures", async |visitor, health| {
         let which: FailuresQuery = read(query(&request))?;
-        let now_ms = health.traffic.now_ms;
+        let now_ms = health.facts.traffic.now_ms;
         let dead = section(&admin, visitor, &which, ResultKind::Failed, now_ms).await?;
         let retried = section(&admin, visitor, &which, ResultKind::Retrying, now_ms).await?;
         Ok(html! {

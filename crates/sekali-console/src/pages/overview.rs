@@ -37,7 +37,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
         let sources: Vec<&str> = admin.settings.sources.iter().map(|source| &*source.id).collect();
         let rows: Vec<_> = sources.iter().map(|id| source_row(health, &latency, id)).collect();
         let head = ["Status", "Source", "Events in 24 h", "Last event", "Last hour", "Refused in 24 h", "Waiting events", "Dead letters", "Answers (p99)"];
-        let has_destinations = !admin.destinations.is_empty() || !health.depth.destinations.is_empty();
+        let has_destinations = !admin.destinations.is_empty() || !health.facts.depth.destinations.is_empty();
         let destinations = destinations::list(&admin, visitor, health).await?;
         Ok(html! {
             h1 { "Overview" }
@@ -45,7 +45,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
                 (problems(visitor, health))
                 (table("Sources", &head, &rows))
                 @if has_destinations { (destinations) }
-                @for (source, state) in &health.completeness {
+                @for (source, state) in &health.facts.completeness {
                     @if let Some(compared_at) = state.compared_at {
                         p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
                     }
@@ -133,12 +133,12 @@ fn nodes(health: &Health) -> Markup {
     table(
         "Nodes",
         &head,
-        &Vec::from_iter(health.nodes.all.iter().map(row)),
+        &Vec::from_iter(health.facts.nodes.all.iter().map(row)),
     )
 }
 
 fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {
-    let traffic = &health.traffic;
+    let traffic = &health.facts.traffic;
     let chart = |period: Period, series| {
         Chart::new(period, traffic.now_ms).layer(
             "",
@@ -147,7 +147,13 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
         )
     };
     let day = chart(Period::Day, Series::New);
-    let depth = health.depth.sources.get(id).cloned().unwrap_or_default();
+    let depth = health
+        .facts
+        .depth
+        .sources
+        .get(id)
+        .cloned()
+        .unwrap_or_default();
     let last_at = traffic.last_at(Series::New, id);
     let state = if health.has(ProblemKind::Stalled, id) {
         "stalled"
@@ -188,9 +194,9 @@ fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup 
         sources
             .iter()
             .filter(|id| source.is_empty() || *id == source)
-            .flat_map(move |id| health.traffic.buckets(series, id, period.bar_ms()))
+            .flat_map(move |id| health.facts.traffic.buckets(series, id, period.bar_ms()))
     };
-    let chart = Chart::new(*period, health.traffic.now_ms)
+    let chart = Chart::new(*period, health.facts.traffic.now_ms)
         .layer("new", "accent", buckets(Series::New))
         .layer("duplicate", "quiet", buckets(Series::Duplicate))
         .layer("refused", "bad", buckets(Series::Refused));
@@ -213,8 +219,8 @@ fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup 
                 (period.tabs("/", &[("source", source)]))
             }
             (chart.large(caption, events))
-            @if health.traffic.now_ms - health.traffic.complete_until > period.bar_ms() {
-                p.about { "Deliveries since " (at(health.traffic.complete_until)) " are still being counted." }
+            @if health.facts.traffic.now_ms - health.facts.traffic.complete_until > period.bar_ms() {
+                p.about { "Deliveries since " (at(health.facts.traffic.complete_until)) " are still being counted." }
             }
         }
     }

@@ -8,10 +8,10 @@ use http::request::Parts;
 use maud::{Markup, html};
 use sekali_model::text::{or_dash, url_encode};
 use sekali_repair::actions;
-use sekali_status::health::{Health, SourceProblem};
+use sekali_status::health::{Health, ProblemKind};
 use sekali_status::watch::event_types::{EventTypeRow, SourceTypes, read_event_types};
 
-use super::components::{advice, at, form_key, source_section, table, text, url, why};
+use super::components::{advice, at, form_key, table, text, url, why};
 use super::event_rows::result_badge;
 use super::handler::{render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
@@ -87,13 +87,10 @@ fn type_row(source: &str, row: &EventTypeRow) -> Vec<Markup> {
 
 /// Renders the source's problems and its note, if they can be dismissed.
 fn problems(visitor: &Visitor, health: &Health, id: &str) -> Markup {
-    let find = |which: SourceProblem| {
-        let mut all = health.problems.iter();
-        all.find(|problem| problem.kind == which.kind() && problem.subject == id)
-    };
+    let notes = health.dismissable_notes.iter();
     html! {
-        @for which in SourceProblem::ALL {
-            @if let Some(problem) = find(which) {
+        @for which in ProblemKind::dismissable() {
+            @if let Some(problem) = health.find(which, id) {
                 section.card {
                     h2.problem { (problem.text) }
                     @if let Some(detail) = &problem.detail { p { (advice(detail)) } }
@@ -101,16 +98,16 @@ fn problems(visitor: &Visitor, health: &Health, id: &str) -> Markup {
                 }
             }
         }
-        @if let Some(note) = health.ignored.get(id).and_then(|ignored| ignored.note.as_deref()) {
+        @for note in notes.filter(|note| note.subject == id) {
             section.card {
-                p { (advice(note)) }
-                (dismiss_form(visitor, id, SourceProblem::EventsIgnored))
+                p { (advice(&note.text)) }
+                (dismiss_form(visitor, id, note.kind))
             }
         }
     }
 }
 
-fn dismiss_form(visitor: &Visitor, id: &str, problem: SourceProblem) -> Markup {
+fn dismiss_form(visitor: &Visitor, id: &str, problem: ProblemKind) -> Markup {
     html! {
         @if visitor.is_operator() {
             form.inline method="post" action={ "/sources/" (url_encode(id)) "/dismiss" } {
@@ -130,7 +127,7 @@ pub(super) async fn dismiss(
 ) -> Response {
     submit_and_redirect(&admin, request, async |form| {
         let problem = form.get("problem").unwrap_or_default();
-        let problem: SourceProblem = problem.parse().map_err(Problem::invalid)?;
+        let problem = ProblemKind::parse_dismissable(&problem).map_err(Problem::invalid)?;
         actions::dismiss_problem(
             &admin.store,
             &form.actor(),
@@ -142,4 +139,9 @@ pub(super) async fn dismiss(
         Ok(source_section(&id))
     })
     .await
+}
+
+/// Returns the address of a source's event types and its "Dismiss" buttons.
+fn source_section(id: &str) -> String {
+    format!("/sources#source-{}", url_encode(id))
 }

@@ -5,7 +5,8 @@
 pub struct WarningSpec {
     /// Which form of `check --strict` fails for it.
     pub strict: Strictness,
-    /// The search that finds it, and with that what it [needs](Search::needs).
+    /// The search that finds it, and with that what it [needs](Search::needs). If the file alone shows some cases, `Effects` may
+    /// find those too.
     pub found_by: Search,
     /// The commands that show it.
     pub shown_by: &'static [Command],
@@ -21,9 +22,9 @@ pub struct WarningSpec {
 /// sets are frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Strictness {
-    /// The codes of 0.1.1, and the mark of a guess, which no file of that time has.
+    /// Plain `--strict` fails for it. These are the codes of 0.1.1, and `guess`, which only a newer `init` can cause.
     Always,
-    /// The codes of 0.1.2. They fail a file with edition 2.
+    /// Plain `--strict` fails for it if the file has edition 2. These are the codes of 0.1.2.
     FromEdition2,
     /// Only `--strict=all` fails for it.
     OnlyAll,
@@ -45,25 +46,25 @@ pub enum Command {
 /// Finds several kinds of warning at once. A command runs it only if it shows one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Search {
-    /// Reads single settings: `Config::warnings`.
+    /// Reads single settings: `Config::warnings` in `sekali-node`.
     Settings,
-    /// Compares effects with each other and with their presets: `Sources::risks`.
+    /// Compares effects with each other and with their presets: `Sources::risks` in `sekali-engine`.
     Effects,
-    /// Happens while the database is opened: `Store::warnings`.
+    /// Happens while the database is opened: `Store::warnings` in `sekali-db`.
     Connection,
-    /// Tries each effect on its tables: `TableCheck::warnings`.
+    /// Tries each effect on its tables: `Check::warnings` in `sekali-db`.
     Tables,
-    /// Reads the role's grants and the foreign keys: `row_order_warnings`.
+    /// Reads the role's grants and the foreign keys: `row_order_warnings` in `sekali-status`.
     Catalog,
-    /// Compares the largest body with the server's limit: `Config::oversized_bodies`.
+    /// Compares the largest body with the database's limit: `Config::oversized_bodies` in `sekali-node`.
     PacketSize,
-    /// Checks what asks a provider, without calling it: `check::providers`.
+    /// Checks the settings for imports and fetches: `cli::check::providers::check` in `sekali-server`.
     Providers,
-    /// Plans the effects of the newest events again: `event_warnings`.
+    /// Plans the effects of the newest events again: `event_warnings` in `sekali-status`.
     RecentEvents,
-    /// Looks for an order that is stored under former names: `LostOrder::find`.
+    /// Looks for an order that is stored under former names: `LostOrder::find` in `sekali-status`.
     StoredOrder,
-    /// Compares a sample of users' rows with their lists: `sample_unknown_rows`.
+    /// Compares a sample of users' rows with their lists: `sample_unknown_rows` in `sekali-repair`.
     ListRows,
 }
 

@@ -38,8 +38,8 @@ pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
     let stalls = match health {
         Ok(health) => {
             app.metrics.set_problems(&health.problems);
-            app.metrics.missing.set(&health.completeness);
-            Ok(health.stalls)
+            app.metrics.missing.set(&health.facts.completeness);
+            Ok(health.facts.stalls)
         }
         Err(error) => {
             app.metrics

@@ -107,7 +107,7 @@ impl ListDestinationsArgs {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
         let health = Health::read_all(&store, &config.health()).await?;
-        let (depth, paused) = (&health.depth.destinations, &health.paused);
+        let (depth, paused) = (&health.facts.depth.destinations, &health.facts.paused);
         let ids: BTreeSet<&str> = config
             .destination
             .iter()
@@ -131,7 +131,7 @@ impl ListDestinationsArgs {
                     oldest_at: depth.and_then(|depth| depth.oldest_received_at),
                     paused_at: paused.map(|row| row.paused_at),
                     reason: paused.and_then(|row| row.reason.clone()),
-                    unavailable_since: unreachable_since(&health.traffic, id),
+                    unavailable_since: unreachable_since(&health.facts.traffic, id),
                     cause: health.causes.get(id).map(ToString::to_string),
                 }
             })

@@ -19,7 +19,7 @@ use sekali_model::warning::Command;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
-use sekali_status::health::{ALERTS, Health, ProblemKind, Verdict};
+use sekali_status::health::{self, ALERTS, Health, ProblemKind, Verdict};
 use sekali_status::reports::{
     DatabaseWarning, ReadClock, ReadDatabaseWarnings, recent_environments,
 };
@@ -293,7 +293,7 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
             }
             findings.extend(verdict_findings(&health, tests));
             tests.compare_with(&health);
-            for overview in &health.handlers {
+            for overview in &health.facts.handlers {
                 findings.extend(handlers::findings(
                     overview,
                     tests.has_answered(&overview.id),
@@ -316,58 +316,35 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
 }
 
 /// Turns the verdict of `sekali status` into findings.
-///
-/// People start with `doctor && serve`. So a problem is an error only if deliveries or events fail now, and starting a server
-/// would not help.
 fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
     let Verdict {
         problems, notes, ..
     } = health.verdict();
-    let running = health.nodes.running().count();
+    let running = health.facts.nodes.running().count();
     let mut findings = Vec::from_iter(
         (running > 0).then(|| passed(format!("{} running", counted(running, "node")))),
     );
     findings.extend(
         health
+            .facts
             .stalls
             .is_empty()
             .then(|| passed("no source is stalled".to_owned())),
     );
     for problem in problems {
-        let is_error = match problem.kind {
-            ProblemKind::StoreUnavailable | ProblemKind::EventFailing => running > 0,
-            // As an outage of all messages, one of some is a warning.
-            ProblemKind::MessageFailing => {
-                running > 0 && !health.partial_outages.contains(&problem.subject)
-            }
-            ProblemKind::Stalled => health.stalls.iter().any(|stall| {
-                stall.source == problem.subject
-                    && stall.error.is_some()
-                    && !stall.waits_for_lock
-                    && !stall.waits_for_provider
-                    && (running > 0 || !stall.waits_for_table)
-            }),
-            // The secrets have their own check, which needs no database.
-            ProblemKind::SecretEnding => continue,
-            // The provider is asked again.
-            ProblemKind::EndpointWrong => continue,
-            _ => false,
+        let is_error = match problem.level {
+            health::Level::OwnCheck => continue,
+            health::Level::Warning => false,
+            health::Level::ErrorWhileServing => running > 0,
+            health::Level::Error => true,
         };
         let problem = tests.update(problem);
-        let text = match (problem.error, problem.kind) {
-            (None, _) => problem.text,
-            // These keep a sender's types or ids there.
-            (
-                Some(types),
-                ProblemKind::HandlerMissing
-                | ProblemKind::EventsIgnored
-                | ProblemKind::EventsMismatched
-                | ProblemKind::PaymentUnhandled
-                | ProblemKind::TimesShifted,
-            ) => {
-                format!("{}; {types}", problem.text)
+        let text = match problem.error {
+            None => problem.text,
+            Some(items) if problem.kind.spec().error_lists_items => {
+                format!("{}; {items}", problem.text)
             }
-            (Some(error), _) => format!("{}; the last error is: {error}", problem.text),
+            Some(error) => format!("{}; the last error is: {error}", problem.text),
         };
         let finding = if is_error { failed } else { warned };
         findings.push(finding(text, &problem.detail.unwrap_or_default()));

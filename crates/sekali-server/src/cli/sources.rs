@@ -6,7 +6,7 @@ use sekali_model::text::{or_dash, time};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::actions;
-use sekali_status::health::SourceProblem;
+use sekali_status::health::ProblemKind;
 use sekali_status::watch::event_types::{EventTypeRow, read_event_types};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -103,8 +103,8 @@ pub(crate) struct DismissArgs {
     config: ConfigArgs,
     /// Source id
     source: String,
-    /// events_ignored, field_missing, field_changed, times_shifted, events_mismatched, rows_differ, payment_unhandled, endpoint_wrong or order_lost
-    problem: SourceProblem,
+    #[arg(help = format!("One of {}", ProblemKind::dismissable_names()), value_parser = ProblemKind::parse_dismissable)]
+    problem: ProblemKind,
     /// The reason, for the audit log
     #[arg(long, value_name = "TEXT")]
     because: Option<String>,

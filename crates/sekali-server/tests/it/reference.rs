@@ -2,7 +2,10 @@
 //!
 //! After a change to a declaration, run these tests with `SEKALI_WRITE_DOCS=1`.
 
-use sekali_model::warning::{Needs, Strictness, WarningCode};
+use sekali_model::warning::{Command, Needs, Strictness, WarningCode};
+use sekali_status::health::{Dismiss, Level, ProblemKind};
+
+use crate::support::asked;
 
 /// Compares a page with what `table` writes below each line `<!-- NAME -->`. A name without a table is left alone.
 fn assert_generated(name: &str, tables: usize, table: impl Fn(&str) -> Option<String>) {
@@ -23,7 +26,7 @@ fn assert_generated(name: &str, tables: usize, table: impl Fn(&str) -> Option<St
     }
     assert_eq!(written, tables, "{name} lacks the marker of a table");
 
-    if std::env::var_os("SEKALI_WRITE_DOCS").is_some() {
+    if asked("SEKALI_WRITE_DOCS", 0) > 0 {
         std::fs::write(path, generated).unwrap();
     } else {
         assert!(
@@ -53,6 +56,7 @@ fn the_page_of_warnings_has_their_declarations() {
             .iter()
             .map(|command| format!("`{command:?}`").to_lowercase());
         let fails = match spec.strict {
+            _ if !Command::Check.shows(*code) => "never",
             Strictness::Always => "`--strict`",
             Strictness::FromEdition2 => "edition 2",
             Strictness::OnlyAll => "`--strict=all`",
@@ -81,5 +85,47 @@ fn the_page_of_warnings_has_their_declarations() {
             ["code", "meaning", "what to do", "shown by", "fails"],
             rows,
         ))
+    });
+}
+
+#[test]
+fn the_page_of_problems_has_their_declarations() {
+    let problem = |kind: &ProblemKind| {
+        let spec = kind.spec();
+        let command = match spec.dismissal {
+            Dismiss::Never => "",
+            Dismiss::Causes | Dismiss::Fields(_) | Dismiss::Payments => "`sources dismiss`",
+            Dismiss::Handlers => "`destinations dismiss`",
+        };
+        [
+            format!("`{kind}`"),
+            spec.means.into(),
+            spec.reported_after.into(),
+            command.into(),
+        ]
+    };
+    let failing = |kind: &ProblemKind| {
+        let when = match kind.spec().level {
+            Level::OwnCheck | Level::Warning => return None,
+            Level::ErrorWhileServing => "while a server runs",
+            Level::Error => "always",
+        };
+        Some([
+            format!("`{kind}`"),
+            when.into(),
+            kind.spec().level_exceptions.into(),
+        ])
+    };
+    let kinds = || ProblemKind::ALL.iter();
+    assert_generated("monitoring.md", 2, |marker| match marker {
+        "problems" => Some(markdown(
+            ["kind", "means", "reported after", "dismissed by"],
+            kinds().map(problem),
+        )),
+        "problems that fail doctor" => Some(markdown(
+            ["problem", "fails `doctor`", "exceptions"],
+            kinds().filter_map(failing),
+        )),
+        _ => None,
     });
 }

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use sekali_model::warning::WarningCode;
+use sekali_status::health::ProblemKind;
+
 mod commands;
 mod problems;
 mod transcript;
@@ -12,19 +15,9 @@ mod warnings;
 
 use transcript::{FOLDER, Transcript};
 
-/// Returns the names of a closed set, from the error that serde gives for an unknown one.
-fn names_of<T: serde::de::DeserializeOwned>() -> BTreeSet<String> {
-    let error = serde_json::from_str::<T>("\"?\"")
-        .err()
-        .unwrap()
-        .to_string();
-    let quoted = error.split('`').skip(3).step_by(2);
-    quoted.map(str::to_owned).collect()
-}
-
 /// Lists the names that no snapshot has as the value of a JSON field.
-fn never_shown(field: &str, mut names: BTreeSet<String>) -> BTreeSet<String> {
-    assert!(names.len() > 30, "{names:?}");
+fn never_shown(field: &str, all: &[impl ToString]) -> BTreeSet<String> {
+    let mut names = BTreeSet::from_iter(all.iter().map(ToString::to_string));
     for file in std::fs::read_dir(format!("{FOLDER}/expected")).unwrap() {
         let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
         // `doctor` has a warning's code only at the end of its message.
@@ -38,7 +31,7 @@ fn never_shown(field: &str, mut names: BTreeSet<String>) -> BTreeSet<String> {
 
 #[test]
 fn every_warning_is_shown() {
-    let missing = never_shown("code", names_of::<sekali_model::warning::WarningCode>());
+    let missing = never_shown("code", WarningCode::ALL);
     assert!(
         missing.is_empty(),
         "stage these in snapshots/warnings.rs: {missing:?}"
@@ -47,9 +40,23 @@ fn every_warning_is_shown() {
 
 #[test]
 fn every_problem_is_shown() {
-    let missing = never_shown("kind", names_of::<sekali_status::health::ProblemKind>());
+    let missing = never_shown("kind", ProblemKind::ALL);
     assert!(
         missing.is_empty(),
         "stage these in snapshots/cases/problems: {missing:?}"
     );
+}
+
+#[test]
+fn every_problem_that_can_be_dismissed_is() {
+    let files = std::fs::read_dir(format!("{FOLDER}/expected")).unwrap();
+    let all: String = files
+        .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())
+        .collect();
+    for kind in ProblemKind::dismissable() {
+        assert!(
+            all.contains(&format!("dismissed {kind} of ")),
+            "add {kind} to snapshots/cases/problems/dismissals.txt"
+        );
+    }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_model::text::{shell_word, time};
 
-use super::{Health, HealthProblem, HealthSettings, ProblemKind};
-use crate::handlers::{Application, ApplicationId, HandlerOverview, Memory};
+use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use crate::handlers::{Application, Memory};
 use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
@@ -19,41 +19,34 @@ struct Subject<'s> {
     applications: Vec<(&'s Application, &'s Memory)>,
 }
 
-impl Health {
-    /// `memories` is `None` if the database role may not read them.
-    pub(super) fn judge_handlers(
-        &mut self,
-        settings: &HealthSettings,
-        memories: Option<BTreeMap<ApplicationId, Memory>>,
-    ) {
-        let Some(memories) = memories else {
-            self.notes.push(
-                "the database role may not read webhook_applications, so a missing handler is not noticed; run this release's grants".to_owned(),
-            );
-            return;
-        };
-        let (mut subjects, nothing) = (BTreeMap::<&str, Vec<_>>::new(), Memory::default());
-        let sources = settings.source_ids();
-        for application in &settings.applications {
-            let memory = memories.get(&application.id).unwrap_or(&nothing);
-            self.handlers.push(HandlerOverview::new(
-                application,
-                memory,
-                &settings.applications,
-                &sources,
-                self.traffic.now_ms,
-            ));
-            let subject = subjects.entry(&application.id.destination).or_default();
-            subject.push((application, memory));
-        }
-        for (id, applications) in subjects {
-            let subject = Subject { id, applications };
-            self.problems.extend(subject.missing(self.traffic.now_ms));
-            self.problems.extend(subject.unknown_sources(&sources));
-            self.problems.extend(subject.beside());
-            self.notes.extend(subject.returned(self.traffic.now_ms));
-        }
+pub(super) fn detect(facts: &Facts, settings: &HealthSettings) -> Vec<Finding> {
+    let Some(memories) = &facts.memories else {
+        return vec![Finding::Note(
+            "the database role may not read webhook_applications, so a missing handler is not noticed; run this release's grants".to_owned(),
+        )];
+    };
+    let nothing = Memory::default();
+    let mut subjects = BTreeMap::<&str, Vec<_>>::new();
+    for application in &settings.applications {
+        let memory = memories.get(&application.id).unwrap_or(&nothing);
+        let subject = subjects.entry(&application.id.destination).or_default();
+        subject.push((application, memory));
     }
+
+    let now_ms = facts.traffic.now_ms;
+    let sources = settings.source_ids();
+    let mut findings = Vec::new();
+    for (id, applications) in subjects {
+        let subject = Subject { id, applications };
+        let problems = [
+            subject.missing(now_ms),
+            subject.unknown_sources(&sources),
+            subject.beside(),
+        ];
+        findings.extend(problems.into_iter().flatten().map(Finding::Problem));
+        findings.extend(subject.returned(now_ms).into_iter().map(Finding::Note));
+    }
+    findings
 }
 
 impl Subject<'_> {

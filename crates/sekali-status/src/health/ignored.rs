@@ -5,6 +5,7 @@
 //! well the source once worked. So is a typo in an effect's `when`, whatever else the events do.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
@@ -13,7 +14,8 @@ use sekali_engine::sources::source::Source;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::text::{counted, shell_word};
 
-use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
+use super::single_events::{self, SingleEvents};
+use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
 use crate::reports::ResultKind;
 use crate::reports::results::ReadResults;
 use crate::watch::event_types::{Account, Accounts, Dismissal, Dismissed, IdleCause, TypeCount};
@@ -30,97 +32,168 @@ const MAX_NAMED_TYPES: usize = 5;
 /// Snapshot events have stopped if only thin ones have come for this long.
 const SNAPSHOTS_STOPPED_MS: i64 = 7 * 24 * HOUR_MS;
 
-/// A source whose events do nothing, and for which no operator has accepted that.
-#[derive(Clone, Debug)]
-pub struct IgnoredEvents {
-    /// Its note. `None` if a cause is known, so that it has a problem instead.
-    pub note: Option<String>,
-    /// What a dismissal accepts.
-    pub causes: Dismissed,
-}
-
 /// The types that each cause explains.
 type Explained<'a> = BTreeMap<IdleCause, BTreeMap<&'a str, &'a TypeCount>>;
 
-impl Health {
-    /// Needs the handlers, and the problems of environments.
-    pub(super) async fn judge_ignored(
-        &mut self,
-        store: &Store,
-        settings: &HealthSettings,
-    ) -> Result<()> {
-        let sources = settings
-            .sources
-            .iter()
-            .filter_map(|source| source.built.clone());
-        let acting: Vec<_> = sources
-            .filter(|source| !source.effects.is_empty() || source.forward.is_some())
-            .filter(|source| !self.has(ProblemKind::WrongEnvironment, &source.id))
-            .collect();
-        if acting.is_empty() {
-            return Ok(());
-        }
-        let accounts = Accounts::read(store, acting.clone()).await?;
-        for source in &acting {
-            let id = &*source.id;
-            let Some(account) = accounts.by_source.get(id) else {
-                continue;
-            };
-            let wanted = self.wanted(source, account);
-            let idle = account
-                .idle_events()
-                .filter(|events| accounts.is_complete && *events >= MIN_EVENTS as i64);
-            let mut explained = explain_newest(store, account, &wanted).await?;
-            if idle.is_some() {
-                explained.extend(explain_all(account, &wanted));
-            }
-            let mut typos = if accounts.is_complete {
-                explain_typos(source, account)
-            } else {
-                Explained::new()
-            };
-            let is_dismissed = |cause: &IdleCause| {
-                accounts
-                    .dismissed
-                    .get(id)
-                    .is_some_and(|all| all.contains(&Dismissal::Idle(cause.clone())))
-            };
-            explained.retain(|cause, _| !is_dismissed(cause));
-            typos.retain(|cause, _| !is_dismissed(cause));
+/// What the events of one source have done.
+pub(super) struct EventFacts {
+    source: Arc<Source>,
+    account: Account,
+    dismissed: Dismissed,
+    /// False if many events are not counted yet.
+    is_complete: bool,
+    wanted: Wanted,
+    /// Whether each of the newest events has a cause to do nothing, and none has done anything.
+    are_newest_idle: bool,
+    single: SingleEvents,
+}
 
-            let note = if let Some((cause, types)) = explained.first_key_value() {
-                let what = what_happened(id, idle);
-                self.problems.push(problem(id, &what, cause, types));
-                None
-            } else if let Some((cause, types)) = typos.first_key_value() {
-                let what = format!("an effect of source {id} has a pattern that has never matched");
-                self.problems.push(problem(id, &what, cause, types));
-                None
-            } else if let Some(events) = idle.filter(|_| !is_dismissed(&IdleCause::Unknown)) {
-                Some(format!(
-                    "{}; {}",
-                    what_happened(id, Some(events)),
-                    advice(id, &IdleCause::Unknown)
-                ))
-            } else {
-                continue;
-            };
-            self.notes.extend(note.clone());
-            let known = explained.into_keys().chain(typos.into_keys());
-            let causes = known
-                .chain([IdleCause::Unknown])
-                .map(Dismissal::Idle)
-                .collect();
-            self.ignored
-                .insert(id.to_owned(), IgnoredEvents { note, causes });
-        }
-        for source in &acting {
-            self.judge_single_events(store, &source.id, &accounts)
-                .await?;
-        }
-        Ok(())
+pub(super) async fn read(
+    store: &Store,
+    facts: &Facts,
+    settings: &HealthSettings,
+) -> Result<Vec<EventFacts>> {
+    // `wrong_environment` already says why such a source does nothing.
+    let is_excluded = |source: &Source| {
+        facts
+            .excluded
+            .iter()
+            .any(|(other, _)| other.id == source.id)
+    };
+    let acting: Vec<_> = settings
+        .built_sources()
+        .filter(|source| !source.effects.is_empty() || source.forward.is_some())
+        .filter(|source| !is_excluded(source))
+        .cloned()
+        .collect();
+    if acting.is_empty() {
+        return Ok(Vec::new());
     }
 
+    let mut accounts = Accounts::read(store, acting.clone()).await?;
+    let mut all = Vec::new();
+    for source in acting {
+        let Some(account) = accounts.by_source.remove(&*source.id) else {
+            continue;
+        };
+        let dismissed = accounts.dismissed.remove(&*source.id).unwrap_or_default();
+        let wanted = facts.wanted(&source, &account);
+        all.push(EventFacts {
+            are_newest_idle: are_newest_idle(store, &account, &wanted).await?,
+            single: single_events::read(store, &account, &dismissed).await?,
+            is_complete: accounts.is_complete,
+            source,
+            account,
+            dismissed,
+            wanted,
+        });
+    }
+    Ok(all)
+}
+
+async fn are_newest_idle(store: &Store, account: &Account, wanted: &Wanted) -> Result<bool> {
+    let (seqs, types): (Vec<_>, Vec<_>) = account.newest(MIN_EVENTS).into_iter().unzip();
+    let has_cause = |name: &Option<&str>| name.is_some_and(|name| wanted.cause(name).is_some());
+    if seqs.len() < MIN_EVENTS || !types.iter().all(has_cause) {
+        return Ok(false);
+    }
+
+    let events = store.read(ReadResults(seqs)).await?;
+    let results: Vec<_> = events.iter().map(|event| event.result.kind).collect();
+    // Under steady traffic, the very newest events always wait.
+    Ok(results.contains(&ResultKind::NothingToDo)
+        && results
+            .iter()
+            .all(|result| matches!(result, ResultKind::NothingToDo | ResultKind::Waiting)))
+}
+
+pub(super) fn detect(all: &[EventFacts]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for facts in all {
+        let ignored = facts.ignored();
+        let lacks_types = matches!(&ignored, Some(Finding::Problem(problem)) if problem.to_dismiss.contains(&Dismissal::Idle(IdleCause::Untyped)));
+        findings.extend(ignored);
+        findings.extend(single_events::detect(
+            &facts.source.id,
+            &facts.single,
+            lacks_types,
+        ));
+    }
+    findings
+}
+
+impl EventFacts {
+    fn is_dismissed(&self, cause: &IdleCause) -> bool {
+        self.dismissed.contains(&Dismissal::Idle(cause.clone()))
+    }
+
+    fn ignored(&self) -> Option<Finding> {
+        let Self {
+            source,
+            account,
+            wanted,
+            ..
+        } = self;
+        let id = &*source.id;
+        let idle = account
+            .idle_events()
+            .filter(|events| self.is_complete && *events >= MIN_EVENTS as i64);
+
+        let mut explained = Explained::new();
+        if self.are_newest_idle {
+            explained.extend(explain_newest(account, wanted));
+        }
+        if idle.is_some() {
+            explained.extend(explain_all(account, wanted));
+        }
+        let mut typos = Explained::new();
+        if self.is_complete {
+            typos.extend(explain_typos(source, account));
+        }
+        explained.retain(|cause, _| !self.is_dismissed(cause));
+        typos.retain(|cause, _| !self.is_dismissed(cause));
+
+        // One cause is reported, and a dismissal accepts all of them.
+        let known = explained.keys().chain(typos.keys()).cloned();
+        let causes = known
+            .chain([IdleCause::Unknown])
+            .map(Dismissal::Idle)
+            .collect();
+        if let Some((cause, types)) = explained.first_key_value() {
+            let what = what_happened(id, idle);
+            Some(
+                problem(id, &what, cause, types)
+                    .with_dismissal(causes, &advice(id, cause))
+                    .into(),
+            )
+        } else if let Some((cause, types)) = typos.first_key_value() {
+            let what = format!("an effect of source {id} has a pattern that has never matched");
+            Some(
+                problem(id, &what, cause, types)
+                    .with_dismissal(causes, &advice(id, cause))
+                    .into(),
+            )
+        } else if let Some(events) = idle
+            && !self.is_dismissed(&IdleCause::Unknown)
+        {
+            let kind = ProblemKind::EventsIgnored;
+            let text = format!(
+                "{}; {}. {}",
+                what_happened(id, idle),
+                advice(id, &IdleCause::Unknown),
+                kind.how_to_dismiss(id)
+            );
+            Some(Finding::DismissableNote(HealthProblem {
+                to_dismiss: causes,
+                ..HealthProblem::new(kind, id, events, 0, text)
+            }))
+        } else {
+            None
+        }
+    }
+}
+
+impl Facts {
     fn wanted(&self, source: &Source, account: &Account) -> Wanted {
         let mut by_handlers = Vec::new();
         for application in &self.handlers {
@@ -216,32 +289,17 @@ fn replace_snapshots(
             .any(|count| last_snapshot < Some(count.last_at - SNAPSHOTS_STOPPED_MS))
 }
 
-/// Explains the types of the newest events, if each of them has a cause and none has done anything.
-async fn explain_newest<'a>(
-    store: &Store,
-    account: &'a Account,
-    wanted: &Wanted,
-) -> Result<Explained<'a>> {
-    let (seqs, types): (Vec<_>, Vec<_>) = account.newest(MIN_EVENTS).into_iter().unzip();
-    let has_cause = |name: &Option<&str>| name.is_some_and(|name| wanted.cause(name).is_some());
-    if seqs.len() < MIN_EVENTS || !types.iter().all(has_cause) {
-        return Ok(Explained::new());
-    }
-    let events = store.read(ReadResults(seqs)).await?;
-    let results: Vec<_> = events.iter().map(|event| event.result.kind).collect();
-    // Under steady traffic, the very newest events always wait.
-    let is_idle = results.contains(&ResultKind::NothingToDo)
-        && results
-            .iter()
-            .all(|result| matches!(result, ResultKind::NothingToDo | ResultKind::Waiting));
-    if !is_idle {
-        return Ok(Explained::new());
-    }
-    let mut explained = explain(account, wanted, types.into_iter().flatten());
+/// Explains the types of the newest events, none of which has done anything.
+fn explain_newest<'a>(account: &'a Account, wanted: &Wanted) -> Explained<'a> {
+    let types = account
+        .newest(MIN_EVENTS)
+        .into_iter()
+        .filter_map(|(_, name)| name);
+    let mut explained = explain(account, wanted, types);
     explained.retain(|cause, types| {
         *cause != IdleCause::Thin || replace_snapshots(types, account, wanted)
     });
-    Ok(explained)
+    explained
 }
 
 /// `idle` is the number of events, if the source has never done anything.
@@ -271,9 +329,8 @@ fn advice(id: &str, cause: &IdleCause) -> String {
         }
     };
     format!(
-        "{remedy}. `sekali sources types {}` lists what arrives. {}",
-        shell_word(id),
-        SourceProblem::EventsIgnored.how_to_dismiss(id)
+        "{remedy}. `sekali sources types {}` lists what arrives",
+        shell_word(id)
     )
 }
 
@@ -305,6 +362,5 @@ fn problem(
         // The types are a sender's data.
         error: Some(format!("received: {}", names.join(", "))),
         ..HealthProblem::new(ProblemKind::EventsIgnored, id, received(types), at, text)
-            .with_detail(advice(id, cause))
     }
 }

@@ -21,8 +21,8 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::text::shell_word;
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem};
-use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed};
+use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use crate::watch::event_types::{Dismissal, ReadDismissed};
 
 mod new_names;
 mod probe;
@@ -222,39 +222,34 @@ impl WatchedOrder {
     }
 }
 
-impl Health {
-    pub(super) async fn judge_order(&mut self, store: &Store, settings: &HealthSettings) {
-        let Some(watched) = &settings.order else {
-            return;
-        };
+/// Returns the tables that have lost their order, sorted by source.
+pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Vec<LostOrder> {
+    match &settings.order {
         // A damaged table of Sekali's stalls the workers too. That problem names the cause, and must not be hidden.
-        self.lost_order = watched.find(store).await.unwrap_or_default();
-        for of_source in self
-            .lost_order
-            .chunk_by(|one, other| one.source == other.source)
-        {
-            let (id, tables) = (&of_source[0].source, Vec::from_iter(of_source));
-            let text = Vec::from_iter(tables.iter().map(|lost| lost.text())).join("; ");
-            let detail = format!(
-                "{}. {}",
-                advice(&tables),
-                SourceProblem::OrderLost.how_to_dismiss(id)
-            );
-            let count = tables.len() as i64;
-            let problem =
-                HealthProblem::new(ProblemKind::OrderLost, id, count, self.traffic.now_ms, text);
-            self.problems.push(problem.with_detail(detail));
-        }
+        Some(watched) => watched.find(store).await.unwrap_or_default(),
+        None => Vec::new(),
     }
+}
 
-    /// Returns what a dismissal of a source's lost order accepts.
-    pub fn lost_parts(&self, source: &str) -> Dismissed {
-        let tables = self
-            .lost_order
+pub(super) fn detect(facts: &Facts, lost: &[LostOrder]) -> Vec<Finding> {
+    let problem = |of_source: &[LostOrder]| {
+        let id = &of_source[0].source;
+        let text = Vec::from_iter(of_source.iter().map(LostOrder::text)).join("; ");
+        let causes = of_source
             .iter()
-            .filter(|lost| *lost.source == *source);
-        tables
-            .flat_map(|lost| lost.parts.iter().map(|part| part.dismissal(&lost.table)))
-            .collect()
-    }
+            .flat_map(|lost| lost.parts.iter().map(|part| part.dismissal(&lost.table)));
+        let count = of_source.len() as i64;
+        HealthProblem::new(
+            ProblemKind::OrderLost,
+            id,
+            count,
+            facts.traffic.now_ms,
+            text,
+        )
+        .with_dismissal(causes.collect(), &advice(&Vec::from_iter(of_source)))
+        .into()
+    };
+    lost.chunk_by(|one, other| one.source == other.source)
+        .map(problem)
+        .collect()
 }

@@ -1,73 +1,79 @@
 //! Problems, and the verdict that lists them.
 
-use sekali_model::text::counted;
-use serde::{Deserialize, Serialize};
+use std::fmt;
 
+use sekali_model::text::{counted, shell_word};
+use serde::Serialize;
+
+use super::kinds::{Dismiss, HiddenBy, Level, ProblemKind, Subject};
 use super::{ALERTS, Cause};
+use crate::watch::event_types::Dismissed;
 
-/// The kinds of problems, most urgent first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-#[expect(
-    missing_docs,
-    reason = "with comments, the OpenAPI document would no longer have a plain enum"
-)]
-pub enum ProblemKind {
-    NoServer,
-    StoreUnavailable,
-    Stalled,
-    SecretEnded,
-    WrongSignatures,
-    SignatureContradicted,
-    DeliveriesRejected,
-    DeliveriesLost,
-    PaymentUnhandled,
-    EndpointWrong,
-    FetchFailed,
-    WrongEnvironment,
-    EventsIgnored,
-    EventFailing,
-    DestinationUnavailable,
-    MessageFailing,
-    HandlerMissing,
-    HandlerSourceUnknown,
-    HandlerWritesBeside,
-    ConfigNotLoaded,
-    OrderLost,
-    EventsMismatched,
-    TimesShifted,
-    SourceSilent,
-    EventsMissing,
-    RowsDiffer,
-    FieldMissing,
-    FieldChanged,
-    EventDeadLetter,
-    EventBacklog,
-    MessageDeadLetter,
-    MessageBacklog,
-    ReconcileFailed,
-    ImportFailed,
-    InconsistentDuplicate,
-    SecretEnding,
-}
+/// `sources dismiss` and the console list these kinds in this order, which keeps related ones together. Any other kind that
+/// can be dismissed follows them.
+const LISTED_FIRST: [ProblemKind; 7] = [
+    ProblemKind::EventsIgnored,
+    ProblemKind::FieldMissing,
+    ProblemKind::FieldChanged,
+    ProblemKind::OrderLost,
+    ProblemKind::EventsMismatched,
+    ProblemKind::TimesShifted,
+    ProblemKind::RowsDiffer,
+];
 
 impl ProblemKind {
     /// Returns whether its subject is a source, and not a destination or the receiver itself.
     pub fn is_about_source(self) -> bool {
-        !matches!(
-            self,
-            Self::NoServer
-                | Self::StoreUnavailable
-                | Self::ConfigNotLoaded
-                | Self::MessageFailing
-                | Self::DestinationUnavailable
-                | Self::MessageDeadLetter
-                | Self::MessageBacklog
-                | Self::HandlerMissing
-                | Self::HandlerSourceUnknown
-                | Self::HandlerWritesBeside
+        self.spec().subject == Subject::Source
+    }
+
+    /// Lists the kinds that `sekali sources dismiss` takes.
+    pub fn dismissable() -> impl Iterator<Item = Self> {
+        let others = Self::ALL.iter().filter(|kind| !LISTED_FIRST.contains(kind));
+        LISTED_FIRST
+            .into_iter()
+            .chain(others.copied())
+            .filter(|kind| kind.is_about_source() && kind.spec().dismissal != Dismiss::Never)
+    }
+
+    /// Joins the names of the [`dismissable`](Self::dismissable) kinds with commas.
+    pub fn dismissable_names() -> String {
+        Vec::from_iter(Self::dismissable().map(|kind| kind.to_string())).join(", ")
+    }
+
+    /// Reads the name of a [`dismissable`](Self::dismissable) kind.
+    pub fn parse_dismissable(name: &str) -> Result<Self, String> {
+        Self::dismissable()
+            .find(|kind| kind.to_string() == name)
+            .ok_or_else(|| format!("the problem must be one of {}", Self::dismissable_names()))
+    }
+
+    pub(super) fn how_to_dismiss(self, id: &str) -> String {
+        format!(
+            "If this is intended, run `sekali sources dismiss {} {self}`",
+            shell_word(id)
         )
+    }
+}
+
+impl fmt::Display for ProblemKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// What a detector reports.
+pub(super) enum Finding {
+    Problem(HealthProblem),
+    /// What could not be checked, or what may need a look.
+    Note(String),
+    /// A note that is dismissed like a problem of its kind. Its `text` is the whole note.
+    DismissableNote(HealthProblem),
+}
+
+impl From<HealthProblem> for Finding {
+    fn from(problem: HealthProblem) -> Self {
+        Self::Problem(problem)
     }
 }
 
@@ -92,6 +98,12 @@ pub struct HealthProblem {
     /// Why a destination or an application does not take what still waits, if that is known.
     #[serde(skip)]
     pub cause: Option<Cause>,
+    /// What `doctor` makes of it.
+    #[serde(skip)]
+    pub level: Level,
+    /// The causes that a dismissal would accept, if its kind is dismissed by [`Dismiss::Causes`].
+    #[serde(skip)]
+    pub to_dismiss: Dismissed,
 }
 
 impl HealthProblem {
@@ -106,6 +118,8 @@ impl HealthProblem {
             detail: None,
             error: None,
             cause: None,
+            level: kind.spec().level,
+            to_dismiss: Dismissed::new(),
         }
     }
 
@@ -116,6 +130,24 @@ impl HealthProblem {
             detail: Some(detail.into()),
             ..self
         }
+    }
+
+    /// Sets the next step, followed by the command that dismisses these causes.
+    pub(super) fn with_dismissal(self, causes: Dismissed, advice: &str) -> Self {
+        let detail = format!("{advice}. {}", self.kind.how_to_dismiss(&self.subject));
+        Self {
+            to_dismiss: causes,
+            ..self.with_detail(detail)
+        }
+    }
+
+    /// Returns whether another problem explains this one.
+    pub(super) fn is_hidden_by(&self, other: &Self) -> bool {
+        let explains = match self.kind.spec().hidden_by {
+            HiddenBy::Any(kinds) => kinds.contains(&other.kind),
+            HiddenBy::SameCount(kinds) => kinds.contains(&other.kind) && other.count == self.count,
+        };
+        explains && other.subject == self.subject
     }
 }
 

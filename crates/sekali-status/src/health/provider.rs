@@ -8,212 +8,234 @@ use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::sources::objects::Fetch;
 use sekali_model::text::{counted, shell_word};
 
-use super::{Health, HealthProblem, HealthSettings, ProblemKind, SourceProblem, WatchedSource};
-use crate::findings::unhandled::ReadUnhandled;
+use super::{Finding, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
+use crate::findings::unhandled::{ReadUnhandled, Unhandled};
 use crate::findings::{Findings, Job, ReadFindings};
 use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed};
 
 /// The most causes or ids that a problem names.
 const MAX_NAMED: usize = 10;
 
-impl Health {
-    pub(super) async fn judge_providers(
-        &mut self,
-        store: &Store,
-        settings: &HealthSettings,
-    ) -> Result<()> {
-        for source in &settings.sources {
-            // Roles from an earlier release lack the newer tables, and must still get the other problems.
-            if_granted(self.judge_jobs(store, source).await)?;
-            if_granted(self.judge_payments(store, source).await)?;
-            self.judge_notices(store, source).await?;
-        }
-        Ok(())
-    }
+/// What is stored about one source's provider.
+pub(super) struct ProviderFacts<'s> {
+    source: &'s WatchedSource,
+    /// What each scheduled job has found.
+    jobs: Vec<(Job, Findings)>,
+    dismissed: Dismissed,
+    unhandled: Vec<Unhandled>,
+    notices: NoticeCounts,
+}
 
-    async fn judge_jobs(&mut self, store: &Store, source: &WatchedSource) -> Result<()> {
-        if source.jobs.is_empty() {
-            return Ok(());
+/// A source's newest events by their detail codes: their number, and the time of the last one.
+type NoticeCounts = BTreeMap<String, (i64, i64)>;
+
+pub(super) async fn read<'s>(
+    store: &Store,
+    settings: &'s HealthSettings,
+) -> Result<Vec<ProviderFacts<'s>>> {
+    let mut all = Vec::new();
+    for source in &settings.sources {
+        // Roles from an earlier release lack the newer tables, and must still get the other problems.
+        let (jobs, dismissed) = if_granted(read_jobs(store, source).await)?.unwrap_or_default();
+        let mut facts = ProviderFacts {
+            source,
+            jobs,
+            dismissed,
+            unhandled: Vec::new(),
+            notices: NoticeCounts::new(),
+        };
+        if let Some(built) = &source.built {
+            if !built.objects.objects.is_empty() {
+                facts.unhandled = if_granted(store.read(ReadUnhandled(built.id.clone())).await)?
+                    .unwrap_or_default();
+            }
+            if matches!(built.fetch(), Some(Fetch::Thin(_) | Fetch::Bare(_))) {
+                facts.notices = store.read(CountRecentNotices(source.id.clone())).await?;
+            }
         }
-        let id = &source.id;
-        let dismissed = store
-            .read(ReadDismissed)
-            .await?
-            .remove(id)
-            .unwrap_or_default();
+        all.push(facts);
+    }
+    Ok(all)
+}
+
+async fn read_jobs(
+    store: &Store,
+    source: &WatchedSource,
+) -> Result<(Vec<(Job, Findings)>, Dismissed)> {
+    if source.jobs.is_empty() {
+        return Ok(Default::default());
+    }
+    let dismissed = store.read(ReadDismissed).await?.remove(&source.id);
+    let mut jobs = Vec::new();
+    for job in &source.jobs {
+        jobs.push((*job, store.read(ReadFindings(job.key(&source.id))).await?));
+    }
+    Ok((jobs, dismissed.unwrap_or_default()))
+}
+
+pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for facts in all {
+        findings.extend(facts.found_by_jobs());
+        findings.extend(facts.unhandled_payments().map(Finding::Problem));
+        findings.extend(facts.full_events().map(Finding::Problem));
+        findings.extend(facts.unknown_objects());
+    }
+    findings
+}
+
+impl ProviderFacts<'_> {
+    fn found_by_jobs(&self) -> Vec<Finding> {
+        let (source, id) = (self.source, &self.source.id);
+        let mut findings = Vec::new();
+
+        // The jobs that import make one problem together.
         let mut rows = Findings::default();
-        let mut command = format!("sekali import {}", shell_word(id));
-        if !source.jobs.contains(&Job::Import) {
-            command += " --unfinished";
-        }
-        for job in &source.jobs {
-            let mut found = store.read(ReadFindings(job.key(id))).await?;
-            found.causes.retain(|cause, count| {
-                !is_accepted(&dismissed, cause, *count, found.since.get(cause))
+        for (job, found) in &self.jobs {
+            let mut open = found.causes.clone();
+            open.retain(|cause, count| {
+                !is_accepted(&self.dismissed, cause, *count, found.since.get(cause))
             });
             // A key for the log alone need not read endpoints, so only `doctor` notes that.
             if source.jobs != [Job::Endpoint] {
-                self.notes.extend(found.note.take());
+                findings.extend(found.note.clone().map(Finding::Note));
             }
             if *job == Job::Endpoint {
-                let advice = Vec::from_iter(found.causes.keys().cloned()).join(". Also, ");
-                self.push_found(
-                    SourceProblem::EndpointWrong,
-                    id,
-                    found,
-                    format!("the endpoint of source {id} is wrong at its provider"),
+                let text = format!("the endpoint of source {id} is wrong at its provider");
+                let advice = Vec::from_iter(open.keys().cloned()).join(". Also, ");
+                findings.extend(self.report(
+                    ProblemKind::EndpointWrong,
+                    open,
+                    found.at,
+                    text,
                     &advice,
-                );
+                ));
             } else {
                 rows.at = rows.at.max(found.at);
-                rows.failure = rows.failure.or(found.failure);
-                rows.causes = found.causes.into_iter().chain(rows.causes).collect();
+                rows.failure = rows.failure.or_else(|| found.failure.clone());
+                rows.causes = open.into_iter().chain(rows.causes).collect();
             }
         }
-        if let Some(failure) = rows.failure.take() {
+
+        if let Some(failure) = rows.failure {
             let text =
                 format!("source {id} could not be fully compared with its provider's objects");
-            self.problems.push(
-                HealthProblem::new(ProblemKind::ImportFailed, id, 1, rows.at, text)
-                    .with_detail(failure),
-            );
+            let problem = HealthProblem::new(ProblemKind::ImportFailed, id, 1, rows.at, text);
+            findings.push(problem.with_detail(failure).into());
         }
-        let named = Vec::from_iter(
-            rows.causes
-                .iter()
-                .take(MAX_NAMED)
-                .map(|(cause, count)| format!("{cause} ({count})")),
-        );
+
+        let named = rows
+            .causes
+            .iter()
+            .take(MAX_NAMED)
+            .map(|(cause, count)| format!("{cause} ({count})"));
         let text = format!(
             "rows of source {id} differ from its provider's objects: {}",
-            named.join(", ")
+            Vec::from_iter(named).join(", ")
         );
-        self.push_found(
-            SourceProblem::RowsDiffer,
-            id,
-            rows,
-            text,
-            &format!("`{command}` shows them, and says which of them --yes writes"),
+        let option = if source.jobs.contains(&Job::Import) {
+            ""
+        } else {
+            " --unfinished"
+        };
+        let advice = format!(
+            "`sekali import {}{option}` shows them, and says which of them --yes writes",
+            shell_word(id)
         );
-        Ok(())
+        findings.extend(self.report(ProblemKind::RowsDiffer, rows.causes, rows.at, text, &advice));
+        findings
     }
 
-    fn push_found(
-        &mut self,
-        problem: SourceProblem,
-        id: &str,
-        found: Findings,
+    /// Returns a problem if a job has found anything. Each cause comes with its count.
+    fn report(
+        &self,
+        kind: ProblemKind,
+        causes: BTreeMap<String, u64>,
+        at: i64,
         text: String,
         advice: &str,
-    ) {
-        let count: u64 = found.causes.values().sum();
-        if count > 0 {
-            let detail = format!("{advice}. {}", problem.how_to_dismiss(id));
-            self.problems.push(
-                HealthProblem::new(problem.kind(), id, count as i64, found.at, text)
-                    .with_detail(detail),
-            );
-            let dismissals = found
-                .causes
-                .into_iter()
-                .map(|(cause, count)| Dismissal::Found {
-                    cause,
-                    count,
-                    at: found.at,
-                });
-            self.dismissals
-                .insert((problem.kind(), id.to_owned()), dismissals.collect());
+    ) -> Option<Finding> {
+        let total: u64 = causes.values().sum();
+        if total == 0 {
+            return None;
         }
+        let causes = causes
+            .into_iter()
+            .map(|(cause, count)| Dismissal::Found { cause, count, at });
+        let problem = HealthProblem::new(kind, &self.source.id, total as i64, at, text);
+        Some(problem.with_dismissal(causes.collect(), advice).into())
     }
 
-    async fn judge_payments(&mut self, store: &Store, source: &WatchedSource) -> Result<()> {
-        let Some(built) = source
-            .built
-            .as_ref()
-            .filter(|built| !built.objects.objects.is_empty())
-        else {
-            return Ok(());
-        };
-        let open = store.read(ReadUnhandled(built.id.clone())).await?;
-        let Some(at) = open.iter().map(|payment| payment.found_at).max() else {
-            return Ok(());
-        };
+    fn unhandled_payments(&self) -> Option<HealthProblem> {
+        let (source, open) = (self.source, &self.unhandled);
+        let at = open.iter().map(|payment| payment.found_at).max()?;
         let id = shell_word(&source.id);
         let remedy = if source.has_log {
             format!(
                 "unless an earlier handler has applied its event, run `sekali reconcile {id} --fill` with a --since before the payment"
             )
-        } else if built.objects.own_events.is_some() {
+        } else if source.built.as_ref()?.objects.own_events.is_some() {
             "set reconcile.start to when Sekali took over, and import again; if it is set, have the provider send the webhook again".to_owned()
         } else {
             "have the provider send the webhook again".to_owned()
         };
-        let problem = SourceProblem::PaymentUnhandled;
+
+        let kind = ProblemKind::PaymentUnhandled;
         let text = format!(
             "source {} has {} paid at the provider, never handled",
             source.id,
             counted(open.len(), "object")
         );
         let detail = format!(
-            "its ledgers and handlers have not run; {remedy}. If you have settled it by hand, run `sekali sources dismiss {id} {problem}`"
+            "its ledgers and handlers have not run; {remedy}. If you have settled it by hand, run `sekali sources dismiss {id} {kind}`"
         );
-        let ids = Vec::from_iter(
-            open.iter()
-                .take(MAX_NAMED)
-                .map(|payment| &*payment.entity.entity_id),
-        );
-        self.problems.push(HealthProblem {
+        let ids = open
+            .iter()
+            .take(MAX_NAMED)
+            .map(|payment| &*payment.entity.entity_id);
+        Some(HealthProblem {
             // The ids are a sender's data.
-            error: Some(format!("entities: {}", ids.join(", "))),
-            ..HealthProblem::new(problem.kind(), &source.id, open.len() as i64, at, text)
-                .with_detail(detail)
-        });
-        Ok(())
+            error: Some(format!("entities: {}", Vec::from_iter(ids).join(", "))),
+            ..HealthProblem::new(kind, &source.id, open.len() as i64, at, text).with_detail(detail)
+        })
     }
 
-    async fn judge_notices(&mut self, store: &Store, source: &WatchedSource) -> Result<()> {
-        let Some(Fetch::Thin(_) | Fetch::Bare(_)) =
-            source.built.as_ref().and_then(|built| built.fetch())
-        else {
-            return Ok(());
-        };
-        let id = &source.id;
-        let recent = store.read(CountRecentNotices(id.clone())).await?;
-        if let Some((count, at)) = recent.get("full_event") {
-            let text = format!(
-                "source {id} fetches for thin events, and got {}, which ran nothing",
-                counted(count, "full event")
-            );
-            let detail = format!(
-                "a full event may be the only copy of a payment, so send only thin ones to this source, and run `sekali import {}`, \
-                 which shows the payments that are unhandled. `sekali events list --status dead_letter` lists the full events; \
-                 once one is handled, run `sekali events dismiss ID --because handled`",
-                shell_word(id)
-            );
-            self.problems.push(
-                HealthProblem::new(ProblemKind::FetchFailed, id, *count, *at, text)
-                    .with_detail(detail),
-            );
-        }
-        if let Some((count, at)) = recent.get("object_unknown") {
-            let text = format!(
-                "the provider of source {id} does not know the objects of {}",
-                counted(count, "recent notice")
-            );
-            let detail = format!(
-                "anyone may send an id, but api.key may also be of another mode or account; after correcting it, run `sekali events replay --source {} --type notice --force --because key`",
-                shell_word(id)
-            );
-            if *count < MIN_UNKNOWN || recent.contains_key("fetched") {
-                self.notes.push(format!("{text}; {detail}"));
+    fn full_events(&self) -> Option<HealthProblem> {
+        let id = &self.source.id;
+        let (count, at) = *self.notices.get("full_event")?;
+        let text = format!(
+            "source {id} fetches for thin events, and got {}, which ran nothing",
+            counted(count, "full event")
+        );
+        let detail = format!(
+            "a full event may be the only copy of a payment, so send only thin ones to this source, and run `sekali import {}`, \
+             which shows the payments that are unhandled. `sekali events list --status dead_letter` lists the full events; \
+             once one is handled, run `sekali events dismiss ID --because handled`",
+            shell_word(id)
+        );
+        Some(HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text).with_detail(detail))
+    }
+
+    fn unknown_objects(&self) -> Option<Finding> {
+        let id = &self.source.id;
+        let (count, at) = *self.notices.get("object_unknown")?;
+        let text = format!(
+            "the provider of source {id} does not know the objects of {}",
+            counted(count, "recent notice")
+        );
+        let detail = format!(
+            "anyone may send an id, but api.key may also be of another mode or account; after correcting it, run `sekali events replay --source {} --type notice --force --because key`",
+            shell_word(id)
+        );
+        Some(
+            if count < MIN_UNKNOWN || self.notices.contains_key("fetched") {
+                Finding::Note(format!("{text}; {detail}"))
             } else {
-                self.problems.push(
-                    HealthProblem::new(ProblemKind::FetchFailed, id, *count, *at, text)
-                        .with_detail(detail),
-                );
-            }
-        }
-        Ok(())
+                HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text)
+                    .with_detail(detail)
+                    .into()
+            },
+        )
     }
 }
 
@@ -227,11 +249,10 @@ fn is_accepted(dismissed: &Dismissed, own: &str, found: u64, since: Option<&i64>
 /// From this many unknown ids without a known one, the key is the likelier cause.
 const MIN_UNKNOWN: i64 = 5;
 
-/// Counts a source's newest events by their detail codes, each with the time of the last one.
 struct CountRecentNotices(String);
 
 impl Transaction for CountRecentNotices {
-    type Output = BTreeMap<String, (i64, i64)>;
+    type Output = NoticeCounts;
     const STEP: &'static str = "read the newest notices";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {

@@ -12,12 +12,12 @@ use sekali_model::text::{counted, duration};
 use sekali_model::timings;
 
 use super::{
-    Cause, Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, unreachable_since,
+    Cause, Facts, Finding, HealthProblem, HealthSettings, IsAlerted, Level, ProblemKind,
+    unreachable_since,
 };
 use crate::handlers::ApplicationId;
 use crate::reports::{
-    AlertCondition, AlertConditions, Failing, LastFailure, LastFailures, QueueDepth,
-    ReadLastFailures,
+    AlertCondition, Failing, LastFailure, LastFailures, QueueDepth, ReadFailing, ReadLastFailures,
 };
 use crate::watch::traffic::Series;
 
@@ -62,75 +62,93 @@ impl<'q> Queue<'q> {
     }
 }
 
-impl Health {
-    /// Reads the errors that explain outages and dead letters.
-    pub(super) async fn read_last_failures(
-        &self,
-        store: &Store,
-        settings: &HealthSettings,
-        conditions: &AlertConditions,
-    ) -> Result<LastFailures> {
-        let with_dead_letters = |queues: &BTreeMap<String, QueueDepth>| {
-            let dead = queues.iter().filter(|(_, queue)| queue.dead_letters > 0);
-            dead.map(|(id, _)| id.clone()).collect()
-        };
-        let is_down = |id: &&String| {
-            self.down_since(id, conditions.unreachable.get(*id))
-                .is_some()
-        };
-        let read = ReadLastFailures {
-            outages: settings
-                .destinations
-                .iter()
-                .filter(is_down)
-                .cloned()
-                .collect(),
-            dead_events: with_dead_letters(&self.depth.sources),
-            dead_messages: with_dead_letters(&self.depth.destinations),
-        };
-        store.read(read).await
-    }
+/// What has failed, and why.
+pub(super) struct QueueFacts {
+    failing_events: Vec<Failing>,
+    failing_messages: Vec<Failing>,
+    /// The errors that explain outages and dead letters.
+    last: LastFailures,
+}
 
-    pub(super) fn judge_queues(
-        &mut self,
-        settings: &HealthSettings,
-        conditions: &AlertConditions,
-        [events, messages]: [Vec<Failing>; 2],
-        last: &LastFailures,
-        is_alerted: IsAlerted<'_>,
-    ) {
-        let now_ms = self.traffic.now_ms;
-        self.problems
-            .extend(self.queue_problems(settings, last, is_alerted));
-        self.problems
-            .extend(self.stalls.iter().map(|stall| stalled(stall, now_ms)));
-        for (id, failure) in &last.outages {
-            if let Some(cause) = self.cause(Queue::Messages(id), failure) {
-                self.causes.insert(id.clone(), cause);
-            }
-            let retried = conditions.unreachable.get(id);
-            self.problems
-                .extend(self.outage(id, retried, failure, is_alerted));
-        }
-        for failing in &events {
-            let queue = Queue::Events(&failing.subject);
-            self.problems
-                .push(self.keeps_failing(ProblemKind::EventFailing, queue, failing));
-        }
-        for failing in &messages {
-            let id = &failing.subject;
-            let is_paused = self.paused.iter().any(|row| row.id == *id);
-            let is_sent = !is_paused && settings.destinations.contains(id);
-            if is_sent && !self.has(ProblemKind::DestinationUnavailable, id) {
-                let queue = Queue::Messages(id);
-                self.problems
-                    .push(self.keeps_failing(ProblemKind::MessageFailing, queue, failing));
-                self.partial_outages
-                    .extend(failing.is_partial_outage.then(|| id.clone()));
-            }
+pub(super) async fn read(
+    store: &Store,
+    facts: &Facts,
+    settings: &HealthSettings,
+) -> Result<QueueFacts> {
+    let with_dead_letters = |queues: &BTreeMap<String, QueueDepth>| {
+        let dead = queues.iter().filter(|(_, queue)| queue.dead_letters > 0);
+        dead.map(|(id, _)| id.clone()).collect()
+    };
+    let down = settings
+        .destinations
+        .iter()
+        .filter(|id| facts.down_since(id).is_some());
+    let last = ReadLastFailures {
+        outages: down.cloned().collect(),
+        dead_events: with_dead_letters(&facts.depth.sources),
+        dead_messages: with_dead_letters(&facts.depth.destinations),
+    };
+
+    let [failing_events, failing_messages] = store.read(ReadFailing).await?;
+    Ok(QueueFacts {
+        failing_events,
+        failing_messages,
+        last: store.read(last).await?,
+    })
+}
+
+pub(super) fn detect(
+    facts: &Facts,
+    own: &QueueFacts,
+    settings: &HealthSettings,
+    is_alerted: IsAlerted<'_>,
+) -> Vec<Finding> {
+    let mut problems = facts.queue_problems(settings, &own.last, is_alerted);
+    problems.extend(
+        facts
+            .stalls
+            .iter()
+            .map(|stall| stalled(stall, facts.traffic.now_ms)),
+    );
+
+    let mut unavailable = BTreeSet::new();
+    for (id, failure) in &own.last.outages {
+        if let Some(outage) = facts.outage(id, failure, is_alerted) {
+            unavailable.insert(id);
+            problems.push(outage);
         }
     }
 
+    for failing in &own.failing_events {
+        let queue = Queue::Events(&failing.subject);
+        problems.push(facts.keeps_failing(ProblemKind::EventFailing, queue, failing));
+    }
+    for failing in &own.failing_messages {
+        let id = &failing.subject;
+        let is_sent = !facts.is_paused(id) && settings.destinations.contains(id);
+        if is_sent && !unavailable.contains(id) {
+            let mut problem =
+                facts.keeps_failing(ProblemKind::MessageFailing, Queue::Messages(id), failing);
+            if failing.is_partial_outage {
+                // An outage of all messages is only a warning too.
+                problem.level = Level::Warning;
+            }
+            problems.push(problem);
+        }
+    }
+    problems.into_iter().map(Finding::Problem).collect()
+}
+
+/// Returns why each destination has failed since it last took a message, if that is known. It may not be a problem yet.
+pub(super) fn outage_causes(facts: &Facts, own: &QueueFacts) -> BTreeMap<String, Cause> {
+    own.last
+        .outages
+        .iter()
+        .filter_map(|(id, failure)| Some((id.clone(), facts.cause(Queue::Messages(id), failure)?)))
+        .collect()
+}
+
+impl Facts {
     /// Returns the cause of a failure. A timeout names the handlers that take its event.
     fn cause(&self, queue: Queue<'_>, failure: &LastFailure) -> Option<Cause> {
         let cause = Cause::of(failure.reason?, failure.error.as_deref()?)?;
@@ -230,7 +248,7 @@ impl Health {
                 ProblemKind::EventBacklog,
                 format!("sekali events list --source {id} --status received"),
             ),
-            Queue::Messages(id) if self.paused.iter().any(|row| row.id == id) => return None,
+            Queue::Messages(id) if self.is_paused(id) => return None,
             Queue::Messages(id) => (
                 ProblemKind::MessageBacklog,
                 format!("sekali messages list --to {id}"),
@@ -257,8 +275,14 @@ impl Health {
         Some(HealthProblem::new(kind, id, depth.pending, oldest, text).with_detail(detail))
     }
 
-    /// Returns when a destination began to fail. `retried` is set if the waiting messages have failed five times.
-    fn down_since(&self, id: &str, retried: Option<&AlertCondition>) -> Option<i64> {
+    /// Returns the waiting messages of a destination, if they have failed five times.
+    fn retried(&self, id: &str) -> Option<&AlertCondition> {
+        self.conditions.unreachable.get(id)
+    }
+
+    /// Returns when a destination began to fail.
+    fn down_since(&self, id: &str) -> Option<i64> {
+        let retried = self.retried(id);
         // Without recorded history, the failed attempts may be too old to be seen.
         let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
         unreachable_since(&self.traffic, id).or(retried
@@ -270,12 +294,12 @@ impl Health {
     fn outage(
         &self,
         id: &str,
-        retried: Option<&AlertCondition>,
         last: &LastFailure,
         is_alerted: IsAlerted<'_>,
     ) -> Option<HealthProblem> {
         let kind = ProblemKind::DestinationUnavailable;
-        let since = self.down_since(id, retried)?;
+        let since = self.down_since(id)?;
+        let retried = self.retried(id);
         let lasted = self.traffic.now_ms - since;
         let answered_at = self.traffic.last_at(Series::Reached, id);
         let keeps_failing =
@@ -283,8 +307,9 @@ impl Health {
         if lasted < timings::UNREACHABLE_AFTER.ms() && !keeps_failing && !is_alerted(kind, id) {
             return None;
         }
-        let (cause, lasted) = (self.causes.get(id), duration(lasted));
-        let text = match cause {
+        let cause = self.cause(Queue::Messages(id), last);
+        let lasted = duration(lasted);
+        let text = match &cause {
             Some(cause) if cause.is_unreachable() => {
                 format!("{id} unreachable for {lasted}: {cause}")
             }
@@ -293,7 +318,9 @@ impl Health {
         };
         let waiting = self.depth.destinations.get(id);
         let waiting = waiting.map_or(0, |queue| queue.pending);
-        let advice = cause.map_or("check that it runs and accepts Sekali", Cause::advice);
+        let advice = cause
+            .as_ref()
+            .map_or("check that it runs and accepts Sekali", Cause::advice);
         let detail = if waiting > 0 {
             format!(
                 "{} waiting; {advice}. Then `sekali events redrive --result retrying` retries at once",
@@ -307,7 +334,7 @@ impl Health {
         let at = retried.map_or(since, |messages| messages.latest_at);
         Some(HealthProblem {
             error: last.error.clone(),
-            cause: cause.cloned(),
+            cause,
             ..HealthProblem::new(kind, id, waiting, at, text).with_detail(detail)
         })
     }
@@ -393,12 +420,24 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         ),
         _ => (text, stall.to_string()),
     };
-    HealthProblem::new(
+
+    // Locks end and providers recover by themselves. A server that starts may bring an effect that fits its table.
+    let level = if stall.error.is_none() || stall.waits_for_lock || stall.waits_for_provider {
+        Level::Warning
+    } else if stall.waits_for_table {
+        Level::ErrorWhileServing
+    } else {
+        Level::Error
+    };
+    let problem = HealthProblem::new(
         ProblemKind::Stalled,
         &stall.source,
         stall.events,
         now_ms,
         text,
-    )
-    .with_detail(detail)
+    );
+    HealthProblem {
+        level,
+        ..problem.with_detail(detail)
+    }
 }

@@ -2,55 +2,95 @@
 //!
 //! Evidence that is missing for a harmless reason, such as an older node, is a note.
 
+use sekali_db::Store;
 use sekali_db::error::{DbErrorKind, Error};
-use sekali_db::{Database, Store};
 use sekali_engine::store::Ping;
 use sekali_model::error::chain;
 use sekali_model::text::{counted, duration, time};
 
-use super::{ALERTS, Health, HealthProblem, HealthSettings, ProblemKind};
-use crate::nodes::{Node, NodeState, Nodes, PROBE_BYTES};
+use super::{ALERTS, Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use crate::nodes::{Node, NodeState, PROBE_BYTES};
 use crate::outages::{Outage, OutageKind, RECENT_MS};
 
 const STORE_ADVICE: &str = "deliveries are answered 503 until the database accepts writes again";
 
-impl Health {
-    /// `nodes` is `None` if the database role may not read them.
-    pub(super) async fn judge_receiver(
-        &mut self,
-        store: &Store,
-        settings: &HealthSettings,
-        nodes: Option<Nodes>,
-    ) {
-        let is_granted = nodes.is_some();
-        self.nodes = nodes.unwrap_or_default();
-        if let Some(own) = &settings.own_node {
-            self.nodes
-                .include(own.borrow().clone(), self.traffic.now_ms);
-        } else if store.database().is_served() == Some(false) {
-            // The lock shows at once that a process has crashed.
-            let running = self
-                .nodes
-                .all
-                .iter_mut()
-                .filter(|node| node.state == NodeState::Running);
-            running.for_each(|node| node.state = NodeState::Gone);
-        }
-        let failure = self
-            .store_failure()
-            .or_else(|| self.full_disk(store.database()));
-        self.problems.extend(failure);
-        if !is_granted {
-            self.notes.push(
-                "the database role may not read webhook_nodes, so it is unknown which servers run; run this release's grants".to_owned(),
-            );
-        } else if !self.nodes.running().any(|node| node.receives) {
-            self.judge_absence(store).await;
-        }
-        self.judge_configs();
-        self.judge_outages(settings);
+/// What only this machine or a write can show.
+pub(super) struct ReceiverFacts {
+    is_disk_full: bool,
+    /// Set if no receiving node has reported, and a failure of the store does not explain that.
+    absence: Option<Absence>,
+}
+
+/// The evidence of why no receiving node has reported.
+struct Absence {
+    /// Whether a server holds the lock of a SQLite file. `None` for other databases.
+    is_served: Option<bool>,
+    /// Why a write has failed, if the database is unavailable.
+    write_error: Option<String>,
+}
+
+pub(super) async fn read(store: &Store, facts: &Facts) -> ReceiverFacts {
+    let free_bytes = store.database().free_bytes().and_then(Result::ok);
+    let is_disk_full = free_bytes.is_some_and(|free| free < PROBE_BYTES as u64);
+    let is_absent = facts.may_read_nodes && !facts.nodes.running().any(|node| node.receives);
+    let absence = if is_absent {
+        read_absence(store, is_disk_full || facts.store_failure().is_some()).await
+    } else {
+        None
+    };
+    ReceiverFacts {
+        is_disk_full,
+        absence,
+    }
+}
+
+async fn read_absence(store: &Store, cannot_store: bool) -> Option<Absence> {
+    // A server that cannot store deliveries cannot store its report either.
+    let is_served = store.database().is_served();
+    if cannot_store && is_served != Some(false) {
+        return None;
     }
 
+    let is_unavailable = |error: &Error| matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Unavailable);
+    let write_error = store.read(Ping).await.err().filter(is_unavailable);
+    Some(Absence {
+        is_served,
+        write_error: write_error.map(|error| chain(&error)),
+    })
+}
+
+pub(super) fn detect(
+    facts: &Facts,
+    own: &ReceiverFacts,
+    settings: &HealthSettings,
+) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(failure) = facts.store_failure() {
+        findings.push(failure.into());
+    } else if own.is_disk_full {
+        findings.push(
+            facts
+                .cannot_store("the database's disk is full", "free some space")
+                .into(),
+        );
+    }
+
+    if !facts.may_read_nodes {
+        findings.push(Finding::Note(
+            "the database role may not read webhook_nodes, so it is unknown which servers run; run this release's grants".to_owned(),
+        ));
+    }
+    findings.extend(
+        own.absence
+            .as_ref()
+            .map(|absence| facts.explain_absence(absence)),
+    );
+    findings.extend(facts.unloaded_configs());
+    findings.extend(facts.losses(settings));
+    findings
+}
+
+impl Facts {
     fn store_failure(&self) -> Option<HealthProblem> {
         let failing = self
             .nodes
@@ -73,11 +113,6 @@ impl Health {
         Some(problem.with_detail(format!("{}; {STORE_ADVICE}", failure.cause)))
     }
 
-    fn full_disk(&self, database: &Database) -> Option<HealthProblem> {
-        let is_full = database.free_bytes()?.ok()? < PROBE_BYTES as u64;
-        is_full.then(|| self.cannot_store("the database's disk is full", "free some space"))
-    }
-
     fn cannot_store(&self, text: &str, cause: &str) -> HealthProblem {
         HealthProblem::new(
             ProblemKind::StoreUnavailable,
@@ -90,42 +125,42 @@ impl Health {
     }
 
     /// Explains why no receiving node has reported.
-    async fn judge_absence(&mut self, store: &Store) {
-        let (is_served, last) = (store.database().is_served(), self.nodes.last_receiver());
-        let problem = if is_served != Some(false) && self.has(ProblemKind::StoreUnavailable, ALERTS)
-        {
-            return;
-        } else if let Err(error) = store.read(Ping).await
-            && matches!(&error, Error::Store { source, .. } if source.kind() == DbErrorKind::Unavailable)
-        {
-            self.cannot_store("the database does not accept writes", &chain(&error))
-        } else if is_served == Some(true) && last.is_some_and(|last| last.state == NodeState::Gone)
-        {
+    fn explain_absence(&self, absence: &Absence) -> Finding {
+        let last = self.nodes.last_receiver();
+        let has_gone = last.is_some_and(|last| last.state == NodeState::Gone);
+        if let Some(error) = &absence.write_error {
+            self.cannot_store("the database does not accept writes", error)
+                .into()
+        } else if absence.is_served == Some(true) && has_gone {
             self.cannot_store(
                 "the server runs, but has stopped writing to the database",
                 "its log says why; the disk may be full, or the process frozen",
             )
-        } else if is_served.unwrap_or_else(|| self.nodes.may_have_unreported()) {
+            .into()
+        } else if absence
+            .is_served
+            .unwrap_or_else(|| self.nodes.may_have_unreported())
+        {
             let note = "no node reports, so it is unknown whether a server runs and has loaded its config file; \
                 nodes of 0.1.1 do not report, nor do Rust applications or roles without this release's grants";
-            return self.notes.push(note.to_owned());
+            Finding::Note(note.to_owned())
         } else {
-            no_server(last, self.traffic.now_ms)
-        };
-        self.problems.push(problem);
+            no_server(last, self.traffic.now_ms).into()
+        }
     }
 
-    fn judge_configs(&mut self) {
+    fn unloaded_configs(&self) -> Vec<Finding> {
+        let mut findings = Vec::new();
         let (comparable, piped): (Vec<_>, Vec<_>) = self
             .nodes
             .running()
             .partition(|node| node.config.is_comparable);
         for node in piped {
             let (name, path) = (&node.name, &node.config.path);
-            self.notes.push(match &node.config.lag {
+            findings.push(Finding::Note(match &node.config.lag {
                 Some(lag) => format!("node {name} {}: {}", lag.text(), lag.detail()),
                 None => format!("node {name} cannot read {path} again, as with a pipe, so it is unknown whether its configuration is current"),
-            });
+            }));
         }
         let lagging: Vec<_> = comparable
             .iter()
@@ -142,14 +177,15 @@ impl Health {
                 lagging.len() as i64,
                 node.config.reloaded_at.unwrap_or(node.started_at),
             );
-            self.problems.push(
-                HealthProblem::new(ProblemKind::ConfigNotLoaded, ALERTS, count, at, text)
-                    .with_detail(lag.detail()),
-            );
+            let problem = HealthProblem::new(ProblemKind::ConfigNotLoaded, ALERTS, count, at, text);
+            findings.push(problem.with_detail(lag.detail()).into());
         }
+        findings
     }
 
-    fn judge_outages(&mut self, settings: &HealthSettings) {
+    /// Reports the deliveries that an outage has lost, or may have lost.
+    fn losses(&self, settings: &HealthSettings) -> Vec<Finding> {
+        let mut findings = Vec::new();
         for lost in self
             .outages
             .iter()
@@ -159,7 +195,7 @@ impl Health {
                 .sources
                 .iter()
                 .any(|source| source.id == lost.subject && source.has_log);
-            self.problems.push(lost_deliveries(lost, has_log));
+            findings.push(lost_deliveries(lost, has_log).into());
         }
         // Nothing has counted the deliveries of that time, so there may have been none.
         let at_risk = Vec::from_iter(
@@ -174,8 +210,9 @@ impl Health {
             .filter(|_| !at_risk.is_empty())
         {
             let (span, sources) = (span(outage), at_risk.join(", "));
-            self.notes.push(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time"));
+            findings.push(Finding::Note(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time")));
         }
+        findings
     }
 
     fn last_outage(&self, kind: OutageKind) -> Option<&Outage> {

@@ -6,100 +6,120 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::text::counted;
 
-use super::{Health, HealthProblem, SourceProblem};
+use super::{Finding, HealthProblem, ProblemKind};
+use crate::reports::EventRow;
 use crate::reports::results::ReadResults;
-use crate::watch::event_types::{Accounts, Dismissal, Dismissed, IdleCause, Mismatch};
+use crate::watch::event_types::{Account, Dismissal, Dismissed, IdleCause, Mismatch};
 
 /// The most events that a problem names.
 const MAX_NAMED: usize = 20;
 
+/// The events of one source that may have left a wrong row, and that no operator has dismissed.
+pub(super) struct SingleEvents {
+    mismatches: BTreeMap<i64, Mismatch>,
+    /// Those that lost against an older event, oldest first.
+    shifted: Vec<i64>,
+    /// Those of them that a problem may name.
+    newest: Vec<EventRow>,
+}
+
 /// Some events of one source that have the same problem.
-struct Finding {
-    problem: SourceProblem,
+struct EventGroup {
+    kind: ProblemKind,
     /// Oldest first.
     seqs: Vec<i64>,
     text: String,
     advice: &'static str,
-    dismissals: Dismissed,
+    causes: Dismissed,
 }
 
-impl Health {
-    pub(super) async fn judge_single_events(
-        &mut self,
-        store: &Store,
-        id: &str,
-        accounts: &Accounts,
-    ) -> Result<()> {
-        let Some(account) = accounts.by_source.get(id) else {
-            return Ok(());
-        };
-        let dismissed = accounts.dismissed.get(id).cloned().unwrap_or_default();
-        // If most events have no type, `events_ignored` says so.
-        let untyped = Dismissal::Idle(IdleCause::Untyped);
-        let mut mismatches = account.mismatches.clone();
-        if dismissed.contains(&untyped)
-            || self
-                .ignored
-                .get(id)
-                .is_some_and(|ignored| ignored.causes.contains(&untyped))
-        {
-            mismatches.retain(|_, one| match &one.dismissal {
-                Dismissal::Mismatch { event_type, .. } => event_type != "unknown",
-                _ => true,
-            });
-        }
-        if !mismatches.is_empty() {
-            self.report(store, id, mismatched(id, mismatches)).await?;
-        }
-        if let Some(finding) = shifted(id, &account.shifted, &dismissed) {
-            self.report(store, id, finding).await?;
-        }
-        Ok(())
+pub(super) async fn read(
+    store: &Store,
+    account: &Account,
+    dismissed: &Dismissed,
+) -> Result<SingleEvents> {
+    let mut mismatches = account.mismatches.clone();
+    if dismissed.contains(&Dismissal::Idle(IdleCause::Untyped)) {
+        mismatches.retain(|_, one| has_type(one));
     }
-
-    async fn report(&mut self, store: &Store, id: &str, finding: Finding) -> Result<()> {
-        let newest = finding.seqs.iter().rev().take(MAX_NAMED).copied().collect();
-        let events = store.read(ReadResults(newest)).await?;
-        let Some(at) = events.iter().map(|event| event.received_at).max() else {
-            return Ok(());
-        };
-        let names: Vec<_> = events.iter().map(|event| &*event.event_id).collect();
-        let (kind, count) = (finding.problem.kind(), finding.seqs.len() as i64);
-        let detail = format!("{}. {}", finding.advice, finding.problem.how_to_dismiss(id));
-        self.problems.push(HealthProblem {
-            // The ids are a sender's data.
-            error: Some(format!("newest events: {}", names.join(", "))),
-            ..HealthProblem::new(kind, id, count, at, finding.text).with_detail(detail)
-        });
-        self.dismissals
-            .insert((kind, id.to_owned()), finding.dismissals);
-        Ok(())
-    }
-}
-
-fn shifted(id: &str, seqs: &[i64], dismissed: &Dismissed) -> Option<Finding> {
-    let is_open = |seq: &i64| {
-        !dismissed
+    let is_accepted = |seq: &i64| {
+        dismissed
             .iter()
             .any(|one| matches!(one, Dismissal::ShiftedUpTo(last) if seq <= last))
     };
-    let seqs: Vec<_> = seqs.iter().copied().filter(is_open).collect();
-    Some(Finding {
-        problem: SourceProblem::TimesShifted,
-        dismissals: [Dismissal::ShiftedUpTo(*seqs.last()?)].into(),
+    let mut shifted = account.shifted.clone();
+    shifted.retain(|seq| !is_accepted(seq));
+
+    // The detector may leave out the events without a type, and then names older ones.
+    let typed = mismatches.iter().filter(|(_, one)| has_type(one));
+    let mut named = BTreeSet::<i64>::new();
+    named.extend(mismatches.keys().rev().take(MAX_NAMED));
+    named.extend(typed.map(|(seq, _)| seq).rev().take(MAX_NAMED));
+    named.extend(shifted.iter().rev().take(MAX_NAMED));
+    let newest = if named.is_empty() {
+        Vec::new()
+    } else {
+        store
+            .read(ReadResults(named.into_iter().rev().collect()))
+            .await?
+    };
+    Ok(SingleEvents {
+        mismatches,
+        shifted,
+        newest,
+    })
+}
+
+/// `lacks_types` says that `events_ignored` already reports the source's events without a type.
+pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<Finding> {
+    let mut mismatches = events.mismatches.clone();
+    if lacks_types {
+        mismatches.retain(|_, one| has_type(one));
+    }
+    [mismatched(id, mismatches), shifted(id, &events.shifted)]
+        .into_iter()
+        .filter_map(|group| group.report(id, &events.newest))
+        .map(Finding::Problem)
+        .collect()
+}
+
+fn has_type(mismatch: &Mismatch) -> bool {
+    !matches!(&mismatch.dismissal, Dismissal::Mismatch { event_type, .. } if event_type == "unknown")
+}
+
+impl EventGroup {
+    /// Returns its problem, unless the group is empty or its newest events are pruned.
+    fn report(self, id: &str, events: &[EventRow]) -> Option<HealthProblem> {
+        let newest = &self.seqs[self.seqs.len().saturating_sub(MAX_NAMED)..];
+        let named = events.iter().filter(|event| newest.contains(&event.seq));
+        let at = named.clone().map(|event| event.received_at).max()?;
+        let names: Vec<_> = named.map(|event| &*event.event_id).collect();
+        let problem = HealthProblem::new(self.kind, id, self.seqs.len() as i64, at, self.text);
+        Some(HealthProblem {
+            // The ids are a sender's data.
+            error: Some(format!("newest events: {}", names.join(", "))),
+            ..problem.with_dismissal(self.causes, self.advice)
+        })
+    }
+}
+
+fn shifted(id: &str, seqs: &[i64]) -> EventGroup {
+    EventGroup {
+        kind: ProblemKind::TimesShifted,
+        causes: Dismissed::from_iter(seqs.last().copied().map(Dismissal::ShiftedUpTo)),
         text: format!(
             "{} of source {id} lost against an older event, which was stored with another time_offset",
             counted(seqs.len(), "event")
         ),
         advice: "reset each entity, replay its newest event and dismiss this problem, as docs/reference/columns.md#time-zones shows",
-        seqs,
-    })
+        seqs: seqs.to_vec(),
+    }
 }
 
-fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> Finding {
+fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> EventGroup {
     let lacks: BTreeSet<_> = events.values().map(|one| one.lack).collect();
-    Finding {
-        problem: SourceProblem::EventsMismatched,
+    EventGroup {
+        kind: ProblemKind::EventsMismatched,
         text: format!(
             "events of source {id} do not match its effects: {} had {}",
             counted(events.len(), "event"),
@@ -108,6 +128,6 @@ fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> Finding {
         advice: "the sender may use another form of payload, so rows may be out of date; look at one with `sekali events show`, \
             correct the effect or add one for that form, and replay the events as docs/run/repair.md shows",
         seqs: events.keys().copied().collect(),
-        dismissals: events.into_values().map(|one| one.dismissal).collect(),
+        causes: events.into_values().map(|one| one.dismissal).collect(),
     }
 }

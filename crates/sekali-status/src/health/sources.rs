@@ -1,152 +1,100 @@
 //! The problems of what a source's sender does, or fails to do.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::str::FromStr;
 
 use sekali_db::Store;
-use sekali_db::error::Result;
+use sekali_db::error::{Result, if_granted};
 use sekali_engine::sources::source::Source;
-use sekali_engine::store::{RefusedSources, RejectedDeliveries, WrongSignatures};
+use sekali_engine::store::{
+    ReadRefusedSources, RefusedSources, RejectedDeliveries, WrongSignatures,
+};
 use sekali_model::clock::millis;
-use sekali_model::text::{counted, duration, shell_word};
+use sekali_model::text::{counted, duration};
 
-use super::{Health, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
-use crate::reports::{AlertCondition, AlertConditions, AllExcluded, Completeness, CountRepeats};
-use crate::watch::fields::FieldProblems;
+use super::{Facts, Finding, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
+use crate::reports::{AlertCondition, AllExcluded, Completeness, CountRepeats, ReadContradicted};
+use crate::watch::fields::{FieldProblems, ReadFieldProblems};
 use crate::watch::traffic::{HOUR_MS, Series};
 
-/// A problem of a source that may be intended, so that an operator can dismiss it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SourceProblem {
-    /// Its events do nothing. This also stands for the note.
-    EventsIgnored,
-    /// A mapped field has vanished.
-    FieldMissing,
-    /// A mapped field has changed its shape.
-    FieldChanged,
-    /// A table that it writes has lost its stored order.
-    OrderLost,
-    /// Some of its events do not match its effects.
-    EventsMismatched,
-    /// An event has lost against an older one that was stored with another offset.
-    TimesShifted,
-    /// Rows differ from its provider's objects.
-    RowsDiffer,
-    /// Its provider has a payment that no event has reported.
-    PaymentUnhandled,
-    /// Its endpoint at the provider does not fit it.
-    EndpointWrong,
+/// What is known about senders. Each map is by source.
+pub(super) struct SourceFacts {
+    fields: BTreeMap<String, FieldProblems>,
+    refused: RefusedSources,
+    /// The dead letters that contradict their signatures.
+    contradicted: BTreeMap<String, AlertCondition>,
+    /// How many of the open variants repeat an earlier body.
+    repeats: BTreeMap<String, i64>,
 }
 
-impl SourceProblem {
-    /// All of them.
-    pub const ALL: [Self; 9] = [
-        Self::EventsIgnored,
-        Self::FieldMissing,
-        Self::FieldChanged,
-        Self::OrderLost,
-        Self::EventsMismatched,
-        Self::TimesShifted,
-        Self::RowsDiffer,
-        Self::PaymentUnhandled,
-        Self::EndpointWrong,
-    ];
-
-    /// Returns its kind in the verdict.
-    pub fn kind(self) -> ProblemKind {
-        match self {
-            Self::EventsIgnored => ProblemKind::EventsIgnored,
-            Self::FieldMissing => ProblemKind::FieldMissing,
-            Self::FieldChanged => ProblemKind::FieldChanged,
-            Self::OrderLost => ProblemKind::OrderLost,
-            Self::EventsMismatched => ProblemKind::EventsMismatched,
-            Self::TimesShifted => ProblemKind::TimesShifted,
-            Self::RowsDiffer => ProblemKind::RowsDiffer,
-            Self::PaymentUnhandled => ProblemKind::PaymentUnhandled,
-            Self::EndpointWrong => ProblemKind::EndpointWrong,
-        }
+pub(super) async fn read(store: &Store, facts: &Facts) -> Result<SourceFacts> {
+    let mut own = SourceFacts {
+        fields: if_granted(store.read(ReadFieldProblems).await)?.unwrap_or_default(),
+        refused: store.read(ReadRefusedSources).await?,
+        contradicted: BTreeMap::new(),
+        repeats: BTreeMap::new(),
+    };
+    if facts
+        .depth
+        .sources
+        .values()
+        .any(|queue| queue.dead_letters > 0)
+    {
+        own.contradicted = store.read(ReadContradicted).await?;
     }
-
-    pub(super) fn how_to_dismiss(self, id: &str) -> String {
-        format!(
-            "If this is intended, run `sekali sources dismiss {} {self}`",
-            shell_word(id)
-        )
+    if !facts.conditions.variants.is_empty() {
+        own.repeats = store.read(CountRepeats).await?;
     }
+    Ok(own)
 }
 
-/// Writes the name of its kind.
-impl fmt::Display for SourceProblem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        serde::Serialize::serialize(&self.kind(), f)
+pub(super) fn detect(
+    facts: &Facts,
+    own: &SourceFacts,
+    settings: &HealthSettings,
+    is_alerted: IsAlerted<'_>,
+) -> Vec<Finding> {
+    let mut problems = Vec::new();
+    for (source, found) in &facts.excluded {
+        problems.push(all_excluded(source, found));
     }
+    for (id, events) in &own.contradicted {
+        problems.push(contradicted(id, *events));
+    }
+
+    for source in &settings.sources {
+        let id = &source.id;
+        let warning_ms = millis(settings.secret_ends);
+        problems.extend(rules::secret_expiry(
+            id,
+            &source.secret_ends,
+            facts.traffic.now_ms,
+            warning_ms,
+        ));
+        problems.extend(facts.silence(id, settings, is_alerted));
+        if let Some(fields) = own.fields.get(id) {
+            problems.extend(missing_fields(id, fields));
+            problems.extend(changed_fields(id, fields));
+        }
+    }
+
+    for (id, state) in &facts.completeness {
+        problems.extend(gaps(id, state));
+    }
+    problems.extend(own.refused.wrong_signatures.iter().map(wrong_signatures));
+    for found in &own.refused.rejected {
+        problems.push(facts.blame_clock(rejected(found), found.reason));
+    }
+    for (id, open) in &facts.conditions.variants {
+        problems.push(variants(
+            id,
+            open,
+            own.repeats.get(id).copied().unwrap_or(0),
+        ));
+    }
+    problems.into_iter().map(Finding::Problem).collect()
 }
 
-impl FromStr for SourceProblem {
-    type Err = String;
-
-    fn from_str(name: &str) -> Result<Self, String> {
-        let found = Self::ALL.into_iter().find(|one| one.to_string() == name);
-        found.ok_or_else(|| {
-            let names = Self::ALL.map(|one| one.to_string());
-            format!("the problem must be one of {}", names.join(", "))
-        })
-    }
-}
-
-impl Health {
-    pub(super) fn judge_sources(
-        &mut self,
-        settings: &HealthSettings,
-        fields: &BTreeMap<String, FieldProblems>,
-        refused: RefusedSources,
-        is_alerted: IsAlerted<'_>,
-    ) {
-        let (now_ms, secret_ends) = (self.traffic.now_ms, millis(settings.secret_ends));
-        for source in &settings.sources {
-            let id = &source.id;
-            self.problems.extend(rules::secret_expiry(
-                id,
-                &source.secret_ends,
-                now_ms,
-                secret_ends,
-            ));
-            self.problems.extend(self.silence(id, settings, is_alerted));
-            if let Some(fields) = fields.get(id) {
-                self.problems.extend(missing_fields(id, fields));
-                self.problems.extend(changed_fields(id, fields));
-            }
-        }
-        self.problems.extend(
-            self.completeness
-                .iter()
-                .flat_map(|(id, state)| gaps(id, state)),
-        );
-        self.problems
-            .extend(refused.wrong_signatures.iter().map(wrong_signatures));
-        for found in &refused.rejected {
-            let problem = self.blame_clock(rejected(found), found.reason);
-            self.problems.push(problem);
-        }
-    }
-
-    pub(super) async fn judge_variants(
-        &mut self,
-        store: &Store,
-        conditions: &AlertConditions,
-    ) -> Result<()> {
-        if conditions.variants.is_empty() {
-            return Ok(());
-        }
-        let repeats = store.read(CountRepeats).await?;
-        for (id, open) in &conditions.variants {
-            let repeats = repeats.get(id).copied().unwrap_or(0);
-            self.problems.push(variants(id, open, repeats));
-        }
-        Ok(())
-    }
-
+impl Facts {
     fn silence(
         &self,
         id: &str,
@@ -235,7 +183,7 @@ fn missing_fields(id: &str, fields: &FieldProblems) -> Option<HealthProblem> {
     let names: Vec<&str> = fields.vanished.keys().map(String::as_str).collect();
     let text = format!("source {id} no longer sends {}", names.join(", "));
     Some(field_problem(
-        SourceProblem::FieldMissing,
+        ProblemKind::FieldMissing,
         id,
         names.len(),
         since,
@@ -252,7 +200,7 @@ fn changed_fields(id: &str, fields: &FieldProblems) -> Option<HealthProblem> {
         .collect();
     let text = format!("source {id} has changed {}", changes.join(", "));
     Some(field_problem(
-        SourceProblem::FieldChanged,
+        ProblemKind::FieldChanged,
         id,
         changes.len(),
         since,
@@ -261,7 +209,7 @@ fn changed_fields(id: &str, fields: &FieldProblems) -> Option<HealthProblem> {
 }
 
 fn field_problem(
-    problem: SourceProblem,
+    kind: ProblemKind,
     id: &str,
     fields: usize,
     since: i64,
@@ -269,9 +217,9 @@ fn field_problem(
 ) -> HealthProblem {
     let detail = format!(
         "the provider may have changed its payloads or your API version; check the mapping, and the rows written since. {}",
-        problem.how_to_dismiss(id)
+        kind.how_to_dismiss(id)
     );
-    HealthProblem::new(problem.kind(), id, fields as i64, since, text).with_detail(detail)
+    HealthProblem::new(kind, id, fields as i64, since, text).with_detail(detail)
 }
 
 fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
@@ -296,7 +244,7 @@ fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
     missing.into_iter().chain(failed)
 }
 
-pub(super) fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {
+fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {
     let (id, own) = (&source.id, found.environment);
     let text = format!("source {id} has received only {own} events, and ignores them");
     let detail = format!(
@@ -313,7 +261,7 @@ pub(super) fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProble
     .with_detail(detail)
 }
 
-pub(super) fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {
+fn contradicted(id: &str, events: AlertCondition) -> HealthProblem {
     let text = format!(
         "source {id} has {} whose status contradicts the signature",
         counted(events.count, "dead letter")

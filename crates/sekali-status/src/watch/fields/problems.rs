@@ -90,7 +90,7 @@ impl Transaction for ReadVanishedFields {
 }
 
 /// What can be wrong with a field.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldFault {
     /// The sender no longer sends it.
     Vanished,

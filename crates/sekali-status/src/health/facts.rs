@@ -1,0 +1,139 @@
+//! The facts that several detectors need, or that pages and commands show beside the problems.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use sekali_db::Store;
+use sekali_db::error::{Result, if_granted};
+use sekali_engine::sources::source::Source;
+use sekali_engine::store::{PausedDestinations, PausedRow, Stall, read_stalls};
+
+use super::HealthSettings;
+use crate::handlers::{ApplicationId, HandlerOverview, Memory, ReadMemories};
+use crate::nodes::{NodeState, Nodes, ReadNodes};
+use crate::outages::{Outage, ReadOutages};
+use crate::reports::{
+    AlertConditions, AllExcluded, Completeness, Depth, FindAllExcluded, ReadAlertConditions,
+    ReadDepth, read_completeness,
+};
+use crate::watch::traffic::Traffic;
+
+/// What the database shows of the whole receiver.
+pub struct Facts {
+    /// The recent traffic, and the database's time.
+    pub traffic: Traffic,
+    /// The pending events and messages, and the dead letters.
+    pub depth: Depth,
+    /// The paused destinations.
+    pub paused: Vec<PausedRow>,
+    /// The last comparison with the provider's log, by source.
+    pub completeness: BTreeMap<String, Completeness>,
+    /// The stalled sources.
+    pub stalls: Vec<Stall>,
+    /// The recent outages, and the lost deliveries that are not settled.
+    pub outages: Vec<Outage>,
+    /// The nodes.
+    pub nodes: Nodes,
+    /// The handlers of each application.
+    pub handlers: Vec<HandlerOverview>,
+    pub(super) may_read_nodes: bool,
+    /// What the nodes have recorded of each application's handlers. `None` if the database role may not read that.
+    pub(super) memories: Option<BTreeMap<ApplicationId, Memory>>,
+    /// The messages that keep failing, and the variants that await a review.
+    pub(super) conditions: AlertConditions,
+    /// The sources whose events are all of the other environment.
+    pub(super) excluded: Vec<(Arc<Source>, AllExcluded)>,
+}
+
+impl Facts {
+    pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Result<Self> {
+        let with_log = settings.sources.iter().filter(|source| source.has_log);
+        let with_log: Vec<&str> = with_log.map(|source| &*source.id).collect();
+        let traffic = Traffic::read(store).await?;
+        let now_ms = traffic.now_ms;
+
+        // Roles from an earlier release lack the newer tables, and must still get the other problems.
+        let outages = if_granted(store.read(ReadOutages).await)?;
+        let nodes = if_granted(store.read(ReadNodes).await)?;
+        let memories = if settings.applications.is_empty() {
+            Some(BTreeMap::new())
+        } else {
+            if_granted(store.read(ReadMemories).await)?
+        };
+
+        Ok(Self {
+            traffic,
+            depth: store.read(ReadDepth).await?,
+            paused: store.read(PausedDestinations).await?,
+            completeness: read_completeness(store, &with_log).await?,
+            stalls: read_stalls(store).await?,
+            outages: outages.unwrap_or_default(),
+            may_read_nodes: nodes.is_some(),
+            nodes: corrected(nodes.unwrap_or_default(), store, settings, now_ms),
+            handlers: memories
+                .as_ref()
+                .map_or_else(Vec::new, |memories| overviews(memories, settings, now_ms)),
+            memories,
+            conditions: store.read(ReadAlertConditions).await?,
+            excluded: read_excluded(store, settings).await?,
+        })
+    }
+
+    /// Returns whether an operator has paused a destination.
+    pub fn is_paused(&self, id: &str) -> bool {
+        self.paused.iter().any(|row| row.id == id)
+    }
+}
+
+/// Corrects the stored reports by what this process knows better.
+fn corrected(mut nodes: Nodes, store: &Store, settings: &HealthSettings, now_ms: i64) -> Nodes {
+    if let Some(own) = &settings.own_node {
+        nodes.include(own.borrow().clone(), now_ms);
+    } else if store.database().is_served() == Some(false) {
+        // A server holds a lock on its SQLite file, so a crash shows at once.
+        for node in &mut nodes.all {
+            if node.state == NodeState::Running {
+                node.state = NodeState::Gone;
+            }
+        }
+    }
+    nodes
+}
+
+fn overviews(
+    memories: &BTreeMap<ApplicationId, Memory>,
+    settings: &HealthSettings,
+    now_ms: i64,
+) -> Vec<HandlerOverview> {
+    let sources = settings.source_ids();
+    let nothing = Memory::default();
+    settings
+        .applications
+        .iter()
+        .map(|application| {
+            let memory = memories.get(&application.id).unwrap_or(&nothing);
+            HandlerOverview::new(
+                application,
+                memory,
+                &settings.applications,
+                &sources,
+                now_ms,
+            )
+        })
+        .collect()
+}
+
+async fn read_excluded(
+    store: &Store,
+    settings: &HealthSettings,
+) -> Result<Vec<(Arc<Source>, AllExcluded)>> {
+    let mut excluded = Vec::new();
+    for source in settings.built_sources() {
+        if source.only_environment().is_some()
+            && let Some(found) = store.read(FindAllExcluded(source.clone())).await?
+        {
+            excluded.push((source.clone(), found));
+        }
+    }
+    Ok(excluded)
+}
