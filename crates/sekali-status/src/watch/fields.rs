@@ -15,10 +15,9 @@ use sekali_engine::store::find_event;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
 
+use super::cursor::{Round, Watcher, follow};
 use state::{FieldState, MIN_STEADY};
-use store::{
-    FieldStates, ListSamples, ReadFieldProgress, ReadFieldStates, SaveFieldStates, TypeKey,
-};
+use store::{CURSOR, FieldStates, ListSamples, ReadFieldProgress, ReadFieldStates, TypeKey};
 
 mod problems;
 mod state;
@@ -43,10 +42,30 @@ const MIN_EVENT_BYTES: usize = 16 << 10;
 
 /// Checks a sample of the events since the last round for their mapped fields. Any number of nodes may call it.
 pub async fn watch_fields(store: &Store, sources: &Sources) -> Result<()> {
+    follow(store, &mut FieldWatcher(sources.clone())).await
+}
+
+struct FieldWatcher(Sources);
+
+impl Watcher for FieldWatcher {
+    /// The event types whose fields have changed. One without fields is deleted.
+    type Changes = BTreeMap<TypeKey, FieldStates>;
+    const STEP: &'static str = store::STEP;
+
+    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
+        read_round(store, &self.0).await
+    }
+
+    async fn save(conn: &mut Conn<'_>, changed: &Self::Changes) -> Result<()> {
+        store::save(conn, changed).await
+    }
+}
+
+async fn read_round(store: &Store, sources: &Sources) -> Result<Option<Round<FieldWatcher>>> {
     let progress = store.read(ReadFieldProgress).await?;
     let (old_cursor, last_seq) = (progress.cursor, progress.last_seq);
     if old_cursor == last_seq && still_mapped(sources, &progress.alerting) == progress.alerting {
-        return Ok(());
+        return Ok(None);
     }
     // The cursor is ahead if the newest events were pruned.
     let after = if old_cursor == 0 {
@@ -80,13 +99,13 @@ pub async fn watch_fields(store: &Store, sources: &Sources) -> Result<()> {
         }
     }
     states.retain(|key, fields| stored.get(key) != Some(&*fields));
-    store
-        .write(SaveFieldStates {
-            old_cursor,
-            new_cursor,
-            changed: states,
-        })
-        .await
+    Ok(Some(Round {
+        cursor: CURSOR,
+        from: old_cursor,
+        to: new_cursor,
+        has_more: false,
+        changes: states,
+    }))
 }
 
 /// Returns the body fields that effects read from a type of event. Conditions are ignored, since they would run jq.

@@ -12,7 +12,6 @@ use sekali_db::{Conn, Store, Transaction};
 mod record;
 
 pub use record::TrafficRecorder;
-pub(crate) use record::move_cursor;
 
 /// The span of the small buckets. A series keeps two hours of them.
 pub const MINUTE_MS: i64 = 60_000;

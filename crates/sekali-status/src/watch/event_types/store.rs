@@ -1,6 +1,4 @@
 //! Counts the inbox, and stores each source's account in the row of `webhook_fields` that has no event type.
-//!
-//! Any number of nodes may count: the cursor moves in the transaction that stores the accounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +17,8 @@ use super::shifted::{MAX_SHIFTED, find_shifted};
 use super::{Account, Dismissed};
 use crate::reports::results::RESULTS_LEN;
 use crate::reports::{ResultKind, events_by_seq};
-use crate::watch::traffic::{MINUTE_MS, TrafficRecorder, move_cursor};
+use crate::watch::cursor::{Round, Watcher, follow};
+use crate::watch::traffic::{MINUTE_MS, TrafficRecorder};
 
 const STEP: &str = "count events by their types";
 /// The name of the cursor in `webhook_cursors`.
@@ -244,20 +243,29 @@ impl Transaction for ReadAccounts {
 
 /// Counts the events since the last call, except those of the last few seconds.
 pub async fn count_event_types(store: &Store, sources: &Sources) -> Result<()> {
-    while let Some(batch) = store.read(ReadBatch(sources.clone())).await? {
-        let is_full = batch.is_full;
-        if !store.write(batch).await? || !is_full {
-            break;
-        }
-    }
-    Ok(())
+    follow(store, &mut TypeWatcher(sources.clone())).await
 }
 
-/// Counts in a read, so that SQLite's writer stays free for deliveries.
+struct TypeWatcher(Sources);
+
+impl Watcher for TypeWatcher {
+    /// Each source whose account has changed, with that account as JSON.
+    type Changes = Vec<(String, String)>;
+    const STEP: &'static str = STEP;
+
+    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
+        store.read(ReadBatch(self.0.clone())).await
+    }
+
+    async fn save(conn: &mut Conn<'_>, changed: &Self::Changes) -> Result<()> {
+        write(conn, &ACCOUNT, changed).await
+    }
+}
+
 struct ReadBatch(Sources);
 
 impl Transaction for ReadBatch {
-    type Output = Option<SaveBatch>;
+    type Output = Option<Round<TypeWatcher>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -287,21 +295,14 @@ impl Transaction for ReadBatch {
             .into_iter()
             .filter(|(source, account)| before.get(source) != Some(account))
             .map(|(source, account)| (source, serde_json::json!(account).to_string()));
-        Ok(Some(SaveBatch {
-            old_cursor: accounts.cursor,
-            new_cursor: last.seq,
-            is_full: settled.len() as i64 == BATCH_LEN,
-            changed: changed.collect(),
+        Ok(Some(Round {
+            cursor: CURSOR,
+            from: accounts.cursor,
+            to: last.seq,
+            has_more: settled.len() as i64 == BATCH_LEN,
+            changes: changed.collect(),
         }))
     }
-}
-
-struct SaveBatch {
-    old_cursor: i64,
-    new_cursor: i64,
-    is_full: bool,
-    /// Each source with its account as JSON.
-    changed: Vec<(String, String)>,
 }
 
 /// Declares the statement that writes one column of a source's row.
@@ -347,20 +348,6 @@ async fn write(
         .await
         .step(STEP)
         .map(drop)
-}
-
-impl Transaction for SaveBatch {
-    /// False if another node was faster.
-    type Output = bool;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        let is_first = move_cursor(conn, CURSOR, self.old_cursor, self.new_cursor).await?;
-        if is_first {
-            write(conn, &ACCOUNT, &self.changed).await?;
-        }
-        Ok(is_first)
-    }
 }
 
 /// Reads what operators have accepted, by source.

@@ -7,7 +7,8 @@ use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
 
 use super::state::{FieldState, ShapeChange};
-use super::store::{ReadFieldStates, cancel_rounds, save};
+use super::store::{CURSOR, ReadFieldStates, save};
+use crate::watch::cursor::cancel_rounds;
 
 /// The problems of one source's fields, by their configured paths. Each is listed once, however many event types have it.
 #[derive(Debug, Default)]
@@ -111,7 +112,7 @@ impl Transaction for DismissFields {
     const STEP: &'static str = "dismiss the problems of fields";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        cancel_rounds(conn).await?;
+        cancel_rounds(conn, CURSOR).await?;
         let mut states = ReadFieldStates::Alerting.run(conn).await?;
         states.retain(|(source, _), _| *source == self.source);
         let dismiss = match self.fault {

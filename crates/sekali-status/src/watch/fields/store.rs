@@ -8,7 +8,6 @@ use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use serde::Serialize;
 
 use super::state::{FieldState, Presence, ShapeState};
-use crate::watch::traffic::move_cursor;
 
 /// A source and an event type.
 pub(super) type TypeKey = (String, String);
@@ -42,7 +41,8 @@ fn to_json<T: Serialize>(fields: &FieldStates, part: impl Fn(&FieldState) -> T) 
 }
 
 /// The name of the cursor in `webhook_cursors`.
-const CURSOR: &str = "webhook_fields";
+pub(super) const CURSOR: &str = "webhook_fields";
+pub(super) const STEP: &str = "record which fields events had";
 
 /// The facts that decide whether a round has work.
 #[derive(Default)]
@@ -142,14 +142,6 @@ impl Transaction for ListSamples {
     }
 }
 
-/// Saves a round, unless another node has covered its events.
-pub(super) struct SaveFieldStates {
-    pub(super) old_cursor: i64,
-    pub(super) new_cursor: i64,
-    /// An event type without fields is deleted.
-    pub(super) changed: BTreeMap<TypeKey, FieldStates>,
-}
-
 static STATES: Insert = Insert::new(
     "webhook_fields",
     &[
@@ -166,33 +158,11 @@ static STATES: Insert = Insert::new(
     },
 );
 
-impl Transaction for SaveFieldStates {
-    type Output = ();
-    const STEP: &'static str = "record which fields events had";
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        if move_cursor(conn, CURSOR, self.old_cursor, self.new_cursor).await? {
-            save(conn, &self.changed).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Makes the rounds that are running fail to save, so that they cannot overwrite an operator's change.
-///
-/// Nodes of every version notice a moved cursor. The price is that the next round sees one event again.
-pub(super) async fn cancel_rounds(conn: &mut Conn<'_>) -> Result<()> {
-    const STEP_BACK: &str = "update webhook_cursors set last_id = last_id - 1 where name = ?";
-    let moved = conn.execute(STEP_BACK, &[CURSOR.into()]).await;
-    moved.step(SaveFieldStates::STEP).map(drop)
-}
-
 /// Writes the states of these event types, and deletes those without fields.
 pub(super) async fn save(
     conn: &mut Conn<'_>,
     changed: &BTreeMap<TypeKey, FieldStates>,
 ) -> Result<()> {
-    const STEP: &str = SaveFieldStates::STEP;
     const DELETE: &str = "delete from webhook_fields where source = ? and event_type = ?";
     let texts: Vec<_> = changed
         .values()

@@ -1,4 +1,4 @@
-//! Sums up the audit trail. Any number of nodes may do it: the cursor moves in the transaction that adds the sums.
+//! Sums up the audit trail.
 
 use std::time::{Duration, Instant};
 
@@ -8,6 +8,7 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
 use super::{AUDIT_TABLES, AuditTable, Bucket, HOUR_MS, MinuteCount, Series, Traffic};
 use crate::reports::{ReadClock, ReadDepth};
+use crate::watch::cursor::{Round, Watcher, follow};
 
 const STEP: &str = "sum up the traffic";
 /// The most ids that one statement sums up.
@@ -31,15 +32,15 @@ impl TrafficRecorder {
             let settled = seen
                 .take_if(|(_, at)| at.elapsed() >= Self::SETTLE_TIME)
                 .map_or(0, |(id, _)| id);
-            loop {
-                let batch = store.read(ReadBatch { table, settled }).await?;
-                let (last, unread) = (batch.table_end, batch.table_end - batch.new_cursor);
-                if batch.new_cursor == batch.old_cursor || !store.write(batch).await? {
-                    seen.get_or_insert((last, Instant::now()));
-                    left += unread;
-                    break;
-                }
-            }
+            let mut watcher = TableWatcher {
+                table,
+                settled,
+                table_end: 0,
+                read_up_to: 0,
+            };
+            follow(store, &mut watcher).await?;
+            seen.get_or_insert((watcher.table_end, Instant::now()));
+            left += watcher.table_end - watcher.read_up_to;
         }
         Ok(left)
     }
@@ -59,17 +60,47 @@ impl TrafficRecorder {
     }
 }
 
-/// Counts in a read, so that SQLite's writer stays free for deliveries.
+/// Sums up one audit table, up to the id `settled`.
+struct TableWatcher {
+    table: &'static AuditTable,
+    settled: i64,
+    /// The last id of the table, as the latest round saw it.
+    table_end: i64,
+    /// The last id that this round has read.
+    read_up_to: i64,
+}
+
+impl Watcher for TableWatcher {
+    type Changes = AddCounts;
+    const STEP: &'static str = STEP;
+
+    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
+        let batch = ReadBatch {
+            table: self.table,
+            settled: self.settled,
+        };
+        let (round, table_end) = store.read(batch).await?;
+        self.table_end = table_end;
+        self.read_up_to = round.to;
+        Ok(Some(round).filter(|round| round.to != round.from))
+    }
+
+    async fn save(conn: &mut Conn<'_>, counts: &AddCounts) -> Result<()> {
+        counts.run(conn).await
+    }
+}
+
 struct ReadBatch {
     table: &'static AuditTable,
     settled: i64,
 }
 
 impl Transaction for ReadBatch {
-    type Output = SaveBatch;
+    /// The round, and the last id of the table.
+    type Output = (Round<TableWatcher>, i64);
     const STEP: &'static str = STEP;
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<SaveBatch> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const CURSOR: &str = "select last_id from webhook_cursors where name = ?";
         let table = self.table;
         let old_cursor = conn
@@ -80,63 +111,14 @@ impl Transaction for ReadBatch {
         let (after, table_end) = table.unread(conn, old_cursor).await?;
         let new_cursor = self.settled.min(table_end).clamp(after, after + BATCH_LEN);
         let counts = AddCounts(table.count(conn, after, new_cursor).await?);
-        Ok(SaveBatch {
-            table,
-            table_end,
-            old_cursor,
-            new_cursor,
-            counts,
-        })
-    }
-}
-
-struct SaveBatch {
-    table: &'static AuditTable,
-    table_end: i64,
-    old_cursor: i64,
-    new_cursor: i64,
-    counts: AddCounts,
-}
-
-static NEW_CURSOR: Insert = Insert::new(
-    "webhook_cursors",
-    &[("name", Kind::Key), ("last_id", Kind::Int)],
-    OnConflict::Ignore,
-);
-
-/// Moves a cursor, which starts at 0. Returns false if another node has moved it.
-pub(crate) async fn move_cursor(
-    conn: &mut Conn<'_>,
-    name: &str,
-    from: i64,
-    to: i64,
-) -> Result<bool> {
-    const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
-    if from == 0 {
-        let mut rows = Rows::with_capacity(2, 1);
-        rows.push([Value::Text(name), from.into()]);
-        conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
-            .await
-            .step(STEP)?;
-    }
-    Ok(conn
-        .execute(MOVE, &[to.into(), name.into(), from.into()])
-        .await
-        .step(STEP)?
-        > 0)
-}
-
-impl Transaction for SaveBatch {
-    /// False if another node was faster.
-    type Output = bool;
-    const STEP: &'static str = STEP;
-
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        let is_first = move_cursor(conn, self.table.name, self.old_cursor, self.new_cursor).await?;
-        if is_first {
-            self.counts.run(conn).await?;
-        }
-        Ok(is_first)
+        let round = Round {
+            cursor: table.name,
+            from: old_cursor,
+            to: new_cursor,
+            has_more: true,
+            changes: counts,
+        };
+        Ok((round, table_end))
     }
 }
 

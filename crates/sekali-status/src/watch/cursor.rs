@@ -1,0 +1,92 @@
+//! The loop that all watchers share: read the rows after a cursor, then save the result and move the cursor together.
+//!
+//! Any number of nodes may run it. Each round is read outside of a write, so that SQLite's writer stays free for deliveries.
+//! The price is that two nodes may read the same round. Only the one that moves the cursor saves it.
+
+use sekali_db::error::{Result, StepContext as _};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::{Conn, Kind, Store, Transaction, Value};
+
+/// Follows a table, and keeps a summary of its rows.
+pub(super) trait Watcher: Sized + 'static {
+    /// What a round changes in the summary.
+    type Changes: Send + Sync;
+    /// Names the work in errors, after the words "could not".
+    const STEP: &'static str;
+
+    /// Reads the rows after the cursor. Returns `None` if there is nothing to save.
+    fn observe(
+        &mut self,
+        store: &Store,
+    ) -> impl Future<Output = Result<Option<Round<Self>>>> + Send;
+
+    /// Writes the changes of a round.
+    fn save(
+        conn: &mut Conn<'_>,
+        changes: &Self::Changes,
+    ) -> impl Future<Output = Result<()>> + Send;
+}
+
+/// What a watcher has made of the rows between two positions of its cursor.
+pub(super) struct Round<W: Watcher> {
+    /// The name of the cursor in `webhook_cursors`.
+    pub(super) cursor: &'static str,
+    /// Its stored position, which starts at 0.
+    pub(super) from: i64,
+    pub(super) to: i64,
+    /// Whether another round follows at once.
+    pub(super) has_more: bool,
+    pub(super) changes: W::Changes,
+}
+
+/// Runs rounds until the watcher has caught up, or another node was faster.
+pub(super) async fn follow(store: &Store, watcher: &mut impl Watcher) -> Result<()> {
+    while let Some(round) = watcher.observe(store).await? {
+        let has_more = round.has_more;
+        let is_saved = store.write(round).await?;
+        if !is_saved || !has_more {
+            break;
+        }
+    }
+    Ok(())
+}
+
+static NEW_CURSOR: Insert = Insert::new(
+    "webhook_cursors",
+    &[("name", Kind::Key), ("last_id", Kind::Int)],
+    OnConflict::Ignore,
+);
+
+impl<W: Watcher> Transaction for Round<W> {
+    /// False if another node has moved the cursor.
+    type Output = bool;
+    const STEP: &'static str = W::STEP;
+
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
+        const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
+        if self.from == 0 {
+            let mut rows = Rows::with_capacity(2, 1);
+            rows.push([Value::Text(self.cursor), Value::Int(0)]);
+            conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
+                .await
+                .step(W::STEP)?;
+        }
+
+        let values = [self.to.into(), self.cursor.into(), self.from.into()];
+        let has_moved = conn.execute(MOVE, &values).await.step(W::STEP)? > 0;
+        if has_moved {
+            W::save(conn, &self.changes).await?;
+        }
+        Ok(has_moved)
+    }
+}
+
+/// Makes the rounds that are running fail to save, so that they cannot overwrite an operator's change.
+///
+/// Nodes of every version notice a moved cursor. The price is that the next round sees one row again, so this does not suit
+/// a watcher that counts.
+pub(super) async fn cancel_rounds(conn: &mut Conn<'_>, cursor: &str) -> Result<()> {
+    const STEP_BACK: &str = "update webhook_cursors set last_id = last_id - 1 where name = ?";
+    let moved = conn.execute(STEP_BACK, &[cursor.into()]).await;
+    moved.step("move a cursor back").map(drop)
+}
