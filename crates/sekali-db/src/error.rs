@@ -135,3 +135,25 @@ impl<T> StepContext<T> for Result<T, DbError> {
         self.map_err(|source| Error::Store { step, source })
     }
 }
+
+/// A constraint that refused a write, as far as a stored error shows it.
+///
+/// Only the database's own words are stored, so this is a guess. Nothing may rely on it that a wrong guess would break.
+#[derive(Clone, Copy, Debug)]
+pub enum Violation {
+    /// A row refers to one that does not exist, or is still referred to.
+    ForeignKey,
+    /// Another row has the same value.
+    Unique,
+}
+
+impl Violation {
+    /// Returns whether an error has the English words of SQLite, PostgreSQL, MySQL or MariaDB for it.
+    pub fn is_named_in(self, error: &str) -> bool {
+        let error = error.to_ascii_lowercase();
+        match self {
+            Self::ForeignKey => error.contains("foreign key"),
+            Self::Unique => error.contains("unique") || error.contains("duplicate entry"),
+        }
+    }
+}

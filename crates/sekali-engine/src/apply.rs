@@ -35,6 +35,7 @@ mod batch;
 mod decide;
 mod fit;
 mod load;
+mod missing_row;
 mod prepare;
 pub mod side_paths;
 mod worker;

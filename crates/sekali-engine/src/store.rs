@@ -89,9 +89,7 @@ pub(crate) use settle::{
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
 };
-pub(crate) use stalls::{
-    LOCK_PREFIX, PROVIDER_PREFIX, ReadDue, RecordStall, STALL_PREFIX, is_idle,
-};
+pub(crate) use stalls::{ReadDue, RecordStall, StallMessage, is_idle};
 pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};

@@ -11,6 +11,7 @@ use http_body_util::Full;
 use sekali_db::error::Result;
 use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_model::event::StoredAnswer;
+use sekali_model::request_error::RequestError;
 
 use crate::client::{FetchClient, FetchLimits, FetchPolicy};
 
@@ -93,7 +94,7 @@ impl Forwarder for Applications {
             let timeout = call.timeout;
             match tokio::time::timeout(timeout, self.send(call)).await {
                 Ok(answer) => answer,
-                Err(_) => Err(format!("the application took longer than {timeout:?}")),
+                Err(_) => Err(RequestError::Timeout(&format!("{timeout:?}")).to_string()),
             }
         })
     }

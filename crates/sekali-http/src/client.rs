@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use sekali_model::request_error::RequestError;
 
 mod address;
 mod cache;
@@ -98,7 +99,7 @@ pub enum FetchError {
     #[error("the URL's scheme, host or port is not allowed")]
     HostNotAllowed,
     /// The host resolves to an address that is not public. Nothing was sent.
-    #[error("the host resolves to a private address; set allow_private if that is intended")]
+    #[error("{}", RequestError::PrivateAddress)]
     AddressNotAllowed,
     /// A rate or concurrency limit was reached. Nothing was sent.
     #[error("too many key fetches")]
@@ -113,13 +114,13 @@ pub enum FetchError {
     #[error("the server answered {0}")]
     Status(u16),
     /// The TLS handshake failed, for example on an invalid certificate.
-    #[error("TLS handshake failed")]
+    #[error("{}", RequestError::Tls)]
     Tls(#[source] Cause),
     /// The host could not be resolved or reached. Nothing was sent.
-    #[error("connection failed")]
+    #[error("{}", RequestError::Connection)]
     Connect(#[source] Cause),
     /// The connection broke, or the server did not answer in HTTP.
-    #[error("connection failed")]
+    #[error("{}", RequestError::Connection)]
     Exchange(#[source] Cause),
 }
 

@@ -242,6 +242,12 @@ impl Private {
         self
     }
 
+    /// Returns an error as it is stored with the event.
+    #[doc(hidden)]
+    pub fn to_stored(&self, message: &str) -> String {
+        crate::error::storable(&self.left_out_of(message))
+    }
+
     /// Returns a message with the private values redacted, in any letter case.
     pub fn left_out_of(&self, message: &str) -> String {
         if self.hides_all {

@@ -22,7 +22,6 @@ mod unlocked;
 pub(crate) use buffer::{Writes, time_limit};
 pub(crate) use failures::{APPLY_STEP, blame_deferred_constraint, blame_query};
 pub(crate) use outcome::{EffectResult, EventEffect, RowsChanged};
-pub(crate) use rows::{describe_absence, describe_lack};
-pub(crate) use statements::NO_ROW_CHANGED;
+pub(crate) use rows::{absent_row, incomplete_row};
 pub(crate) use steps::{RowWrite, Step, steps};
 pub(crate) use transitions::take_transition;

@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_model::error::Failure;
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
+use sekali_model::request_error::{ClockOffset, RequestError};
 use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::{Outgoing, Preset, Secret, Settings, Span, Verifier, Window};
 use serde::Deserialize;
@@ -389,13 +390,11 @@ pub(crate) fn header<'a>(answer: &'a StoredAnswer, name: &str) -> Option<&'a str
     headers.find_map(|(key, value)| (key == name).then_some(value.as_str()))
 }
 
-/// Returns the end of an error that says how far off the application's clock is, if its answer's `Date` is far off.
-pub(crate) fn clock_remark(answer: &StoredAnswer, now_ms: i64) -> Option<String> {
+/// Returns how far off the application's clock is, if its answer's `Date` is far off.
+pub(crate) fn clock_offset(answer: &StoredAnswer, now_ms: i64) -> Option<ClockOffset> {
     let date = jiff::fmt::rfc2822::parse(header(answer, "date")?).ok()?;
     let ahead = date.timestamp().as_second() - now_ms / 1000;
-    let direction = if ahead < 0 { "behind" } else { "ahead" };
-    (ahead.abs() >= MIN_CLOCK_OFFSET_SECONDS)
-        .then(|| format!("; the application's clock is {} s {direction}", ahead.abs()))
+    (ahead.abs() >= MIN_CLOCK_OFFSET_SECONDS).then_some(ClockOffset(ahead))
 }
 
 /// Returns the delay that an application asks for, if it asks for one.
@@ -422,18 +421,20 @@ pub(crate) fn describe_refusal(answer: &StoredAnswer, now_ms: i64) -> String {
             .or(text.rsplit_once(' '))
             .map_or("", |(whole, _)| whole);
     }
-    let (status, words) = (
-        answer.status,
-        Vec::from_iter(text.trim().lines().map(str::trim)).join(" "),
-    );
-    let described = match (words.is_empty(), is_cut) {
-        (true, _) => format!("the application answered {status}"),
-        (false, true) => format!("the application answered {status}: '{words}…'"),
-        (false, false) => format!("the application answered {status}: '{words}'"),
-    };
+    let mut body = Vec::from_iter(text.trim().lines().map(str::trim)).join(" ");
+    if is_cut && !body.is_empty() {
+        body.push('…');
+    }
+
     // Libraries for Standard Webhooks refuse an expired signature with one of these.
-    let clock = clock_remark(answer, now_ms).filter(|_| matches!(status, 400 | 401 | 403));
-    described + &clock.unwrap_or_default()
+    let status = answer.status;
+    let clock = clock_offset(answer, now_ms).filter(|_| matches!(status, 400 | 401 | 403));
+    RequestError::Answered {
+        status,
+        body: &body,
+        clock,
+    }
+    .to_string()
 }
 
 /// Creates the failure of a forward that may be retried.

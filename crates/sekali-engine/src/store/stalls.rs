@@ -18,13 +18,9 @@ use serde::Serialize;
 use super::chunks::parse_seqs;
 use super::claim::WORKER_TIMEOUT;
 
-/// Prefix of an `error_message` that describes a store failure rather than the event.
-pub(crate) const STALL_PREFIX: &str = "stalled: ";
-/// Follows that prefix if the event is held for a lock. Its detail code says so too, but a role with old grants stores none.
-pub(crate) const LOCK_PREFIX: &str = "waiting for a lock: ";
+mod message;
 
-/// Follows it instead if a notice waits for the provider's API.
-pub(crate) const PROVIDER_PREFIX: &str = "the object cannot be fetched: ";
+pub(crate) use message::StallMessage;
 
 /// A source whose events are due while none is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -98,23 +94,28 @@ pub(crate) struct DueEvents {
     pub(crate) is_held: bool,
     /// Whether the oldest of those waits for a lock.
     is_locked_out: bool,
+    /// Whether the oldest is a notice that waits for the provider.
+    waits_for_provider: bool,
 }
 
 impl DueEvents {
+    /// Takes the cause from the message of its oldest event.
+    fn blame(&mut self, message: StallMessage<'_>) {
+        self.error = Some(message.cause());
+        self.is_locked_out = matches!(message, StallMessage::Lock(_));
+        self.waits_for_provider = matches!(message, StallMessage::Provider(_));
+    }
+
     /// Returns the stall, if any. A backlog that workers are processing is not a stall, however old it is.
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
         let is_stalled =
             self.error.is_some() || (is_idle && self.due_for_ms >= timings::STALLED_AFTER.ms());
-        let waits_for_provider = self
-            .error
-            .as_ref()
-            .is_some_and(|error| error.starts_with(PROVIDER_PREFIX));
         is_stalled.then(|| Stall {
-            waits_for_provider,
+            waits_for_provider: self.waits_for_provider,
             source: self.source.clone(),
             events: self.count,
             error: self.error.clone(),
-            waits_for_table: self.is_held && !self.is_locked_out && !waits_for_provider,
+            waits_for_table: self.is_held && !self.is_locked_out && !self.waits_for_provider,
             waits_for_lock: self.is_locked_out,
         })
     }
@@ -185,6 +186,7 @@ impl Transaction for ReadDue {
                 due_for_ms: 0,
                 is_held: false,
                 is_locked_out: false,
+                waits_for_provider: false,
             });
             due.count += count;
             due.oldest = due.oldest.min(oldest);
@@ -192,10 +194,13 @@ impl Transaction for ReadDue {
         }
         for due in sources.values_mut() {
             // An event that was held keeps its message until its next attempt, although the lock may be gone.
-            let (error, was_locked_out) = read_error(conn, due.oldest).await?;
-            due.error = error.filter(|_| !was_locked_out);
+            let stored = read_message(conn, due.oldest).await?;
+            match StallMessage::parse(&stored) {
+                Some(StallMessage::Lock(_)) | None => {}
+                Some(message) => due.blame(message),
+            }
         }
-        let locked_out = format!("{STALL_PREFIX}{LOCK_PREFIX}%");
+        let locked_out = StallMessage::Lock("%").to_string();
         let held = conn
             .query(
                 HELD,
@@ -209,13 +214,16 @@ impl Transaction for ReadDue {
                         due_for_ms: now.saturating_sub(row.get("since")?),
                         is_held: true,
                         is_locked_out: false,
+                        waits_for_provider: false,
                     })
                 },
             )
             .await
             .step(Self::STEP)?;
         for mut held in held {
-            (held.error, held.is_locked_out) = read_error(conn, held.oldest).await?;
+            if let Some(message) = StallMessage::parse(&read_message(conn, held.oldest).await?) {
+                held.blame(message);
+            }
             // A short lock is part of many migrations.
             let is_long = held.due_for_ms >= timings::STUCK_AFTER.ms();
             if held.error.is_some() && (is_long || !held.is_locked_out) {
@@ -226,18 +234,13 @@ impl Transaction for ReadDue {
     }
 }
 
-/// Reads why an event is not applied, if a worker has recorded that, and whether the cause is a lock.
-async fn read_error(conn: &mut Conn<'_>, seq: i64) -> Result<(Option<String>, bool)> {
+/// Reads an event's `error_message`. It is empty if there is none.
+async fn read_message(conn: &mut Conn<'_>, seq: i64) -> Result<String> {
     let message = conn
         .query_value::<Option<String>>(ERROR, &[seq.into()])
         .await
-        .step(ReadDue::STEP)?
-        .flatten();
-    let cause = message
-        .as_deref()
-        .and_then(|text| text.strip_prefix(STALL_PREFIX));
-    let lock = cause.and_then(|cause| cause.strip_prefix(LOCK_PREFIX));
-    Ok((lock.or(cause).map(str::to_owned), lock.is_some()))
+        .step(ReadDue::STEP)?;
+    Ok(message.flatten().unwrap_or_default())
 }
 
 struct ReadIdle;
@@ -281,7 +284,7 @@ impl Transaction for RecordStall {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         const RECORD: &str = "update webhook_inbox set error_message = ? \
             where seq = ? and processing_status in ('received', 'failed', 'processing')";
-        let message = storable(&format!("{STALL_PREFIX}{}", self.error));
+        let message = storable(&StallMessage::Database(&self.error).to_string());
         conn.execute(RECORD, &[message.as_str().into(), self.seq.into()])
             .await
             .step(Self::STEP)

@@ -1,12 +1,13 @@
 //! Tells from a stored error why a destination or a forward's application did not take an event.
 //!
 //! The verdict, alerts, `doctor` and `destinations test` all ask here. A cause keeps only numbers and a handler's name from the error, so an
-//! alert can name it without quoting the destination. The errors are those that the engine and the libraries write, also
-//! in earlier releases. To add a cause, stage it in the server's `incidents/causes.rs`, which keeps both sides in step.
+//! alert can name it without quoting the destination. [`RequestError`] reads Sekali's own words, and this module those of the
+//! libraries and the system. To add a cause, stage it in the server's `incidents/causes.rs`, which keeps both sides in step.
 
 use std::fmt;
 
 use sekali_model::reason::Reason;
+use sekali_model::request_error::{ALREADY_RAN, ClockOffset, RequestError};
 
 use super::clock::offset;
 
@@ -78,49 +79,54 @@ impl Cause {
         ) {
             return None;
         }
-        match error.strip_prefix("the application ") {
-            Some(rest) => Self::of_application(rest, reason),
-            None if reason == HandlerFailed => Self::of_handler(error),
-            None if reason == MessageRefused => {
-                let (handler, _) = error.split_once(" rejected the event: ")?;
-                Some(Self::HandlerRejects(handler_name(handler)))
-            }
+        let Some(parsed) = RequestError::parse(reason, error) else {
             // The other errors of a forward are those of Sekali's own database.
-            None if reason == ForwardFailed && error.starts_with("could not ") => None,
-            None => Self::of_connection(error),
+            let is_own = reason == ForwardFailed && error.starts_with("could not ");
+            let is_connection = matches!(reason, DestinationUnavailable | ForwardFailed) && !is_own;
+            return if is_connection {
+                Self::of_system(error)
+            } else {
+                None
+            };
+        };
+        Some(match parsed {
+            RequestError::PrivateAddress => Self::PrivateAddress,
+            RequestError::Tls => Self::of_system(error).unwrap_or(Self::Tls),
+            RequestError::Connection => Self::of_system(error).unwrap_or(Self::ConnectionFailed),
+            RequestError::Timeout(_) => Self::Timeout(Vec::new()),
+            RequestError::Answered {
+                status,
+                body,
+                clock,
+            } => Self::of_answer(status, body, clock)?,
+            RequestError::NotFromHandlers {
+                status, is_page, ..
+            } => Self::of_status(status, is_page).unwrap_or(Self::NotFromHandlers(status)),
+            RequestError::Refused(refusal) => Self::of_refusal(refusal),
+            RequestError::NoReceipts(problem) => {
+                Self::missing_table(problem).unwrap_or(Self::NoReceipts)
+            }
+            RequestError::Rejected { handler, .. } => Self::HandlerRejects(handler_name(handler)),
+            RequestError::Failed { message, .. } if message.contains(ALREADY_RAN) => {
+                Self::TaskFails
+            }
+            RequestError::Failed { handler, message } => Self::missing_table(message)
+                .unwrap_or_else(|| Self::HandlerFails(handler_name(handler))),
+        })
+    }
+
+    fn of_answer(status: u16, body: &str, clock: Option<ClockOffset>) -> Option<Self> {
+        let lower_case = body.to_ascii_lowercase();
+        let is_page = lower_case.starts_with("<!doctype html") || lower_case.starts_with("<html");
+        match (status, clock) {
+            (401, _) if body.contains("it has no Sekali-Signature") => Some(Self::NotForHandlers),
+            (400 | 401 | 403, Some(ClockOffset(seconds))) => Some(Self::Clock(Some(seconds))),
+            _ => Self::of_status(status, is_page),
         }
     }
 
-    fn of_application(text: &str, reason: Reason) -> Option<Self> {
-        if let Some(answer) = text.strip_prefix("answered ") {
-            let (status, rest) = answer.split_at_checked(3)?;
-            Self::of_status(status.parse().ok()?, rest)
-        } else if let Some(refusal) = text.strip_prefix("refused the request: ") {
-            Some(Self::of_refusal(refusal))
-        } else if text.starts_with("cannot write its receipts") {
-            Some(Self::missing_table(text).unwrap_or(Self::NoReceipts))
-        } else if text.starts_with("took longer than") {
-            Some(Self::Timeout(Vec::new()))
-        } else if text.starts_with("rejected the event: ") {
-            Some(Self::HandlerRejects(None))
-        } else if reason == Reason::HandlerFailed {
-            Self::of_handler(&format!("the application {text}"))
-        } else {
-            None
-        }
-    }
-
-    /// `rest` follows the status: Sekali's remark, or the start of the body.
-    fn of_status(status: u16, rest: &str) -> Option<Self> {
-        let is_foreign = rest.starts_with(", but not from its handlers");
-        let body = rest.strip_prefix(": '").unwrap_or_default();
-        let is_page = (is_foreign && rest.contains("; it sent a web page"))
-            || ["<!doctype html", "<html"]
-                .iter()
-                .any(|start| body.to_ascii_lowercase().starts_with(start));
+    fn of_status(status: u16, is_page: bool) -> Option<Self> {
         Some(match status {
-            401 if body.contains("it has no Sekali-Signature") => Self::NotForHandlers,
-            400 | 401 | 403 if clock_offset(rest).is_some() => Self::Clock(clock_offset(rest)),
             200..=299 | 401 | 403 if is_page => Self::LoginPage(status),
             300..=399 => Self::Redirect(status),
             401 | 403 | 407 => Self::AccessDenied(status),
@@ -129,31 +135,22 @@ impl Cause {
             413 => Self::TooLarge,
             502..=504 => Self::Gateway(status),
             500.. => Self::ServerError(status),
-            _ if is_foreign => Self::NotFromHandlers(status),
             _ => return None,
         })
     }
 
+    /// Reads the words that all three libraries write.
     fn of_refusal(refusal: &str) -> Self {
         if refusal.starts_with("the signature is wrong") {
             Self::OtherSecret
         } else if refusal.starts_with("the signature has expired") {
-            Self::Clock(clock_offset(refusal))
+            let (_, offset) = ClockOffset::split_off(refusal);
+            Self::Clock(offset.map(|ClockOffset(seconds)| seconds))
         } else if refusal.starts_with("it has no Sekali-Signature") {
             Self::NotForHandlers
         } else {
             Self::LibraryRefuses
         }
-    }
-
-    fn of_handler(error: &str) -> Option<Self> {
-        let (handler, problem) = error.split_once(" failed: ")?;
-        Some(if problem.contains("; already ran ") {
-            Self::TaskFails
-        } else {
-            Self::missing_table(problem)
-                .unwrap_or_else(|| Self::HandlerFails(handler_name(handler)))
-        })
     }
 
     fn missing_table(error: &str) -> Option<Self> {
@@ -162,18 +159,12 @@ impl Cause {
         is_missing.then_some(Self::MissingTable(table))
     }
 
-    /// The clients of brokers pass on the system's words too.
-    fn of_connection(error: &str) -> Option<Self> {
+    /// Reads the operating system's words, which the clients of brokers pass on too.
+    fn of_system(error: &str) -> Option<Self> {
         Some(if error.contains("Connection refused") {
             Self::ConnectionRefused
         } else if error.contains("failed to lookup address") || error.contains("has no address") {
             Self::UnknownHost
-        } else if error.starts_with("the host resolves to a private address") {
-            Self::PrivateAddress
-        } else if error.starts_with("TLS handshake failed") {
-            Self::Tls
-        } else if error.starts_with("connection failed") {
-            Self::ConnectionFailed
         } else {
             return None;
         })
@@ -315,20 +306,10 @@ impl fmt::Display for Cause {
 }
 
 /// Returns the start of an error if it is one word, since anything longer is no name and may be a quotation.
-fn handler_name(start: &str) -> Option<String> {
-    (!start.contains(char::is_whitespace)).then(|| start.to_owned())
-}
-
-/// Reads the seconds from "…; the application's clock is 400 s ahead". They are negative for "behind".
-fn clock_offset(error: &str) -> Option<i64> {
-    let (_, rest) = error.rsplit_once("; the application's clock is ")?;
-    let (seconds, direction) = rest.split_once(" s ")?;
-    let seconds = i64::from(seconds.parse::<u32>().ok()?);
-    match direction {
-        "ahead" => Some(seconds),
-        "behind" => Some(-seconds),
-        _ => None,
-    }
+fn handler_name(start: Option<&str>) -> Option<String> {
+    start
+        .filter(|start| !start.contains(char::is_whitespace))
+        .map(str::to_owned)
 }
 
 #[cfg(test)]

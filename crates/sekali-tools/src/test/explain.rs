@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use sekali_db::error::Violation;
 use sekali_db::is_same_table;
 use sekali_engine::sources::effect::{Disorder, Effect};
 use sekali_model::event::NewEvent;
@@ -349,9 +350,8 @@ fn remedy(
             .result
             .as_ref()
             .and_then(|result| result.message.as_deref());
-        return if message.is_some_and(|text| {
-            text.to_lowercase().contains("unique") || text.contains("Duplicate entry")
-        }) && !fate.has_waited_for_row
+        return if message.is_some_and(|text| Violation::Unique.is_named_in(text))
+            && !fate.has_waited_for_row
         {
             format!(
                 "{name} needs a unique value that another row still has; in edition = 2, an upsert waits for it"

@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use sekali_db::error::DbError;
+use sekali_db::error::{DbError, Violation};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder, is_same_table, read_foreign_keys};
-use sekali_model::error::storable;
 use sekali_order::IfAbsent;
 
 use crate::apply::load::lookups::Unresolved;
+use crate::apply::missing_row::MissingRow;
 use crate::apply::prepare::Prepared;
-use crate::apply::write::{NO_ROW_CHANGED, RowWrite, Step, describe_absence, describe_lack};
+use crate::apply::write::{RowWrite, Step, absent_row, incomplete_row};
 use crate::sources::effect::{Plan, RowKey};
 
 /// A row that an event needs.
@@ -89,8 +89,8 @@ impl Retry<'_> {
                 Vec::from_iter(self.own_row(plan, row)),
             ),
             Step::Statements(run) => {
-                let waits =
-                    run.if_absent == IfAbsent::Wait && self.has_failed_with(plan, NO_ROW_CHANGED);
+                let waits = run.if_absent == IfAbsent::Wait
+                    && self.has_failed_with(plan, &MissingRow::Unchanged);
                 let named = run.statements.row.as_ref().filter(|_| waits);
                 (
                     run.unresolved.iter().collect(),
@@ -103,7 +103,7 @@ impl Retry<'_> {
         };
         lookups
             .into_iter()
-            .filter(|one| self.has_failed_with(plan, &one.describe_absence()))
+            .filter(|one| self.has_failed_with(plan, &one.missing_row()))
             .map(|one| NeededRow {
                 finder: &one.lookup.finder,
                 key: vec![one.value.clone()],
@@ -116,10 +116,10 @@ impl Retry<'_> {
     /// Returns the row of a write that could not create it.
     fn own_row(&self, plan: usize, write: &RowWrite<'_>) -> Option<NeededRow<'_>> {
         let planned = self.prepared.plan(plan).and_then(Plan::row)?;
-        let problem = if write.row.must_exist {
-            describe_absence(write.write, &write.row)
+        let missing = if write.row.must_exist {
+            absent_row(write.write, &write.row)
         } else {
-            describe_lack(&write.row)
+            incomplete_row(&write.row)
         };
         keyed(
             &planned.effect.key,
@@ -127,7 +127,7 @@ impl Retry<'_> {
             &planned.cells,
             write.row.must_exist,
         )
-        .filter(|_| self.has_failed_with(plan, &problem))
+        .filter(|_| self.has_failed_with(plan, &missing))
     }
 
     /// Returns whether another step than the one at `place` writes a table.
@@ -138,15 +138,15 @@ impl Retry<'_> {
         })
     }
 
-    fn has_failed_with(&self, plan: usize, problem: &str) -> bool {
-        let message = format!("{}: {problem}", self.prepared.effect(plan).name());
-        storable(&self.prepared.event.private.left_out_of(&message)) == self.message
+    fn has_failed_with(&self, plan: usize, missing: &MissingRow) -> bool {
+        let effect = self.prepared.effect(plan).name();
+        missing.is_stored_as(effect, &self.prepared.event.private, self.message)
     }
 
     /// Only the database's own words are stored. If it speaks another language, the event is simply tried.
     fn has_violated_key(&self, plan: usize) -> bool {
         self.message.starts_with(self.prepared.effect(plan).name())
-            && self.message.to_ascii_lowercase().contains("foreign key")
+            && Violation::ForeignKey.is_named_in(self.message)
     }
 }
 

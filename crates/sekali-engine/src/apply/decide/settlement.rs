@@ -5,6 +5,7 @@ use std::time::Duration;
 use sekali_model::error::{Failure, storable};
 use sekali_model::event::StoredAnswer;
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
+use sekali_model::request_error::RequestError;
 use sekali_order::{self as order, Comparison, EffectDecision};
 
 use super::mismatch::mismatch;
@@ -22,9 +23,14 @@ pub(crate) fn settlement(
         detail: forward_detail(prepared).or_else(|| mismatch(prepared)),
         ..processed(prepared)
     };
-    if let Some(code) = refusal(prepared) {
+    if let Some(status) = refusal(prepared) {
         settlement.reason = Some(Reason::MessageRefused);
-        settlement.message = Some(format!("the application answered {code}"));
+        let error = RequestError::Answered {
+            status,
+            body: "",
+            clock: None,
+        };
+        settlement.message = Some(error.to_string());
         return settlement;
     }
     let outcome = order::Outcome::of(effects, comparison, prepared.answer.is_some());

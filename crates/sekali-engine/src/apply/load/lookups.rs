@@ -6,6 +6,7 @@ use foldhash::{HashMap, HashMapExt as _};
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
 
+use crate::apply::missing_row::MissingRow;
 use crate::sources::effect::{Lookups, RowLookup};
 
 /// A value of a row or a parameter that has to be looked up.
@@ -48,11 +49,11 @@ impl Unresolved {
     }
 
     pub(crate) fn absent(&self) -> Unresolvable {
-        Unresolvable::Absent(self.describe_absence())
+        Unresolvable::Absent(self.missing_row().to_string())
     }
 
-    pub(crate) fn describe_absence(&self) -> String {
-        format!("there is no {}", self.lookup.describe(&self.value))
+    pub(crate) fn missing_row(&self) -> MissingRow {
+        MissingRow::Named(self.lookup.describe(&self.value))
     }
 }
 

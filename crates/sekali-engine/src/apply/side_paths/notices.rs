@@ -21,7 +21,7 @@ use crate::apply::worker::filtering::WorkerTurn;
 use crate::sources::objects::Fetch;
 use crate::sources::source::Notice;
 use crate::store::readmit::as_delivery;
-use crate::store::{Admit, Leases, PROVIDER_PREFIX, STALL_PREFIX};
+use crate::store::{Admit, Leases, StallMessage};
 
 /// How many objects one claim reads at once.
 const READS_AT_ONCE: usize = 4;
@@ -197,7 +197,7 @@ impl Worker {
                     next_attempt_in: Some((age(notice, now_ms) / 4).clamp(MIN_PAUSE, MAX_PAUSE)),
                     refunds_attempt: true,
                 };
-                (format!("{STALL_PREFIX}{PROVIDER_PREFIX}{cause}"), held)
+                (StallMessage::Provider(cause).to_string(), held)
             }
         };
         self.leave(notice, leases, &message, next).await;

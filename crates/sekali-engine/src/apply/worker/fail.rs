@@ -5,7 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use sekali_db::error::{DbErrorKind, Error, Result};
-use sekali_model::error::{Failure, storable};
+use sekali_model::error::Failure;
 use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason, Status};
@@ -18,8 +18,7 @@ use crate::apply::prepare::Prepared;
 use crate::queue::claims::held;
 use crate::store::row_keys::RowKeyEntry;
 use crate::store::{
-    Attempt, FailedAttempt, LOCK_PREFIX, Leases, ReadWaits, RecordFailures, STALL_PREFIX,
-    Settlement,
+    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, Settlement, StallMessage,
 };
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
@@ -128,9 +127,11 @@ impl Worker {
                 .clamp(MIN_ROW_HOLD, MAX_ROW_HOLD)
                 .mul_f64(0.5 + fastrand::f64() / 2.0),
         };
-        let (detail, prefix) = match hold.obstacle {
-            Obstacle::Misfit => (Detail::WaitingForTable, ""),
-            Obstacle::TableLock | Obstacle::RowLock => (Detail::WaitingForLock, LOCK_PREFIX),
+        let (detail, message) = match hold.obstacle {
+            Obstacle::Misfit => (Detail::WaitingForTable, StallMessage::Database(&hold.cause)),
+            Obstacle::TableLock | Obstacle::RowLock => {
+                (Detail::WaitingForLock, StallMessage::Lock(&hold.cause))
+            }
         };
         let next = NextState {
             status: Status::Received,
@@ -139,7 +140,7 @@ impl Worker {
             next_attempt_in: Some(pause),
             refunds_attempt: true,
         };
-        let message = format!("{STALL_PREFIX}{prefix}{}", hold.cause);
+        let message = message.to_string();
         let record = self.failure_record(event, leases, &message, took, next);
         self.record(
             &[(event, FailedAttempt { row_keys, ..record }, took)],
@@ -301,7 +302,7 @@ impl Worker {
         let waits_again = matches!(reason, Reason::WaitingForRow | Reason::EffectFailed)
             && status == Status::Received
             && event.waited_for == Some(reason);
-        let message = storable(&event.private.left_out_of(message));
+        let message = event.private.to_stored(message);
         let reason = Some(reason);
         let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
         let settlement = Settlement {

@@ -7,6 +7,7 @@ use sekali_model::reason::Reason;
 
 use super::outcome::GroupError;
 use crate::apply::load::lookups::Unresolvable;
+use crate::apply::missing_row::waiting_error;
 use crate::sources::effect::Effect;
 
 /// The name of the apply transaction in errors.
@@ -27,8 +28,9 @@ impl GroupError {
             Self::Unresolvable(Unresolvable::Refused(problem)) => refused(effect, &problem),
             Self::Unresolvable(Unresolvable::Absent(problem)) | Self::Waits(problem) => Failure {
                 reason: Reason::WaitingForRow,
+                message: waiting_error(effect.name(), &problem),
                 is_permanent: false,
-                ..refused(effect, &problem)
+                retry_after: None,
             },
             Self::BlockedByGuard => guard_failure(effect),
         })

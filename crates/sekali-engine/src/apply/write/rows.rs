@@ -10,6 +10,7 @@ use super::outcome::{EffectResult, EventEffect, GroupError};
 use super::steps::RowWrite;
 use super::unlocked::{Unlocked, UnlockedPlan, insert_or_lock};
 use crate::apply::load::lookups::{Found, Unresolvable};
+use crate::apply::missing_row::MissingRow;
 
 /// Writes rows that have the same statement and guard, each for its owner.
 pub(super) async fn run_rows<'e>(
@@ -186,22 +187,21 @@ fn missed(
     match if_absent {
         IfAbsent::Skip | IfAbsent::SkipDeleted => Ok(EffectResult::absent(owner, if_absent)),
         IfAbsent::Wait | IfAbsent::Refill => {
-            Err(Unresolvable::Absent(describe_absence(write, row)))
+            Err(Unresolvable::Absent(absent_row(write, row).to_string()))
         }
     }
 }
 
-pub(crate) fn describe_absence(write: &Write, row: &ConvertedRow<'_>) -> String {
-    format!(
-        "there is no row in {} with {}",
+pub(crate) fn absent_row(write: &Write, row: &ConvertedRow<'_>) -> MissingRow {
+    MissingRow::Named(format!(
+        "row in {} with {}",
         write.table(),
         row.describe_key()
-    )
+    ))
 }
 
-pub(crate) fn describe_lack(row: &ConvertedRow<'_>) -> String {
-    let lacking = row.lacking().collect::<Vec<_>>().join(", ");
-    format!("the row does not exist, and a new one needs a value for {lacking}")
+pub(crate) fn incomplete_row(row: &ConvertedRow<'_>) -> MissingRow {
+    MissingRow::Incomplete(row.lacking().collect::<Vec<_>>().join(", "))
 }
 
 /// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.
@@ -211,7 +211,7 @@ fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) ->
     if error.violates_not_null()
         && let Some(row) = rows.iter().find(lacks)
     {
-        return GroupError::Waits(describe_lack(row));
+        return GroupError::Waits(incomplete_row(row).to_string());
     } else if error.violates_unique()
         && owner
             .effect

@@ -6,10 +6,8 @@ use sekali_order::IfAbsent;
 use super::outcome::{EffectResult, EventEffect, GroupError, RowsChanged};
 use super::steps::StatementsRun;
 use crate::apply::load::lookups::{Found, Unresolvable, resolve, unresolved};
+use crate::apply::missing_row::MissingRow;
 use crate::sources::effect::values;
-
-/// Why statements wait.
-pub(crate) const NO_ROW_CHANGED: &str = "the first statement changed no row";
 
 /// Runs one effect's statements for each of some events, in order.
 pub(super) async fn run_statements(
@@ -96,7 +94,7 @@ fn result(
     let has_stopped = changed == [0] && run.statements.statement_batch.stops_if_unchanged();
     let rows = match run.if_absent {
         IfAbsent::Wait if is_missing => {
-            return Err(Unresolvable::Absent(NO_ROW_CHANGED.to_owned()).into());
+            return Err(Unresolvable::Absent(MissingRow::Unchanged.to_string()).into());
         }
         IfAbsent::SkipDeleted if is_missing => RowsChanged::OneDeleted,
         _ if has_stopped || run.statements.counts_changes() => RowsChanged::ByStatement(changed),

@@ -1,15 +1,16 @@
-//! Reads the answer of an application's handlers. The verdict tells causes by the wording of these errors.
+//! Reads the answer of an application's handlers.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use sekali_model::error::Failure;
 use sekali_model::event::StoredAnswer;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
+use sekali_model::request_error::{ALREADY_RAN, RequestError};
 use serde::Deserialize;
 
 use super::PROTOCOL;
 use super::summary::{names, summarize};
-use crate::sources::forward::{clock_remark, header, retry_after};
+use crate::sources::forward::{clock_offset, header, retry_after};
 use crate::sources::objects::ObjectApi;
 
 /// How every library starts its refusal of a version or an action that it does not know.
@@ -158,14 +159,20 @@ fn foreign(answer: &StoredAnswer) -> Failure {
         || answer.body.trim_ascii_start().starts_with(b"<");
     // The query of a redirect may have a token.
     let target = header(answer, "location").and_then(|url| url.split(['?', '#']).next());
-    let shown = match target {
-        Some(target) if (300..400).contains(&status) => format!("it redirects to {target}; "),
-        _ if is_page => "it sent a web page; ".to_owned(),
-        _ => String::new(),
+    let redirect = target.filter(|_| (300..400).contains(&status));
+    let advice = match redirect {
+        Some(target) => &format!("it redirects to {target}; {advice}"),
+        None => advice,
     };
+    let is_page = is_page && redirect.is_none();
     failure(
         reason,
-        format!("the application answered {status}, but not from its handlers; {shown}{advice}"),
+        RequestError::NotFromHandlers {
+            status,
+            is_page,
+            advice,
+        }
+        .to_string(),
     )
 }
 
@@ -191,8 +198,9 @@ impl Written {
             .error
             .as_mut()
             .filter(|error| error.message == EXPIRED)
+            && let Some(offset) = clock_offset(&answer, now_ms)
         {
-            error.message += &clock_remark(&answer, now_ms).unwrap_or_default();
+            error.message += &offset.to_string();
         }
         Ok(written)
     }
@@ -209,30 +217,41 @@ impl Written {
             message,
             place,
         } = self.error.take().unwrap_or_default();
-        let handler = handler.as_deref().unwrap_or("the application");
+        let handler = handler.as_deref();
         let kind = kind.map_or_else(String::new, |kind| format!("{kind}: "));
         let place = place.map_or_else(String::new, |place| format!(" (at {place})"));
         let (reason, problem) = match self.result {
             WrittenResult::Done => return self.take_answer(event_type),
-            WrittenResult::Wait => (Reason::WaitingForRow, format!("{handler} waits: {message}")),
+            WrittenResult::Wait => (
+                Reason::WaitingForRow,
+                format!("{} waits: {message}", handler.unwrap_or("the application")),
+            ),
             WrittenResult::Reject => (
                 Reason::MessageRefused,
-                format!("{handler} rejected the event: {message}"),
+                RequestError::Rejected {
+                    handler,
+                    message: &message,
+                }
+                .to_string(),
             ),
             WrittenResult::Failed => (
                 Reason::HandlerFailed,
-                format!("{handler} failed: {kind}{message}{place}"),
+                RequestError::Failed {
+                    handler,
+                    message: &format!("{kind}{message}{place}"),
+                }
+                .to_string(),
             ),
             WrittenResult::Unavailable => (
                 Reason::DestinationUnavailable,
-                format!("the application cannot write its receipts: {kind}{message}"),
+                RequestError::NoReceipts(&format!("{kind}{message}")).to_string(),
             ),
             WrittenResult::Refused => (
                 Reason::DestinationUnavailable,
-                format!("the application refused the request: {message}"),
+                RequestError::Refused(&message).to_string(),
             ),
         };
-        let committed = names("; already ran", &self.report.ran).unwrap_or_default();
+        let committed = names(ALREADY_RAN, &self.report.ran).unwrap_or_default();
         Err(Failure {
             is_permanent: self.result == WrittenResult::Reject,
             ..failure(reason, problem + &committed)
