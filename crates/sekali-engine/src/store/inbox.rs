@@ -20,8 +20,10 @@ use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, details, markers, payloads, positions, queue};
+use columns::{event_columns, facts, has_facts, identity, shared_len};
 
 mod codes;
+mod columns;
 mod erased;
 mod exceptions;
 mod fast_path;
@@ -290,42 +292,12 @@ fn request_token() -> &'static str {
     TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))
 }
 
-/// Lists the columns that both admission paths fill in the same way, followed by `$more`.
-macro_rules! event_columns {
-    ($($more:tt)*) => {
-        &[
-            ("source", Kind::Key),
-            ("scope", Kind::Key),
-            ("event_id", Kind::Key),
-            ("event_type", Kind::Key),
-            ("entity_type", Kind::Key),
-            ("entity_id", Kind::Key),
-            ("customer_id", Kind::Key),
-            ("source_version", Kind::Int),
-            ("occurred_at", Kind::Int),
-            ("type_rank", Kind::Int),
-            ("source_url", Kind::Text),
-            ("content_hash", Kind::Key),
-            ("producer", Kind::Key),
-            ("delivered_at", Kind::Key),
-            ("payload_hash", Kind::Bytes),
-            ("fingerprint", Kind::Bytes),
-            ("replay_key", Kind::Bytes),
-            ("signature_valid", Kind::Int),
-            ("received_at", Kind::Int),
-            $($more)*
-        ]
-    };
-}
-pub(in crate::store::inbox) use event_columns;
-
-/// Builds the insert for events, which also stores the columns `$facts`.
+/// Builds the insert for events, with the columns `plain` or `with_facts`.
 macro_rules! insert_events {
-    ($($facts:tt)*) => {
+    ($columns:ident) => {
         Insert::new(
             "webhook_inbox",
-            event_columns! {
-                $($facts)*
+            event_columns!($columns, typed [
                 ("processing_status", Kind::Key),
                 ("status_reason", Kind::Key),
                 ("http_status", Kind::Int),
@@ -333,7 +305,7 @@ macro_rules! insert_events {
                 ("processed_at", Kind::Int),
                 ("traceparent", Kind::Key),
                 ("lease_token", Kind::Key),
-            },
+            ]),
             OnConflict::Ignore,
         )
         .returning("seq, source, scope, event_id")
@@ -341,12 +313,8 @@ macro_rules! insert_events {
     };
 }
 
-static EVENTS: Insert = insert_events!();
-static EVENTS_WITH_FACTS: Insert = insert_events! {
-    ("origin", Kind::Key),
-    ("allowed_effects", Kind::Key),
-    ("key_form", Kind::Key),
-};
+static EVENTS: Insert = insert_events!(plain);
+static EVENTS_WITH_FACTS: Insert = insert_events!(with_facts);
 
 /// Inserts events and returns the `seq` of each, or `None` if it conflicts with a stored event.
 async fn insert_events(
@@ -363,12 +331,12 @@ async fn insert_events(
         .map(|delivery| delivery.event.fingerprint.to_bytes())
         .collect();
     let has_facts = deliveries.iter().any(|delivery| has_facts(delivery));
-    let (insert, width) = if has_facts {
-        (&EVENTS_WITH_FACTS, 29)
+    let insert = if has_facts {
+        &EVENTS_WITH_FACTS
     } else {
-        (&EVENTS, 26)
+        &EVENTS
     };
-    let mut rows = Rows::with_capacity(width, deliveries.len());
+    let mut rows = Rows::with_capacity(shared_len(has_facts) + 7, deliveries.len());
     for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
         rows.push_values(
             identity(delivery, fingerprint)
@@ -378,50 +346,6 @@ async fn insert_events(
         );
     }
     conn.insert_new(insert, 3, &rows).await.step(STEP)
-}
-
-/// Returns the values for `origin`, `allowed_effects` and `key_form`.
-fn facts(delivery: &Delivery) -> [Value<'static>; 3] {
-    let event = &delivery.event;
-    [
-        event.origin.column().into(),
-        event.allowed_effects.column().into(),
-        event.key_form.column().into(),
-    ]
-}
-
-/// Returns whether any of the [`facts`] is set. A batch without any takes a statement without their columns.
-fn has_facts(delivery: &Delivery) -> bool {
-    !matches!(
-        facts(delivery),
-        [Value::Null(_), Value::Null(_), Value::Null(_)]
-    )
-}
-
-/// Returns the values for the common columns of `event_columns!`.
-fn identity<'r>(delivery: &'r Delivery, fingerprint: &'r [u8]) -> [Value<'r>; 19] {
-    let (event, provenance) = (&delivery.event, &delivery.event.provenance);
-    [
-        Value::Text(&delivery.source.id),
-        Value::Text(&event.scope),
-        Value::Text(&event.event_id),
-        Value::Text(&event.event_type),
-        Value::Text(&event.entity_type),
-        Value::Text(&event.entity_id),
-        event.customer_id.as_deref().into(),
-        event.position.version.into(),
-        event.position.occurred_at.into(),
-        event.position.rank.into(),
-        provenance.source_url.as_deref().into(),
-        provenance.content_hash.as_deref().into(),
-        provenance.producer.as_deref().into(),
-        provenance.delivered_at.as_deref().into(),
-        Value::Bytes(&event.payload_hash),
-        Value::Bytes(fingerprint),
-        event.replay_key.as_ref().map(|key| &key[..]).into(),
-        markers::signature_valid(event).map(i64::from).into(),
-        delivery.received_at.into(),
-    ]
 }
 
 /// Returns the values for the remaining columns, which hold the event's initial state.

@@ -15,10 +15,8 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
-use super::{
-    ADMIT_TIMEOUT, Admitted, WorkerLease, event_columns, facts, has_facts, identity, key,
-    request_lease, request_token,
-};
+use super::columns::{event_columns, facts, has_facts, identity, shared_len};
+use super::{ADMIT_TIMEOUT, Admitted, WorkerLease, key, request_lease, request_token};
 use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
 use crate::store::payloads;
@@ -35,13 +33,13 @@ pub struct FastAdmit {
     pub(crate) lease: Option<WorkerLease>,
 }
 
-/// Builds the statement, which also stores the columns `$fact`.
+/// Builds the statement, with the columns `plain` or `with_facts`.
 ///
 /// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
 /// The ids from `former_id` to `former_id$` include that id's accepted variants, which continue with `#`.
 macro_rules! admit {
-    ($($fact:literal),*) => { Native::new(
-        event_columns! {
+    ($columns:ident) => { Native::new(
+        event_columns!($columns, typed [
             ("traceparent", Kind::Key),
             ("headers", Kind::Text),
             ("former_id", Kind::Key),
@@ -59,19 +57,14 @@ macro_rules! admit {
             ("body", Kind::Bytes),
             ("encoding", Kind::Key),
             ("raw_bytes", Kind::Int),
-            $(($fact, Kind::Key),)*
-        },
+        ]),
         concat!("new as (
-            insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, customer_id, source_version,
-                occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
-                replay_key, signature_valid, received_at, traceparent, http_status, processing_status, attempts,
-                lease_until, next_attempt_at, lease_token", $(", ", $fact,)* ")
-            select source, scope, event_id, event_type, entity_type, entity_id, customer_id, source_version,
-                occurred_at, type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint,
-                replay_key, signature_valid, received_at, traceparent, if_new,
+            insert into webhook_inbox (", event_columns!($columns, names), "traceparent, http_status, processing_status, attempts,
+                lease_until, next_attempt_at, lease_token)
+            select ", event_columns!($columns, names), "traceparent, if_new,
                 case when lease_ms is null then 'received' else 'processing' end, (lease_ms is not null)::int,
                 lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint),
-                lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token", $(", ", $fact,)* "
+                lease_ms + coalesce(now_ms, (extract(epoch from clock_timestamp()) * 1000)::bigint), token
             from v where is_first > 0 and not exists (
                 select 1 from webhook_erasure_key k where k.id = 1 and exists (
                     select 1 from webhook_erasures e where e.digest in (", mask_sql!("v.source", "v.scope"), ", ",
@@ -113,8 +106,8 @@ macro_rules! admit {
     ) };
 }
 
-static ADMIT: Native = admit!();
-static ADMIT_WITH_FACTS: Native = admit!("origin", "allowed_effects", "key_form");
+static ADMIT: Native = admit!(plain);
+static ADMIT_WITH_FACTS: Native = admit!(with_facts);
 
 impl Transaction for FastAdmit {
     /// A receipt per delivery, or `None` if the delivery needs the slow path.
@@ -137,22 +130,18 @@ impl Transaction for FastAdmit {
             .map(|event| (event.fingerprint.to_bytes(), markers::headers(event)))
             .collect();
         let has_facts = all.iter().any(has_facts);
-        let (statement, width) = if has_facts {
-            (&ADMIT_WITH_FACTS, 39)
-        } else {
-            (&ADMIT, 36)
-        };
-        let mut rows = Rows::with_capacity(width, eligible.len());
+        let statement = if has_facts { &ADMIT_WITH_FACTS } else { &ADMIT };
+        let mut rows = Rows::with_capacity(shared_len(has_facts) + 17, eligible.len());
         for ((index, is_first), (fingerprint, headers)) in eligible.iter().zip(&encoded) {
             let (delivery, lease) = (&all[*index], self.lease.as_ref());
             rows.push_values(
                 identity(delivery, fingerprint)
                     .into_iter()
+                    .chain(facts(delivery).into_iter().filter(|_| has_facts))
                     .chain(extra_values(
                         delivery, headers, *index, *is_first, lease, now,
                     ))
-                    .chain(payloads::columns(&delivery.event))
-                    .chain(facts(delivery).into_iter().filter(|_| has_facts)),
+                    .chain(payloads::columns(&delivery.event)),
             );
         }
         let mut leased = None;

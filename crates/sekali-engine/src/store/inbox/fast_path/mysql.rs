@@ -9,7 +9,8 @@ use sekali_model::event::{Delivery, Receipt};
 use sekali_model::reason::{Outcome, Status};
 
 use super::{FastAdmit, lease_ms, receipt};
-use crate::store::inbox::{Admitted, WorkerLease, facts, identity, request_token};
+use crate::store::inbox::columns::{event_columns, facts, identity};
+use crate::store::inbox::{Admitted, WorkerLease, request_token};
 use crate::store::{markers, payloads};
 
 /// The server's time, unless the parameter has that of a test's clock.
@@ -29,10 +30,11 @@ macro_rules! mask {
 macro_rules! event {
     ($lease:expr) => {
         concat!(
-            "insert into webhook_inbox (source, scope, event_id, event_type, entity_type, entity_id, customer_id, source_version, occurred_at, \
-            type_rank, source_url, content_hash, producer, delivered_at, payload_hash, fingerprint, replay_key, signature_valid, \
-            received_at, origin, allowed_effects, key_form, traceparent, http_status, processing_status, attempts, lease_token, \
-            lease_until, next_attempt_at) values (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ",
+            "insert into webhook_inbox (",
+            event_columns!(with_facts, names),
+            "traceparent, http_status, processing_status, attempts, lease_token, lease_until, next_attempt_at) values (",
+            event_columns!(with_facts, parameters),
+            "?, ?, ?, ",
             $lease,
             ")"
         )
