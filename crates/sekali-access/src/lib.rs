@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use sekali_db::error::{DbError, DbErrorKind, Error, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_model::error::storable;
 use sekali_model::reason::Role;
 use serde::Serialize;
@@ -97,13 +97,7 @@ impl Transaction for ListTokens {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<TokenRow>> {
         const TOKENS: &str = "select id, name, role, created_at, ends_at from webhook_tokens order by created_at, id";
         let tokens = conn.query(TOKENS, &[], |row| {
-            Ok(TokenRow {
-                id: row.get("id")?,
-                name: row.get("name")?,
-                role: row.get("role")?,
-                created_at: row.get("created_at")?,
-                ends_at: row.get("ends_at")?,
-            })
+            Ok(from_row!(row => TokenRow { id, name, role, created_at, ends_at }))
         });
         tokens.await.step(Self::STEP)
     }
@@ -341,15 +335,11 @@ impl Transaction for ListAudit {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<AuditRow>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
         let entries = conn.query(AUDIT_LOG, &values, |row| {
-            Ok(AuditRow {
-                id: row.get("id")?,
+            Ok(from_row!(row => AuditRow {
+                id,
                 at: row.get("at_ms")?,
-                who: row.get("who")?,
-                role: row.get("role")?,
-                action: row.get("action")?,
-                subject: row.get("subject")?,
-                why: row.get("why")?,
-            })
+                who, role, action, subject, why,
+            }))
         });
         entries.await.step(Self::STEP)
     }

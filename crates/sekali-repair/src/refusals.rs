@@ -6,7 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_access::actor::Actor;
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction};
+use sekali_db::{Conn, Store, Transaction, from_row};
 use sekali_engine::admit::identify::{Arrival, Subject, identify, subjects};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Admit;
@@ -74,15 +74,9 @@ impl Transaction for ListRefused {
         ];
         let rows = conn
             .query(REFUSED, &values, |row| {
-                Ok(RefusedRow {
-                    id: row.get("id")?,
-                    source: row.get("source")?,
-                    received_at: row.get("received_at")?,
-                    outcome: row.get("outcome")?,
-                    reason: row.get("reason")?,
-                    http_status: row.get("http_status")?,
-                    remote_address: row.get("remote_address")?,
-                })
+                Ok(from_row!(row => RefusedRow {
+                    id, source, received_at, outcome, reason, http_status, remote_address,
+                }))
             })
             .await
             .step(Self::STEP)?;

@@ -105,6 +105,29 @@ fn unreadable(column: &str, problem: impl Into<sqlx::error::BoxDynError>) -> DbE
     })
 }
 
+/// Reads a [`NamedRow`] into a struct. A field without a value comes from the column of its name.
+///
+/// ```
+/// # use sekali_db::{NamedRow, error::DbError, from_row};
+/// struct Counted {
+///     source: String,
+///     events: i64,
+///     is_idle: bool,
+/// }
+///
+/// fn counted(row: &NamedRow<'_>) -> Result<Counted, DbError> {
+///     Ok(from_row!(row => Counted { source, events, is_idle: row.get::<i64>("pending")? == 0 }))
+/// }
+/// ```
+#[macro_export]
+macro_rules! from_row {
+    ($row:ident => $name:ident { $($field:ident $(: $value:expr)?),* $(,)? }) => {
+        $name { $($field: $crate::from_row!(@field $row, $field $(, $value)?)),* }
+    };
+    (@field $row:ident, $field:ident) => { $row.get(stringify!($field))? };
+    (@field $row:ident, $field:ident, $value:expr) => { $value };
+}
+
 /// A type that a column can be read as. A column that may be null is read as an `Option`.
 pub trait FromColumn: Sized {
     /// Decodes a column. Returns `None` if it is null and the type has no value for that.

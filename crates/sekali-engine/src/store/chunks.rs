@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Rows};
-use sekali_db::{Conn, Value};
+use sekali_db::{Conn, Value, from_row};
 
 use super::claim::QueueHead;
 
@@ -139,14 +139,13 @@ impl ChunkTable {
             ]);
         }
         let found = conn.select_all(&self.free, &rows, |index, row| {
-            let chunk = FreeChunk {
-                id: row.get("id")?,
+            let chunk = from_row!(row => FreeChunk {
+                id,
                 source: names[index].clone(),
                 seqs: parse_seqs(&row.get::<String>("seqs")?),
-                bytes: row.get("bytes")?,
-                received_at: row.get("received_at")?,
+                bytes, received_at,
                 is_expired: row.get::<Option<i64>>("lease_until")?.is_some(),
-            };
+            });
             Ok((index, chunk))
         });
         found.await.step("find queue chunks")

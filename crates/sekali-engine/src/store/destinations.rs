@@ -1,7 +1,7 @@
 //! Lists the destinations that are paused, and those with pending messages.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -28,11 +28,7 @@ impl Transaction for PausedDestinations {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<PausedRow>> {
         const PAUSED: &str = "select id, paused_at, reason from webhook_destinations order by id";
         let paused = conn.query(PAUSED, &[], |row| {
-            Ok(PausedRow {
-                id: row.get("id")?,
-                paused_at: row.get("paused_at")?,
-                reason: row.get("reason")?,
-            })
+            Ok(from_row!(row => PausedRow { id, paused_at, reason }))
         });
         paused.await.step(Self::STEP)
     }

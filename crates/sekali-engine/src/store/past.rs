@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::fingerprint::payload_hash;
@@ -40,12 +40,10 @@ pub async fn find_entity(
     const ENTITY: &str = "select source, scope, entity_type, entity_id, processing_status from webhook_inbox where seq = ?";
     let values = [seq.into()];
     let found = conn.query_one(ENTITY, &values, |row| {
-        let key = EntityKey {
+        let key = from_row!(row => EntityKey {
             source: row.get::<String>("source")?.into(),
-            scope: row.get("scope")?,
-            entity_type: row.get("entity_type")?,
-            entity_id: row.get("entity_id")?,
-        };
+            scope, entity_type, entity_id,
+        });
         Ok((key, row.get("processing_status")?))
     });
     found.await.step("read an event")

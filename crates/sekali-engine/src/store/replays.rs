@@ -5,7 +5,7 @@
 //! single update.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, ReplayStatus, Status};
 use serde::Serialize;
@@ -57,26 +57,17 @@ impl ReplayRow {
     /// Reads a row that was selected with every column.
     #[doc(hidden)]
     pub fn read(row: &NamedRow<'_>) -> Result<Self, DbError> {
-        Ok(Self {
-            id: row.get("id")?,
-            started_by: row.get("started_by")?,
-            reason: row.get("reason")?,
+        Ok(from_row!(row => Self {
+            id, started_by, reason,
             filter: serde_json::from_str(&row.get::<String>("filter")?)
                 .unwrap_or_else(|_| unreadable_filter()),
-            payload_filter: row.get("payload_filter")?,
-            destination: row.get("destination")?,
+            payload_filter, destination,
             force: row.get("forced")?,
-            per_second: row.get("per_second")?,
+            per_second,
             status: ReplayStatus::from_code(&row.get::<String>("status")?)
                 .unwrap_or(ReplayStatus::Paused),
-            next_seq: row.get("next_seq")?,
-            end_seq: row.get("end_seq")?,
-            replayed: row.get("replayed")?,
-            passed_over: row.get("passed_over")?,
-            started_at: row.get("started_at")?,
-            due_at: row.get("due_at")?,
-            ended_at: row.get("ended_at")?,
-        })
+            next_seq, end_seq, replayed, passed_over, started_at, due_at, ended_at,
+        }))
     }
 
     pub(crate) fn has_unreadable_filter(&self) -> bool {

@@ -1,7 +1,7 @@
 //! Reads what became of events and of their messages, for a test that has just delivered them.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::{Conn, Transaction, from_row};
 use sekali_model::reason::{Reason, Status};
 
 /// The state of an event.
@@ -75,13 +75,10 @@ impl Transaction for ReadQueuedMessages {
         const ALL: &str = "select inbox_seq, destination, topic, body, error_message, status_reason \
             from webhook_outbox where inbox_seq >= ? order by inbox_seq, seq";
         conn.query(ALL, &[self.from_seq.into()], |row| {
-            let message = QueuedMessage {
-                inbox_seq: row.get("inbox_seq")?,
-                destination: row.get("destination")?,
-                topic: row.get("topic")?,
-                body: row.get("body")?,
+            let message = from_row!(row => QueuedMessage {
+                inbox_seq, destination, topic, body,
                 problem: row.get("error_message")?,
-            };
+            });
             let is_built =
                 row.get::<Option<Reason>>("status_reason")? != Some(Reason::TransformFailed);
             Ok(QueuedMessage {

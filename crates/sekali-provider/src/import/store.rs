@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::read_entities;
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
@@ -88,12 +88,7 @@ impl Transaction for ReadMarks {
             .iter()
             .for_each(|subject| rows.push([Value::Text(&self.0), Value::Int(*subject)]));
         let marks = conn.select_all(&MARKS, &rows, |_, row| {
-            Ok(Mark {
-                subject: row.get("subject")?,
-                object: row.get("object")?,
-                effect: row.get("effect")?,
-                merit: row.get("merit")?,
-            })
+            Ok(from_row!(row => Mark { subject, object, effect, merit }))
         });
         marks.await.step(STEP)
     }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Store, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Store, Transaction, Value, from_row};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::entities::{columns, read_entity};
 use sekali_engine::store::erasures::ErasureKey;
@@ -159,16 +159,14 @@ impl StoredEvent {
         };
         let sql = format!("{EVENTS} where {condition}");
         conn.query(&sql, values, |row| {
-            Ok(Self {
-                seq: row.get("seq")?,
-                event_id: row.get("event_id")?,
+            Ok(from_row!(row => Self {
+                seq, event_id,
                 about: entity_of(row)?,
                 version: row.get("source_version")?,
-                is_erased: row.get("is_erased")?,
-                is_finished: row.get("is_finished")?,
+                is_erased, is_finished,
                 messages: count(row, "messages")?,
                 variants: count(row, "variants")?,
-            })
+            }))
         })
         .await
         .step(STEP)
@@ -180,12 +178,10 @@ pub(super) fn is_absent_or_masked(entity_id: &str) -> bool {
 }
 
 pub(super) fn entity_of(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
-    Ok(EntityKey {
+    Ok(from_row!(row => EntityKey {
         source: row.get::<String>("source")?.into(),
-        scope: row.get("scope")?,
-        entity_type: row.get("entity_type")?,
-        entity_id: row.get("entity_id")?,
-    })
+        scope, entity_type, entity_id,
+    }))
 }
 
 /// What an erasure removes.

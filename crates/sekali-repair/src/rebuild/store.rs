@@ -2,8 +2,8 @@
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
-    Conn, Transaction, Value, hand_over_sequences, is_same_table, quoted, read_left_behind,
-    read_referrers,
+    Conn, Transaction, Value, from_row, hand_over_sequences, is_same_table, quoted,
+    read_left_behind, read_referrers,
 };
 use sekali_model::event::EntityKey;
 
@@ -50,12 +50,10 @@ impl Transaction for NextEntities {
             let others = [self.since_ms.into(), left.into()];
             let values = [&[Value::Text(&self.source)], &key[..], &others].concat();
             let more = conn.query(&sql, &values, |row| {
-                Ok(EntityKey {
+                Ok(from_row!(row => EntityKey {
                     source: self.source.as_str().into(),
-                    scope: row.get("scope")?,
-                    entity_type: row.get("entity_type")?,
-                    entity_id: row.get("entity_id")?,
-                })
+                    scope, entity_type, entity_id,
+                }))
             });
             found.extend(more.await.step(Self::STEP)?);
             if found.len() as i64 >= self.limit {

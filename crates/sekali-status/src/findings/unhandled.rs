@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
-use sekali_db::{Conn, Kind, Transaction, Value};
+use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
@@ -157,12 +157,10 @@ async fn not_dismissed(conn: &mut Conn<'_>, source: &Arc<str>) -> Result<Vec<(Un
 
     let all = conn
         .query(OPEN, &[Value::Text(source)], |row| {
-            let entity = EntityKey {
+            let entity = from_row!(row => EntityKey {
                 source: source.clone(),
-                scope: row.get("scope")?,
-                entity_type: row.get("entity_type")?,
-                entity_id: row.get("entity_id")?,
-            };
+                scope, entity_type, entity_id,
+            });
             Ok(Unhandled {
                 entity,
                 after_seq: row.get("after_seq")?,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::Reason;
 use sekali_model::timings;
@@ -135,14 +135,13 @@ impl Queue {
         );
         let groups = conn
             .query(&failed, &[NEVER_MS.into(), before.into()], |row| {
-                let failing = Failing {
-                    subject: row.get("subject")?,
+                let failing = from_row!(row => Failing {
+                    subject,
                     count: row.get("total")?,
-                    since: row.get("since")?,
-                    oldest: row.get("oldest")?,
+                    since, oldest,
                     last: LastFailure::default(),
                     is_partial_outage: false,
-                };
+                });
                 Ok((
                     failing,
                     row.get::<i64>("newest")?,

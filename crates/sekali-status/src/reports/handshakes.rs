@@ -1,7 +1,7 @@
 //! Lists the handshakes that providers made.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::{Conn, Transaction, from_row};
 use sekali_verify::Secret;
 use serde::Serialize;
 
@@ -45,17 +45,12 @@ impl Transaction for ListHandshakes {
         let source = self.source.as_deref();
         let values = [source.into(), source.into(), self.limit.into()];
         let rows = conn.query(LIST, &values, |row| {
-            Ok(HandshakeRow {
-                source: row.get("source")?,
-                at_ms: row.get("at_ms")?,
-                kind: row.get("kind")?,
-                outcome: row.get("outcome")?,
-                remote_address: row.get("remote_address")?,
-                detail: row.get("detail")?,
+            Ok(from_row!(row => HandshakeRow {
+                source, at_ms, kind, outcome, remote_address, detail,
                 secret: row
                     .get::<Option<String>>("secret")?
                     .map(|text| Secret::of_any_length(text.as_bytes())),
-            })
+            }))
         });
         rows.await.step(Self::STEP)
     }

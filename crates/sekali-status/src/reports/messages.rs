@@ -1,7 +1,7 @@
 //! Lists messages and the attempts to send them.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::details;
 use sekali_engine::store::markers::IS_RETRY_NOTE;
 use sekali_engine::store::outbox::message_id;
@@ -171,16 +171,9 @@ pub(crate) async fn sends_of_event(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<
         where o.inbox_seq = ? and not {IS_RETRY_NOTE} order by a.id limit 200"
     );
     let read = |row: &NamedRow<'_>| {
-        let mut send = SendRow {
-            message_seq: row.get("message_seq")?,
-            attempt: row.get("attempt")?,
-            started_at: row.get("started_at")?,
-            duration_us: row.get("duration_us")?,
-            status: row.get("status")?,
-            reason: row.get("reason")?,
-            http_status: row.get("http_status")?,
-            message: row.get("message")?,
-        };
+        let mut send = from_row!(row => SendRow {
+            message_seq, attempt, started_at, duration_us, status, reason, http_status, message,
+        });
         if row.get("is_expired")? {
             send.status = Status::Failed.code().to_owned();
             send.reason = Some(Reason::LeaseExpired.code().to_owned());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Store, Transaction};
+use sekali_db::{Conn, Store, Transaction, from_row};
 use serde::Serialize;
 
 /// The result of comparing a source with its provider's log.
@@ -52,11 +52,7 @@ impl Transaction for ReadCompleteness {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         conn.query(ALL, &[], |row| {
-            let state = Completeness {
-                compared_at: row.get("compared_at")?,
-                problem: row.get("problem")?,
-                missing: row.get("missing")?,
-            };
+            let state = from_row!(row => Completeness { compared_at, problem, missing });
             Ok((row.get("source")?, state))
         })
         .await

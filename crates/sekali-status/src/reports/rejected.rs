@@ -1,7 +1,7 @@
 //! Reads the rejected requests that a source with `keep_rejected` has stored.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction};
+use sekali_db::{Conn, NamedRow, Transaction, from_row};
 use serde::Serialize;
 
 /// A stored rejected request.
@@ -41,17 +41,10 @@ macro_rules! columns {
 }
 
 fn read(row: &NamedRow<'_>) -> Result<RejectedRow, DbError> {
-    Ok(RejectedRow {
-        id: row.get("id")?,
-        source: row.get("source")?,
-        at_ms: row.get("at_ms")?,
-        reason: row.get("reason")?,
-        method: row.get("method")?,
-        url: row.get("url")?,
-        headers: row.get("headers")?,
-        bytes: row.get("bytes")?,
+    Ok(from_row!(row => RejectedRow {
+        id, source, at_ms, reason, method, url, headers, bytes,
         body: row.get::<Option<Vec<u8>>>("body")?.unwrap_or_default(),
-    })
+    }))
 }
 
 /// Lists the newest rejected requests, of one source or of all.

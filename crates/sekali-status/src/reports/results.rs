@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
-use sekali_db::{Conn, Kind, Transaction};
+use sekali_db::{Conn, Kind, Transaction, from_row};
 use sekali_model::reason::Status;
 use serde::Serialize;
 
@@ -188,18 +188,13 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
     }
     let messages = conn.select_all(&MESSAGES, &seqs, |index, row| {
         let status: Option<Status> = row.get("processing_status")?;
-        let message = Message {
-            seq: row.get("seq")?,
-            destination: row.get("destination")?,
-            effect: row.get("effect")?,
-            is_for_handlers: row.get("is_for_handlers")?,
-            revises_tie: row.get("revises_tie")?,
-            is_replaced: row.get("is_replaced")?,
+        let message = from_row!(row => Message {
+            seq, destination, effect, is_for_handlers, revises_tie, is_replaced,
             status: status.unwrap_or(Status::Received),
             reason: row.get("status_reason")?,
-            attempts: row.get("attempts")?,
+            attempts,
             text: row.get("error_message")?,
-        };
+        });
         Ok((index, message))
     });
     let mut messages = messages.await.step(STEP)?;

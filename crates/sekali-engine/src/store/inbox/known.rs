@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::rows::{Rows, Select};
-use sekali_db::{Conn, Kind, Value};
+use sekali_db::{Conn, Kind, Value, from_row};
 use sekali_model::event::{
     Delivery, Fingerprint, InitialState, Receipt, RequestLease, StoredAnswer,
 };
@@ -330,11 +330,7 @@ pub(super) async fn find_by_replay_key(
     let key = delivery.event.replay_key.as_ref().map(|key| &key[..]);
     let values = [Value::Text(&delivery.source.id), key.into()];
     conn.query_one(FIND_BY_REPLAY_KEY, &values, |row| {
-        Ok(Original {
-            seq: row.get("seq")?,
-            scope: row.get("scope")?,
-            event_type: row.get("event_type")?,
-        })
+        Ok(from_row!(row => Original { seq, scope, event_type }))
     })
     .await
     .step("find an event by its signed bytes")

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_engine::sources::effect::table_identity;
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::origins::find_admission;
@@ -159,12 +159,10 @@ async fn in_entities(
         );
         let values = [Value::Text(&source.id), EVENTS.into()];
         let found = conn.query(&sql, &values, |row| {
-            Ok(EntityKey {
+            Ok(from_row!(row => EntityKey {
                 source: source.id.clone(),
-                scope: row.get("scope")?,
-                entity_type: row.get("entity_type")?,
-                entity_id: row.get("entity_id")?,
-            })
+                scope, entity_type, entity_id,
+            }))
         });
         keys.extend(found.await.step(STEP)?);
     }

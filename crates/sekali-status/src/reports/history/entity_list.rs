@@ -1,7 +1,7 @@
 //! Lists a source's entities, and finds the entity types under which an id exists.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_engine::store::entities::columns;
 use sekali_model::event::EntityKey;
 use serde::Serialize;
@@ -140,15 +140,10 @@ impl Transaction for ListEntities {
                 Value::Int(i64::try_from(left).unwrap_or(i64::MAX)),
             ];
             let rows = conn.query(OF_TYPE, &values, |row| {
-                Ok(EntityRow {
+                Ok(from_row!(row => EntityRow {
                     entity_type: entity_type.clone(),
-                    entity_id: row.get("entity_id")?,
-                    version: row.get("version")?,
-                    occurred_at: row.get("occurred_at")?,
-                    last_event_id: row.get("last_event_id")?,
-                    state: row.get("state")?,
-                    deleted: row.get("deleted")?,
-                })
+                    entity_id, version, occurred_at, last_event_id, state, deleted,
+                }))
             });
             listed.extend(rows.await.step(Self::STEP)?);
             if listed.len() < self.limit && self.entity_type.is_none() {

@@ -1,7 +1,7 @@
 //! The full history of an event: its deliveries, variants, attempts, messages and entity.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::VariantRow;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_engine::store::scan::ids::{self, IdRange};
@@ -247,46 +247,30 @@ fn entity_of(event: &EventRow) -> EntityKey {
 }
 
 fn delivery_row(row: &NamedRow<'_>) -> Result<DeliveryRow, DbError> {
-    Ok(DeliveryRow {
-        received_at: row.get("received_at")?,
-        outcome: row.get("outcome")?,
-        reason: row.get("reason")?,
-        http_status: row.get("http_status")?,
+    Ok(from_row!(row => DeliveryRow {
+        received_at, outcome, reason, http_status,
         payload_hash: row
             .get::<Option<Vec<u8>>>("payload_hash")?
             .map(hex::encode)
             .unwrap_or_default(),
-        signature_valid: row.get("signature_valid")?,
-        remote_address: row.get("remote_address")?,
-        duration_us: row.get("duration_us")?,
-    })
+        signature_valid, remote_address, duration_us,
+    }))
 }
 
 fn variant_row(row: &NamedRow<'_>) -> Result<VariantRow, DbError> {
-    Ok(VariantRow {
-        id: row.get("id")?,
-        event_id: row.get("event_id")?,
+    Ok(from_row!(row => VariantRow {
+        id, event_id,
         payload_hash: row
             .get::<Option<Vec<u8>>>("payload_hash")?
             .map(hex::encode)
             .unwrap_or_default(),
-        seen: row.get("seen")?,
-        first_at: row.get("first_at")?,
-        last_at: row.get("last_at")?,
-        decision: row.get("decision")?,
-        headers: row.get("headers")?,
-        body: row.get("body")?,
-    })
+        seen, first_at, last_at, decision, headers, body,
+    }))
 }
 
 fn attempt_row(row: &NamedRow<'_>) -> Result<AttemptRow, DbError> {
-    Ok(AttemptRow {
-        attempt: row.get("attempt")?,
-        started_at: row.get("started_at")?,
-        duration_us: row.get("duration_us")?,
-        status: row.get("status")?,
-        reason: row.get("reason")?,
-        message: row.get("message")?,
+    Ok(from_row!(row => AttemptRow {
+        attempt, started_at, duration_us, status, reason, message,
         decisions: serde_json::from_str(&row.get::<String>("decisions")?).unwrap_or_default(),
-    })
+    }))
 }

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_engine::store::details;
 use sekali_engine::store::markers::IS_OVERTAKEN;
 use sekali_model::limits::NEVER_MS;
@@ -154,13 +154,10 @@ impl GroupFailures {
         );
         let (sql, values) = self.limited(&sql, source);
         let groups = conn.query(&sql, &values, |row| {
-            let event = FailedEvent {
-                seq: row.get("seq")?,
-                failed_at: row.get("failed_at")?,
-                can_retry: row.get("can_retry")?,
-                is_overtaken: row.get("is_overtaken")?,
+            let event = from_row!(row => FailedEvent {
+                seq, failed_at, can_retry, is_overtaken,
                 message_seq: None,
-            };
+            });
             let reason: Option<String> = row.get("status_reason")?;
             Ok(FailureGroup {
                 source: row.get("source")?,

@@ -1,7 +1,7 @@
 //! Entities whose events wait for earlier versions.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction, Value};
+use sekali_db::{Conn, Transaction, Value, from_row};
 use sekali_model::limits::NEVER_MS;
 use serde::Serialize;
 
@@ -97,16 +97,12 @@ impl Transaction for ListGapsAfter {
             self.limit.into(),
         ];
         let gaps = conn.query(GAPS, &values, |row| {
-            let gap = WaitingEntity {
-                source: row.get("source")?,
-                scope: row.get("scope")?,
-                entity_type: row.get("entity_type")?,
-                entity_id: row.get("entity_id")?,
+            let gap = from_row!(row => WaitingEntity {
+                source, scope, entity_type, entity_id,
                 stands_at: row.get("entity_version")?,
                 lowest_waiting: row.get::<Option<i64>>("lowest_waiting")?.unwrap_or(0),
-                waiting: row.get("waiting")?,
-                since: row.get("since")?,
-            };
+                waiting, since,
+            });
             Ok((gap, row.get("first_seq")?))
         });
         gaps.await.step(Self::STEP)

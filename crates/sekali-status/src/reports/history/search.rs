@@ -4,7 +4,7 @@
 //! events. No query uses `like`, so no character is special.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Conn, NamedRow, Transaction, Value};
+use sekali_db::{Conn, NamedRow, Transaction, Value, from_row};
 use sekali_engine::store::scan::ids::{self, prefix_upper_bound};
 use sekali_model::event::EntityKey;
 
@@ -177,12 +177,11 @@ async fn first_entity(
 }
 
 fn entity_key(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
-    Ok(EntityKey {
-        entity_id: row.get("entity_id")?,
-        entity_type: row.get("entity_type")?,
+    Ok(from_row!(row => EntityKey {
+        entity_id, entity_type,
         source: row.get::<String>("source")?.into(),
-        scope: row.get("scope")?,
-    })
+        scope,
+    }))
 }
 
 /// Adds matches that are not listed yet, up to one more than is returned.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::{Conn, Transaction, from_row};
 use sekali_engine::store::VariantRow;
 use serde::Serialize;
 
@@ -90,15 +90,11 @@ impl Transaction for ListVariants {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<OpenVariant>> {
         let values = [self.before.unwrap_or(i64::MAX).into(), self.limit.into()];
         let open = conn.query(OPEN, &values, |row| {
-            Ok(OpenVariant {
-                id: row.get("id")?,
-                source: row.get("source")?,
+            Ok(from_row!(row => OpenVariant {
+                id, source,
                 event_seq: row.get("inbox_seq")?,
-                event_id: row.get("event_id")?,
-                seen: row.get("seen")?,
-                last_at: row.get("last_at")?,
-                is_repeat: row.get("is_repeat")?,
-            })
+                event_id, seen, last_at, is_repeat,
+            }))
         });
         open.await.step(Self::STEP)
     }

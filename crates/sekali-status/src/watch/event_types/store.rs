@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
-use sekali_db::{Conn, Kind, Store, Transaction, Value};
+use sekali_db::{Conn, Kind, Store, Transaction, Value, from_row};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::millis;
 use sekali_model::reason::{Detail, Status};
@@ -192,15 +192,12 @@ async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> 
         case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
     conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
-        Ok(NewEvent {
-            seq: row.get("seq")?,
-            source: row.get("source")?,
-            event_type: row.get("event_type")?,
-            received_at: row.get("received_at")?,
+        Ok(from_row!(row => NewEvent {
+            seq, source, event_type, received_at,
             status: row.get("processing_status")?,
             has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
-            is_imported: row.get("is_imported")?,
-        })
+            is_imported,
+        }))
     })
     .await
     .step(STEP)
