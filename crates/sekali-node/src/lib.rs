@@ -3,8 +3,7 @@
 //! [`config`] reads the file. [`run`] starts and stops what it describes: the listeners in `http`, the publishers in
 //! [`destination`], `alerts` and [`telemetry`]. `node` reports the process to the others.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
 
 mod alerts;
 pub mod config;

@@ -3,8 +3,7 @@
 //! They share [`samples`], which reads events and scenarios, [`traffic`], which sends requests, and [`trial`], which has the orders and
 //! the report. The commands for a running receiver are in the binary.
 //!
-//! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
-//! Programs depend on `sekali`.
+//! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
 
 pub mod demo;
 pub mod init;

@@ -39,8 +39,7 @@
 //! # }
 //! ```
 //!
-//! This crate is the stable interface. It re-exports from `sekali-model`, `sekali-db`, `sekali-engine` and `sekali-ops`,
-//! which are outside of semver.
+//! This crate is the stable interface. It re-exports from inner crates such as `sekali-engine`, which are outside of semver.
 
 // Every item is named, so that nothing becomes public by accident. Former names stay as aliases. Traits and enums are
 // re-exported instead, because an alias can neither be implemented nor have its variants imported.

@@ -81,9 +81,14 @@ fn assert_no_upward_imports(name: &str) {
 
 #[test]
 fn modules_use_only_lower_layers() {
-    assert_no_upward_imports("sekali-ops");
-    assert_no_upward_imports("sekali-engine");
-    assert_no_upward_imports("sekali-verify");
+    for name in [
+        "sekali-node",
+        "sekali-status",
+        "sekali-engine",
+        "sekali-verify",
+    ] {
+        assert_no_upward_imports(name);
+    }
 }
 
 #[test]
