@@ -177,11 +177,24 @@ impl Written {
 
     /// Names the first key that only a column can have.
     fn column_key(&self) -> Option<&'static str> {
-        self.missing
+        // Every field is named, so that the compiler asks about a new one.
+        let Self {
+            from: _,
+            jq: _,
+            optional: _,
+            minor_units: _,
+            lookup: _,
+            kind: _,
+            missing,
+            insert_only,
+            if_null,
+            unix_time,
+        } = self;
+        missing
             .map(|_| "missing")
-            .or(self.insert_only.then_some("insert_only"))
-            .or(self.if_null.as_ref().map(|_| "if_null"))
-            .or(self.unix_time.map(|_| "unix_time"))
+            .or(insert_only.then_some("insert_only"))
+            .or(if_null.as_ref().map(|_| "if_null"))
+            .or(unix_time.map(|_| "unix_time"))
     }
 }
 
