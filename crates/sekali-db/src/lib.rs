@@ -303,8 +303,10 @@ impl Store {
 
     /// Runs a transaction that writes.
     pub async fn write<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Normal, CommitMode::Atomic)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Normal, CommitMode::Atomic)
             .await
+            .map(unboxed)
     }
 
     /// Runs a transaction that writes, but rolls it back and returns the lock if it has to wait long for another session's.
@@ -326,47 +328,45 @@ impl Store {
     /// Runs a write transaction with admission's priority.
     #[doc(hidden)]
     pub async fn write_with_priority<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Admission, CommitMode::Atomic)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Admission, CommitMode::Atomic)
             .await
+            .map(unboxed)
     }
 
     /// Runs a write that commits by itself in one round trip, with admission's priority.
     #[doc(hidden)]
     pub async fn write_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Admission, CommitMode::Autocommit)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Admission, CommitMode::Autocommit)
             .await
+            .map(unboxed)
     }
 
     /// Runs a node's report. It does not wait for a worker's connection, and interrupts no effect.
     #[doc(hidden)]
     pub async fn report<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Report, CommitMode::Atomic)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Report, CommitMode::Atomic)
             .await
+            .map(unboxed)
     }
 
     /// Runs a report that is a single statement, in autocommit mode.
     #[doc(hidden)]
     pub async fn report_autocommit<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Report, CommitMode::Autocommit)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Report, CommitMode::Autocommit)
             .await
+            .map(unboxed)
     }
 
     /// Runs a read-only transaction, concurrently with writes.
     pub async fn read<T: Transaction>(&self, transaction: T) -> Result<T::Output> {
-        self.run(transaction, Priority::Read, CommitMode::Autocommit)
+        let boxed = BoxedTransaction::new(transaction);
+        self.run_boxed(boxed, Priority::Read, CommitMode::Autocommit)
             .await
-    }
-
-    async fn run<T: Transaction>(
-        &self,
-        transaction: T,
-        priority: Priority,
-        mode: CommitMode,
-    ) -> Result<T::Output> {
-        let output = self
-            .run_boxed(BoxedTransaction::new(transaction), priority, mode)
-            .await?;
-        Ok(unboxed(output))
+            .map(unboxed)
     }
 
     /// The future is boxed, because that of an `async fn` is compiled again in each crate that awaits it.
