@@ -197,7 +197,7 @@ impl Receiver {
     /// authenticate the client before this layer.
     ///
     /// ```no_run
-    /// # fn build(webhooks: crate::receive::Receiver) -> sekali_db::error::Result<()> {
+    /// # fn build(webhooks: sekali_http::receive::Receiver) -> sekali_db::error::Result<()> {
     /// # async fn pay() {}
     /// # #[derive(Clone)] struct Account { id: String }
     /// // An outer layer has authenticated the account.

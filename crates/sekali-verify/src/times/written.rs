@@ -9,7 +9,7 @@ const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 /// A date and a time of day as a provider wrote them, with or without an offset.
 ///
 /// ```
-/// use crate::WrittenTime;
+/// use sekali_verify::WrittenTime;
 ///
 /// let time = WrittenTime::parse("2026-01-02 03:04:05 +0700").unwrap();
 /// assert_eq!(time.to_utc(None).unwrap(), "2026-01-01 20:04:05");

@@ -38,7 +38,7 @@ static FREED: Condvar = Condvar::new();
 ///
 /// ```no_run
 /// // The first line of `main`.
-/// # use crate::sources as sekali;
+/// # use sekali_engine::sources as sekali;
 /// sekali::effect::FilterSandbox::default().enable();
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
