@@ -176,6 +176,7 @@ impl Transaction for ReadDue {
             })
             .await
             .step(Self::STEP)?;
+
         let mut sources = BTreeMap::new();
         for (source, count, due_at, oldest) in queued.into_iter().chain(scheduled) {
             let due = sources.entry(source.clone()).or_insert(DueEvents {
@@ -200,6 +201,7 @@ impl Transaction for ReadDue {
                 Some(message) => due.blame(message),
             }
         }
+
         let locked_out = StallMessage::Lock("%").to_string();
         let held = conn
             .query(

@@ -132,6 +132,7 @@ async fn run_checks(
     check_secret_expiry(&config)
         .into_iter()
         .for_each(&mut report);
+
     let mut tests = Tests::run(&config, &sources).await;
     match run::open_store(&config).await {
         Ok(store) => {
@@ -170,12 +171,14 @@ async fn run_checks(
             "start the database or correct store.url; `sekali migrate` creates missing tables",
         )),
     }
+
     if let Some(free) = config.database()?.free_bytes() {
         report(check_disk_space(free));
     }
     if let Some(lock) = &config.lock {
         report(check_redis(lock, &config).await?);
     }
+
     for destination in &config.destination {
         if let Err(error) = destination.check_headers(&config) {
             report(failed(

@@ -35,6 +35,7 @@ pub(super) async fn check(
         }
         check_handlers(provider, store).await?;
     }
+
     let mut warn =
         |code, message: &str| report.warn(vec![Warning::new(code, message).of_source(&source.id)]);
     if settings.import.is_some()
@@ -63,6 +64,7 @@ pub(super) async fn check(
             );
         }
     }
+
     for schedule in provider.schedules()? {
         let (what, requests, every) = match schedule {
             Schedule::Reconcile(reconciler) => {
