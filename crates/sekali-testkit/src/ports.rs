@@ -4,9 +4,11 @@
 //! blocks of ports, and hands out every port once.
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
-use std::net::TcpListener;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::ops::Range;
 use std::sync::Mutex;
+
+use socket2::{Domain, Socket, Type};
 
 /// These are below the ephemeral range, so no outgoing connection takes one.
 const PORTS: Range<u16> = 12_000..32_000;
@@ -39,7 +41,7 @@ impl Reserved {
 
     fn next_port(&mut self) -> u16 {
         loop {
-            match self.unused.find(|port| bind(*port).is_some()) {
+            match self.unused.find(|port| is_free(*port)) {
                 Some(port) => return port,
                 None => self.reserve_block(),
             }
@@ -53,20 +55,35 @@ impl Reserved {
         firsts.rotate_left(start);
         let (first, lock) = firsts
             .into_iter()
-            .find_map(|first| Some((first, bind(first)?)))
+            .find_map(|first| Some((first, listen_on(first)?)))
             .expect("a free block of ports");
         self.locks.push(lock);
         self.unused = first + 1..first + BLOCK_LEN;
     }
 }
 
-fn bind(port: u16) -> Option<TcpListener> {
-    TcpListener::bind(("127.0.0.1", port)).ok()
+fn listen_on(port: u16) -> Option<TcpListener> {
+    TcpListener::bind((Ipv4Addr::LOCALHOST, port)).ok()
+}
+
+/// Returns whether a server could listen on a port.
+///
+/// The check binds the port, but must not listen on it. If another thread starts a program at this moment, the child
+/// has a copy of the socket until it has loaded that program. A copy that listens accepts connections, so a server that
+/// is still starting on this port would seem ready.
+fn is_free(port: u16) -> bool {
+    let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+    socket.set_reuse_address(true).unwrap();
+
+    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    socket.bind(&address.into()).is_ok()
 }
 
 #[cfg(test)]
 mod tests {
     use std::collections::HashSet;
+    use std::process::Command;
+    use std::thread;
 
     use super::*;
 
@@ -77,5 +94,30 @@ mod tests {
             .flat_map(|_| [one.next_port(), other.next_port()])
             .collect();
         assert_eq!(ports.len(), 1000);
+    }
+
+    #[test]
+    fn a_port_with_a_listener_is_not_free() {
+        let port = free_port();
+        let _server = listen_on(port).unwrap();
+        assert!(!is_free(port));
+    }
+
+    #[test]
+    fn a_free_port_accepts_no_connection_while_other_threads_start_programs() {
+        let port = free_port();
+        let start_programs = || {
+            for _ in 0..100 {
+                crate::run(&mut Command::new("true"));
+            }
+        };
+
+        thread::scope(|scope| {
+            let starters = [scope.spawn(start_programs), scope.spawn(start_programs)];
+            while !starters.iter().all(thread::ScopedJoinHandle::is_finished) {
+                assert!(is_free(port));
+                assert!(!crate::listens(port));
+            }
+        });
     }
 }
