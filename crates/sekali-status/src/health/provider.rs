@@ -11,7 +11,7 @@ use sekali_model::text::{counted, shell_word};
 use super::{Finding, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
 use crate::findings::unhandled::{ReadUnhandled, Unhandled};
 use crate::findings::{Findings, Job, ReadFindings};
-use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed};
+use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed, is_dismissed};
 
 /// The most causes or ids that a problem names.
 const MAX_NAMED: usize = 10;
@@ -94,7 +94,8 @@ impl ProviderFacts<'_> {
         for (job, found) in &self.jobs {
             let mut open = found.causes.clone();
             open.retain(|cause, count| {
-                !is_accepted(&self.dismissed, cause, *count, found.since.get(cause))
+                let since = found.since.get(cause).copied();
+                !is_dismissed(&self.dismissed, cause, *count, since)
             });
             // A key for the log alone need not read endpoints, so only `doctor` notes that.
             if source.jobs != [Job::Endpoint] {
@@ -237,13 +238,6 @@ impl ProviderFacts<'_> {
             },
         )
     }
-}
-
-/// A dismissed cause returns when more rows have it, or when it was gone in between.
-fn is_accepted(dismissed: &Dismissed, own: &str, found: u64, since: Option<&i64>) -> bool {
-    dismissed.iter().any(
-        |one| matches!(one, Dismissal::Found { cause, count, at } if cause == own && since <= Some(at) && found <= *count),
-    )
 }
 
 /// From this many unknown ids without a known one, the key is the likelier cause.

@@ -91,11 +91,11 @@ pub enum Dismissal {
         /// What they lack.
         detail: String,
     },
-    /// Asking its provider has found this so often, at this time.
+    /// A detector has found this cause so often, at this time.
     Found {
-        /// The cause, as the comparison has named it.
+        /// The cause, in words that no other problem of the source uses.
         cause: String,
-        /// How many rows had it.
+        /// How many rows or events had it.
         count: u64,
         /// When it was found, in milliseconds UTC.
         at: i64,
@@ -107,6 +107,31 @@ pub enum Dismissal {
 
 /// All that an operator has accepted for a source.
 pub(crate) type Dismissed = BTreeSet<Dismissal>;
+
+/// Returns whether a [`Dismissal::Found`] covers a cause that `count` rows or events have now.
+///
+/// A dismissed cause returns when more have it, or when it was gone in between. `since_ms` is when it last appeared, if that
+/// is known. Example: an operator dismisses 3 rows at noon. That covers up to 3 rows, unless the cause appeared after noon.
+pub(crate) fn is_dismissed(
+    dismissed: &Dismissed,
+    cause: &str,
+    count: u64,
+    since_ms: Option<i64>,
+) -> bool {
+    dismissed.iter().any(|dismissal| {
+        let Dismissal::Found {
+            cause: dismissed_cause,
+            count: dismissed_count,
+            at: found_at,
+        } = dismissal
+        else {
+            return false;
+        };
+        let has_grown = count > *dismissed_count;
+        let has_returned = since_ms.is_some_and(|since| since > *found_at);
+        dismissed_cause == cause && !has_grown && !has_returned
+    })
+}
 
 impl Account {
     /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the last.
@@ -175,6 +200,21 @@ impl Account {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dismissed_cause_returns_when_it_grows_or_appears_again() {
+        let dismissed = Dismissed::from([Dismissal::Found {
+            cause: "row missing".to_owned(),
+            count: 3,
+            at: 1000,
+        }]);
+        assert!(is_dismissed(&dismissed, "row missing", 3, Some(1000)));
+        assert!(is_dismissed(&dismissed, "row missing", 2, None));
+
+        assert!(!is_dismissed(&dismissed, "row missing", 4, Some(1000)));
+        assert!(!is_dismissed(&dismissed, "row missing", 3, Some(1001)));
+        assert!(!is_dismissed(&dismissed, "row differs", 3, Some(1000)));
+    }
 
     #[test]
     fn endless_types_lose_no_event_and_push_out_no_frequent_type() {
