@@ -1,8 +1,8 @@
 //! `sekali storm`: sends events to any local endpoint as providers do at their worst, and checks what it did with them.
 //!
-//! A calm round shows the right result. Every other [case](cases) starts from a reset, and has to end with that result too. The endpoint is
-//! a black box: [`endpoint`] reaches it, [`probe`] resets and reads its data, and [`round`] plays one case.
-//! If the endpoint is Sekali, the storm also looks [`inside`], and asks the application for a [`rollback`].
+//! A calm round shows the right result. Every other case starts from a reset, and has to end with that result too. The endpoint is
+//! a black box: `endpoint` reaches it, `probe` resets and reads its data, and `round` plays one case.
+//! If the endpoint is Sekali, the storm also looks `inside`, and asks the application for a `rollback`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

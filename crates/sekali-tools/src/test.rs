@@ -1,7 +1,7 @@
 //! `sekali test`: applies events to a test database in many orders and with duplicates, and compares the rows.
 //!
-//! [`runner`] applies one order, [`rows`] makes the results of two runs comparable, [`search`] finds and shortens the orders
-//! that end differently, and [`explain`] words the report. [`ending`] compares the rows with a scenario's ending, and [`unused`] lists
+//! `runner` applies one order, `rows` makes the results of two runs comparable, `search` finds and shortens the orders
+//! that end differently, and `explain` words the report. `ending` compares the rows with a scenario's ending, and `unused` lists
 //! what never happened. Nothing is sent anywhere, and nothing is committed.
 
 use std::path::{Path, PathBuf};
