@@ -91,7 +91,7 @@ pub enum Dismissal {
         /// What they lack.
         detail: String,
     },
-    /// A detector has found this cause so often, at this time.
+    /// A cause that a detector has found, with its count at that time.
     Found {
         /// The cause, in words that no other problem of the source uses.
         cause: String,
@@ -110,8 +110,11 @@ pub(crate) type Dismissed = BTreeSet<Dismissal>;
 
 /// Returns whether a [`Dismissal::Found`] covers a cause that `count` rows or events have now.
 ///
-/// A dismissed cause returns when more have it, or when it was gone in between. `since_ms` is when it last appeared, if that
-/// is known. Example: an operator dismisses 3 rows at noon. That covers up to 3 rows, unless the cause appeared after noon.
+/// A dismissed cause is reported again if its count grows, or if it has ended and come back. `since_ms` is the time since
+/// which it has been present without a break, if that is known.
+///
+/// Example: an import at noon finds 3 missing rows, and an operator dismisses them. Later imports may find up to 3 missing
+/// rows. But if one finds none and the next finds 1, that row is reported.
 pub(crate) fn is_dismissed(
     dismissed: &Dismissed,
     cause: &str,
