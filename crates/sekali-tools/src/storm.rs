@@ -149,6 +149,8 @@ impl Storm {
         let within = Duration::from(within).min(Duration::from_secs(3600));
         let url = resolve_url("URL", &self.url)?;
         let endpoint = Endpoint::new(&url, self.ca_file.as_deref()).await?;
+
+        // Load the events, plan their cases, and prepare to sign them.
         let source = self.source()?;
         let events = self.samples.load_for(&self.files, &source)?;
         ensure!(
@@ -165,6 +167,8 @@ impl Storm {
             .transpose()?
             .or_else(|| source.public_url.clone());
         let signer = attacks::Signer::new(&source, public_url.unwrap_or(url), &events[0].0)?;
+
+        // Find out what is behind the endpoint. By default, only Sekali with handlers gets the rollback case.
         endpoint.await_start(within).await?;
         let probe = Probe::open(self).await?;
         let inside = self.look_inside(&source, &endpoint, &events).await?;
@@ -176,6 +180,7 @@ impl Storm {
                 "the calm rounds cannot wait for Sekali or see late events, because its store could not be read: {error}"
             ));
         }
+
         let mut player = Player {
             names: events
                 .iter()
@@ -195,6 +200,8 @@ impl Storm {
         };
         report.notes.extend(player.renewer.note());
         let ended = self.play(&mut player, &cases, report, failed).await;
+
+        // The report gets its counts even if a case could not be run.
         let requests = player.endpoint.requests();
         report.summary = format!(
             "{} in {}",
@@ -227,6 +234,8 @@ impl Storm {
         let Some(baseline) = baseline? else {
             return Ok(());
         };
+
+        // Each kind of case gets one line in the report, and ends at its first fault or skipped case.
         let (mut faulty, mut load) = (Vec::new(), load::Load::default());
         for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
@@ -272,6 +281,8 @@ impl Storm {
             }
             report.cases.push(result);
         }
+
+        // The note on load is only needed if no race has shown a fault.
         report.notes.extend(
             load.note()
                 .filter(|_| !faulty.iter().any(|kind| kind.is_race())),

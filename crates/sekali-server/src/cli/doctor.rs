@@ -277,6 +277,7 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
             .select(store.warnings())
             .map(|warning| warned(warning.to_string(), SEE_REFERENCE)),
     );
+
     if let Ok(database_ms) = store.read(ReadClock).await {
         let skew_ms = Clock::System.now_ms() - database_ms;
         findings.push(if skew_ms.abs() < MAX_CLOCK_SKEW_MS {
@@ -288,6 +289,8 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
             )
         });
     }
+
+    // Report the problems that `status` shows, and the handlers of each application.
     match Health::read_all(store, &config.health()).await {
         Ok(health) => {
             if health.has(ProblemKind::StoreUnavailable, ALERTS) {
@@ -308,6 +311,7 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
             "no event is applied while the queue cannot be read; see docs/run/database-roles.md",
         )),
     }
+
     match store.read(ReadDatabaseWarnings).await {
         Ok(warnings) => findings.extend(warnings.into_iter().map(database_finding)),
         Err(error) => findings.push(warned(
