@@ -77,8 +77,8 @@ pub use tables::{
 pub use tables::{
     Checked, ChildFinder, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller,
     ReadRow, RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome,
-    hand_over_sequences, has_values, is_same_table, quoted, read_foreign_keys, read_left_behind,
-    read_referrers,
+    WritePolicy, hand_over_sequences, has_values, is_same_table, quoted, read_foreign_keys,
+    read_left_behind, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.

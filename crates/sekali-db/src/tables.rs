@@ -9,6 +9,8 @@
 //! A row may be partial. Databases check `not null` before they look for a conflict, so such a row is updated first, and inserted
 //! only if it is absent.
 
+use std::collections::BTreeMap;
+
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection as _;
 
@@ -23,6 +25,7 @@ mod describe;
 mod find;
 mod loose;
 mod mysql;
+mod policy;
 mod postgres;
 mod read;
 mod references;
@@ -41,6 +44,7 @@ pub use copy::{CopyRows, TableCopy};
 pub(crate) use describe::read_columns;
 pub use describe::{ListTables, ReadTable, SampleValues, Table, TableColumn, UniqueIndex};
 pub use find::RowFinder;
+pub use policy::WritePolicy;
 pub use read::{ReadRow, has_values};
 pub use references::{ForeignKey, is_same_table, read_foreign_keys, read_referrers};
 pub use setup::{CheckAll, Setup};
@@ -127,8 +131,8 @@ pub struct Columns {
     pub value_sources: Vec<String>,
     /// The columns that an event need not have a value for.
     pub optional: Vec<String>,
-    /// The columns that are written only when a row is created.
-    pub insert_only: Vec<String>,
+    /// The policies that the configuration chooses for columns in `others`. Read them with [`Self::policy`].
+    pub policies: BTreeMap<String, WritePolicy>,
     /// The columns that get a Unix time as text, if they are declared as times on SQLite.
     pub spelled_times: Vec<String>,
 }
@@ -139,10 +143,31 @@ impl Columns {
         self.keys.iter().chain(&self.others)
     }
 
+    /// Returns when a column is written.
+    pub fn policy(&self, column: &str) -> WritePolicy {
+        if self.keys.iter().any(|key| key == column) {
+            WritePolicy::Key
+        } else if let Some(policy) = self.policies.get(column) {
+            *policy
+        } else if self.version.as_deref() == Some(column) {
+            WritePolicy::Version
+        } else {
+            WritePolicy::NewestWins
+        }
+    }
+
+    /// Lists the columns that [only get a value in a new row](WritePolicy::only_fills_new_row).
+    pub fn only_for_new_row(&self) -> impl Iterator<Item = &str> {
+        self.policies
+            .iter()
+            .filter(|(_, policy)| policy.only_fills_new_row())
+            .map(|(name, _)| name.as_str())
+    }
+
     /// Lists the columns that an update sets, each with its index among a row's values.
     fn updated(&self) -> impl Iterator<Item = (usize, &String)> {
         let others = (self.keys.len()..).zip(&self.others);
-        others.filter(|(_, name)| !self.insert_only.contains(name))
+        others.filter(|(_, name)| self.policy(name).changes_existing_row())
     }
 
     /// Returns the index of the version among a row's values.

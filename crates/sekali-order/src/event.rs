@@ -209,7 +209,7 @@ pub struct RowValues<'s> {
     /// The ordered columns that get a value. For a delete, they are those that it resets if the row stays.
     pub columns: Vec<&'s str>,
     /// The columns that get a value only in a new row.
-    pub insert_only: Vec<&'s str>,
+    pub new_row_columns: Vec<&'s str>,
     /// The values that are looked up.
     pub lookups: Vec<Lookup<'s>>,
     /// Each [guarded](RowPlan::guards) column that gets a text, with that text. They are the only values that the order sees.
@@ -224,7 +224,7 @@ impl RowValues<'_> {
 
     /// Returns whether a column gets a value, at least in a new row.
     pub(crate) fn has(&self, column: &str) -> bool {
-        self.columns.contains(&column) || self.insert_only.contains(&column)
+        self.columns.contains(&column) || self.new_row_columns.contains(&column)
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
     Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableColumn,
-    TableCopy, Transaction, Write, WriteKind,
+    TableCopy, Transaction, Write, WriteKind, WritePolicy,
 };
 use sekali_engine::apply::side_paths::stored::{Owners, may_write};
 use sekali_engine::sources::effect::{
@@ -497,7 +497,7 @@ impl EffectWrites {
         };
         let mut compared = columns.clone();
         retain_others(&mut compared, |name| {
-            columns.insert_only.iter().all(|own| own != name)
+            !columns.policy(name).only_fills_new_row()
         });
         let mut original = Columns {
             table: table.to_owned(),
@@ -541,7 +541,11 @@ fn all_columns(
         }
     }
     // A state is the table's own, even if an upsert gives a new row its first one.
-    columns.insert_only.extend(state_columns.iter().cloned());
+    for column in state_columns {
+        columns
+            .policies
+            .insert(column.clone(), WritePolicy::InsertOnly);
+    }
     columns
 }
 

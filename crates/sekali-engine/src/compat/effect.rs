@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use sekali_db::{ParameterKind, WriteKind};
+use sekali_db::{ParameterKind, WriteKind, WritePolicy};
 use sekali_model::edition::Edition;
 use sekali_model::order::EffectOrder;
 use sekali_verify::{Missing, Span};
@@ -210,7 +210,7 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
         columns: map_values(settings.columns, |column| ColumnDefinition {
             value: value(column.value),
             missing: column.missing,
-            insert_only: false,
+            policy: WritePolicy::NewestWins,
             if_null: None,
             unix_time: None,
         }),
@@ -298,7 +298,7 @@ impl<'de> Deserialize<'de> for ColumnSettings {
         let ColumnDefinition {
             value,
             missing,
-            insert_only: false,
+            policy: WritePolicy::NewestWins,
             if_null: None,
             unix_time: None,
         } = Deserialize::deserialize(deserializer)?

@@ -206,7 +206,7 @@ impl<'r> RowWriter<'r> {
         for (index, name) in write.columns().names().enumerate() {
             if kept.contains(&index)
                 || self.guarded.kept.contains(name)
-                || write.columns().insert_only.contains(name)
+                || write.columns().policy(name).only_fills_new_row()
             {
                 existing[index] = Cell::Keep;
             }

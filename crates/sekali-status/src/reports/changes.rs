@@ -159,13 +159,8 @@ fn apply_write<'e>(
     }
     let mut changes = Vec::new();
     for (name, (value, text)) in row.names().zip(cells.into_iter().zip(shown)) {
-        let is_insert_only = row
-            .write
-            .columns()
-            .insert_only
-            .iter()
-            .any(|own| own == name);
-        if value == Cell::Keep || !is_written(name) || (is_insert_only && !is_new) {
+        let is_left_alone = !is_new && row.write.columns().policy(name).only_fills_new_row();
+        if value == Cell::Keep || !is_written(name) || is_left_alone {
             continue;
         }
         let after = ShownValue {

@@ -245,7 +245,7 @@ impl<'a> RowReader<'a> {
                 && !self.is_looked_up(&column)
                 && event.is_some_and(|event| event.rows.is_some());
             let origin = self.origins.of_column(&column).filter(|_| {
-                index >= key.len() && !is_unset && !is_foreign && !self.is_insert_only(&column)
+                index >= key.len() && !is_unset && !is_foreign && !self.only_fills_new_row(&column)
             });
             values.push(CurrentValue {
                 value: if is_hidden {
@@ -285,7 +285,7 @@ impl<'a> RowReader<'a> {
 
     /// Returns what a column's origin wrote to the row with this key, or [`Cell::Keep`].
     fn written(&self, column: &str, key: &[Cell]) -> Cell {
-        if self.is_looked_up(column) || self.is_insert_only(column) {
+        if self.is_looked_up(column) || self.only_fills_new_row(column) {
             return Cell::Keep;
         }
         self.writes(self.origin_event(column))
@@ -363,15 +363,9 @@ impl<'a> RowReader<'a> {
             .any(|(_, row)| row.lookup(column).is_some())
     }
 
-    fn is_insert_only(&self, column: &str) -> bool {
+    fn only_fills_new_row(&self, column: &str) -> bool {
         let mut rows = self.source.rows_in(&self.table.name);
-        rows.any(|(_, row)| {
-            row.write
-                .columns()
-                .insert_only
-                .iter()
-                .any(|name| name == column)
-        })
+        rows.any(|(_, row)| row.write.columns().policy(column).only_fills_new_row())
     }
 
     fn has_other_writers(&self, column: &str) -> bool {

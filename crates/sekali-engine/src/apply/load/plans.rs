@@ -175,16 +175,13 @@ impl<'s> Planner<'_, '_, 's> {
         effect: &'s RowEffect,
         cells: &[Cell],
     ) -> Result<RowValues<'s>, DbError> {
-        let insert_only = effect
-            .write
-            .columns()
-            .insert_only
-            .iter()
-            .map(String::as_str);
         let mut values = RowValues {
             id: effect.key.identify(self.conn, cells, self.offset).await?,
             columns: effect.given(Some(cells)),
-            insert_only: insert_only
+            new_row_columns: effect
+                .write
+                .columns()
+                .only_for_new_row()
                 .filter(|name| effect.cell(cells, name).is_value())
                 .collect(),
             lookups: Vec::new(),

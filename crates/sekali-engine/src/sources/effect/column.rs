@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use sekali_db::ParameterKind;
+use sekali_db::{ParameterKind, WritePolicy};
 use sekali_verify::Missing;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer, de};
@@ -63,8 +63,8 @@ pub struct ColumnDefinition {
     pub value: ValueDefinition,
     /// What happens to the column if the event has no value. By default it becomes NULL.
     pub missing: Option<Missing>,
-    /// Whether it is written only when its row is created.
-    pub insert_only: bool,
+    /// When it is written.
+    pub policy: WritePolicy,
     /// The text that it gets in place of null.
     pub if_null: Option<String>,
     /// What a Unix time becomes in a column of times on SQLite. The default depends on the edition.
@@ -86,7 +86,7 @@ impl From<ValueDefinition> for ColumnDefinition {
         Self {
             value,
             missing: None,
-            insert_only: false,
+            policy: WritePolicy::NewestWins,
             if_null: None,
             unix_time: None,
         }
@@ -166,9 +166,15 @@ impl Written {
                 "setting `missing` makes a column optional; remove optional = false".into(),
             );
         }
+
+        let policy = if self.insert_only {
+            WritePolicy::InsertOnly
+        } else {
+            WritePolicy::NewestWins
+        };
         Ok(ColumnDefinition {
             missing: self.missing,
-            insert_only: self.insert_only,
+            policy,
             if_null: self.if_null.clone(),
             unix_time: self.unix_time,
             value: self.into_value()?,

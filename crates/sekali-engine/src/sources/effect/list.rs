@@ -338,10 +338,10 @@ impl ListEffect {
 
     /// Lists the columns that are updated with a value of each element. Such a value can move from one row to another.
     fn moving_columns(&self) -> Vec<String> {
-        let row = self.row();
-        let others = row.columns.iter().skip(row.write.key_len());
-        others
-            .filter(|(_, column)| !column.insert_only)
+        self.row()
+            .columns
+            .iter()
+            .filter(|(_, column)| column.policy.changes_existing_row())
             .filter(|(_, column)| column.value.paths().any(ValuePath::reads_item))
             .map(|(name, _)| name.clone())
             .collect()

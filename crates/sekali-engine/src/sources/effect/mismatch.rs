@@ -66,8 +66,7 @@ pub(crate) fn payment_fields(effects: &[Effect]) -> Vec<&ValueDefinition> {
 /// Lists the columns that every event writes, with their values.
 fn columns(row: &PlannedRow) -> impl Iterator<Item = (&ValueDefinition, &Cell)> {
     let all = row.effect.columns.iter().zip(&row.cells);
-    all.skip(row.effect.write.key_len())
-        .filter(|((_, column), _)| !column.insert_only)
+    all.filter(|((_, column), _)| column.policy.follows_order())
         .map(|((_, column), cell)| (&column.value, cell))
 }
 

@@ -30,13 +30,15 @@ impl Effect {
             });
         }
         let row = self.any_row()?;
-        let is_insert_only = |column: &str| {
-            let names = &row.write.columns().insert_only;
-            names.iter().any(|name| name.eq_ignore_ascii_case(column))
+        let only_fills_new_row = |column: &str| {
+            row.write
+                .columns()
+                .only_for_new_row()
+                .any(|name| name.eq_ignore_ascii_case(column))
         };
         if seen.has_missed_row && row.no_row == NoRow::Skip {
             Some("write no_row = \"wait\", so that an event that comes before its row waits for it")
-        } else if seen.column.is_some_and(is_insert_only) {
+        } else if seen.column.is_some_and(only_fills_new_row) {
             Some(
                 "remove insert_only from the column, which keeps the value of the first event to arrive",
             )

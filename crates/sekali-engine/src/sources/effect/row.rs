@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Checked, Columns, Conn, ExpectedValue, RowFinder, Write, WriteKind};
+use sekali_db::{
+    Cell, Checked, Columns, Conn, ExpectedValue, RowFinder, Write, WriteKind, WritePolicy,
+};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_order::{self as order, PlannedState, RowChange};
@@ -121,11 +123,12 @@ impl RowSettings {
             );
         }
         for (name, column) in &self.columns {
-            if column.insert_only && self.kind == WriteKind::Update {
+            let only_fills_new_row = column.policy.only_fills_new_row();
+            if only_fills_new_row && self.kind == WriteKind::Update {
                 return Err(format!(
                     "columns.{name}: an update never inserts, so insert_only does not apply"
                 ));
-            } else if !column.insert_only && column.value.paths().any(ValuePath::is_random) {
+            } else if !only_fills_new_row && column.value.paths().any(ValuePath::is_random) {
                 return Err(format!(
                     "columns.{name}: every event would write another UUID; add insert_only = true"
                 ));
@@ -144,7 +147,7 @@ impl RowEffect {
     ) -> Result<Self, String> {
         let table = settings.validate()?.to_owned();
         let identifying = || settings.key.iter().chain(&settings.parent);
-        let columns: Vec<(String, ColumnDefinition)> = identifying()
+        let mut columns: Vec<(String, ColumnDefinition)> = identifying()
             .map(|(name, value)| (name.clone(), value.clone().into()))
             .chain(settings.columns.clone())
             .collect();
@@ -154,6 +157,10 @@ impl RowEffect {
             } else {
                 0
             };
+        for (_, column) in &mut columns[..key_len] {
+            column.policy = WritePolicy::Key;
+        }
+
         let names = |columns: &[(String, ColumnDefinition)],
                      has: fn(&ColumnDefinition) -> bool|
          -> Vec<String> {
@@ -178,7 +185,10 @@ impl RowEffect {
                     .collect(),
                 version,
                 optional: names(others, |column| column.value.optional),
-                insert_only: names(others, |column| column.insert_only),
+                policies: others
+                    .iter()
+                    .map(|(name, column)| (name.clone(), column.policy))
+                    .collect(),
                 spelled_times: if edition >= Edition::Second {
                     names(others, |column| column.unix_time != Some(UnixTime::Number))
                 } else {
@@ -309,15 +319,16 @@ impl RowEffect {
         }
     }
 
-    /// Lists the columns that follow the order of events: all but the key, the version and those written only once.
+    /// Lists the columns that [follow the order of events](WritePolicy::follows_order).
     pub fn ordered_columns(&self) -> impl Iterator<Item = &str> {
         self.ordered().map(|(_, name)| name)
     }
 
     fn ordered(&self) -> impl Iterator<Item = (usize, &str)> {
-        let others = self.columns.iter().enumerate().skip(self.write.key_len());
-        others
-            .filter(|(_, (_, column))| !column.insert_only)
+        self.columns
+            .iter()
+            .enumerate()
+            .filter(|(_, (_, column))| column.policy.follows_order())
             .map(|(index, (name, _))| (index, &**name))
     }
 

@@ -14,7 +14,7 @@ pub(super) fn columns_of(
     columns: &BTreeMap<String, ColumnDefinition>,
 ) -> Vec<String> {
     let holds_state = |(name, column): &(&String, &ColumnDefinition)| {
-        !column.insert_only
+        column.policy.follows_order()
             && column.value.lookup.is_none()
             && is_filled_from(name, &column.value.from.0, &state.from.0)
     };
@@ -66,7 +66,7 @@ pub(super) fn blind_spot(
             _ => state.contains(path),
         };
         let (name, _) = columns.iter().find(|(name, column)| {
-            !column.insert_only
+            column.policy.follows_order()
                 && (names_state(name) || column.value.from.0.iter().any(may_be_state))
         })?;
         return Some(format!(

@@ -295,7 +295,7 @@ fn guard_readers(
 fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) -> Write {
     let base = row.write.columns();
     let mut names = mapped.clone();
-    names.extend(base.insert_only.iter().map(String::as_str));
+    names.extend(base.only_for_new_row());
     names.retain(|name| !base.keys.iter().chain(&base.version).any(|own| own == name));
     let others: Vec<String> = names
         .into_iter()

@@ -197,7 +197,7 @@ impl Slot<'_> {
                 self.row.empty.push(name.clone());
             }
             let likeness = match &self.cells[index] {
-                _ if columns.insert_only.contains(name) => Likeness::Same,
+                _ if columns.policy(name).only_fills_new_row() => Likeness::Same,
                 // Its lookup has found nothing.
                 Cell::Default if stored.is_some() => Likeness::Different,
                 _ if self.row.incidental.contains(name)
