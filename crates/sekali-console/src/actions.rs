@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// Runs a closure when dropped.
 struct OnDrop<F: FnMut()>(F);
@@ -28,7 +28,7 @@ impl<F: FnMut()> Drop for OnDrop<F> {
     }
 }
 
-impl Admin {
+impl ConsoleState {
     /// Runs work that takes several transactions, and stores its result. If it is interrupted, a retry does the rest.
     pub(super) async fn in_steps<T>(
         &self,

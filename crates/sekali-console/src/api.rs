@@ -23,7 +23,7 @@ use super::input::{EventQuery, rows};
 use super::problem::Problem;
 use super::queries::{DestinationView, Overview, SourceView};
 use super::replays::{ReplayTarget, replay_step};
-use super::state::Admin;
+use super::state::ConsoleState;
 
 mod endpoint;
 mod entities;
@@ -35,12 +35,12 @@ mod output;
 mod refusals;
 mod sources;
 
-use endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
 use output::Page;
 
 /// Returns the routes of the API.
-pub(super) fn routes() -> Router<Arc<Admin>> {
-    let api = Endpoints::new()
+pub(super) fn routes() -> Router<Arc<ConsoleState>> {
+    let api = ApiBuilder::new()
         .get(
             "/status",
             "getStatus",

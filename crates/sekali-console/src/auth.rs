@@ -10,7 +10,7 @@ use sekali_model::reason::Role;
 use sha2::{Digest as _, Sha256};
 
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 const SESSION_LIFETIME: Duration = Duration::from_secs(12 * 3600);
 /// Slows down token guessing.
@@ -57,7 +57,7 @@ impl Visitor {
     }
 }
 
-impl Admin {
+impl ConsoleState {
     /// Authenticates a request by its bearer token.
     pub(super) async fn caller(&self, headers: &HeaderMap) -> Result<Person, Problem> {
         let token = headers

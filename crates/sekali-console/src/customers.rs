@@ -7,7 +7,7 @@ use sekali_status::customers::{Matches, Timeline, TimelineRequest, Viewer};
 use serde::Deserialize;
 
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// No id or address is longer.
 const MAX_TEXT_CHARS: usize = 255;
@@ -41,7 +41,7 @@ pub(super) struct CustomerQuery {
     found: Option<String>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Returns a reader of customers that hides the private values.
     pub(super) fn viewer(&self) -> Viewer {
         Viewer {

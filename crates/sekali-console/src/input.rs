@@ -10,7 +10,7 @@ use percent_encoding::percent_decode;
 use schemars::JsonSchema;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Reason, Status};
-use sekali_repair::bulk::{Selection, expect_unfinished};
+use sekali_repair::bulk::{BulkSelection, expect_unfinished};
 use sekali_status::display::format::parse_time;
 use sekali_status::health::ALERTS;
 use sekali_status::reports::{FindEvents, ListEvents, ResultKind};
@@ -162,10 +162,10 @@ impl EventQuery {
     }
 
     /// Selects the events to retry.
-    pub(super) fn to_retry(&self) -> Result<Selection, Problem> {
+    pub(super) fn to_retry(&self) -> Result<BulkSelection, Problem> {
         let (mut filter, results) = (self.bulk_filter()?, self.results()?);
         expect_unfinished(&mut filter, &results).map_err(Problem::invalid)?;
-        Ok(Selection::Events {
+        Ok(BulkSelection::Events {
             filter,
             results,
             before: self.page()?.list.before_seq,

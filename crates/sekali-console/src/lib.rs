@@ -34,8 +34,8 @@ mod search;
 mod state;
 
 use problem::Problem;
-use state::Admin;
 pub use state::ConsoleSettings;
+use state::ConsoleState;
 
 /// Returns the routes of the console and the API. `destinations` are the configured ones, in the order to list them.
 pub fn router(
@@ -44,7 +44,7 @@ pub fn router(
     last_hour: Arc<LastHour>,
     settings: ConsoleSettings,
 ) -> Router {
-    let admin = Admin::new(engine, destinations, last_hour, settings);
+    let admin = ConsoleState::new(engine, destinations, last_hour, settings);
     pages::routes()
         .merge(api::routes())
         .route_layer(from_fn(refuse_odd_url))

@@ -11,7 +11,7 @@ use axum::routing::{get, post};
 use http::{StatusCode, header};
 
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 mod audit;
 mod chart;
@@ -36,7 +36,7 @@ mod sources;
 mod variants;
 
 /// Returns the routes of the console.
-pub(super) fn routes() -> Router<Arc<Admin>> {
+pub(super) fn routes() -> Router<Arc<ConsoleState>> {
     Router::new()
         .route("/", get(overview::show))
         .route("/verdict", get(overview::verdict))

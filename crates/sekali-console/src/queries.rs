@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use super::input::rows;
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// A summary of the receiver's health and traffic.
 #[derive(Serialize, JsonSchema)]
@@ -47,7 +47,7 @@ pub(super) struct Overview {
     pub(super) answered: BTreeMap<String, AnswerLatency>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Returns a summary of health and traffic.
     pub(super) async fn overview(&self) -> Result<Overview, Problem> {
         let depth = self.store.read(ReadDepth).await?;
@@ -84,7 +84,7 @@ pub(super) struct SourceView {
     pub(super) effects: Vec<String>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Lists the sources.
     pub(super) fn sources(&self) -> Vec<SourceView> {
         let find = |id: &str| self.settings.sources.iter().find(|source| source.id == id);
@@ -123,7 +123,7 @@ pub(super) struct DestinationView {
     pub(super) paused_because: Option<String>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Lists the destinations.
     pub(super) async fn destinations(&self) -> Result<Vec<DestinationView>, Problem> {
         let mut depth = self.store.read(ReadDepth).await?.destinations;
@@ -207,7 +207,7 @@ pub(super) struct Entity {
     pub(super) changes: Option<Vec<ColumnChange>>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Reads an entity's history and, if requested, its column changes.
     pub(super) async fn entity(&self, actor: &Actor, one: EntityQuery) -> Result<Entity, Problem> {
         let show = ShowEntity {

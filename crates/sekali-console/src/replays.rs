@@ -7,7 +7,7 @@ use sekali_repair::replays::StartReplay;
 
 use super::input::EventQuery;
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// The most events that one query counts.
 const BATCH_LEN: usize = 5_000;
@@ -21,7 +21,7 @@ pub(super) struct ReplayTarget {
     pub(super) per_second: i64,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Counts the events that a replay would cover, up to a million.
     pub(super) async fn count(&self, query: &EventQuery) -> Result<usize, Problem> {
         let filter = query.filter()?;

@@ -4,14 +4,14 @@
 
 use sekali_access::actor::Actor;
 use sekali_repair::bulk;
-use sekali_repair::bulk::Selection;
+use sekali_repair::bulk::BulkSelection;
 use sekali_repair::retry::FindRetryable;
 use sekali_status::reports::{ReadClock, RetryBounds, RetryReceipt, Retryable};
 use serde::{Deserialize, Serialize};
 
 use super::input::EventQuery;
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// The result of the API's bulk retry, as it is stored for an idempotency key.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ enum StoredResult {
     WithOvertaken(usize, usize),
 }
 
-impl Admin {
+impl ConsoleState {
     /// Retries all matching events. Returns their number, and that of the overtaken ones that were skipped.
     pub(super) async fn redrive_events(
         &self,
@@ -37,7 +37,7 @@ impl Admin {
     pub(super) async fn redrive_messages(&self, actor: &Actor, id: &str) -> Result<usize, Problem> {
         self.expect_destination(id)?;
         let (count, _) = self
-            .redrive(actor, Selection::dead_messages(id), None)
+            .redrive(actor, BulkSelection::dead_messages(id), None)
             .await?;
         Ok(count)
     }
@@ -45,7 +45,7 @@ impl Admin {
     async fn redrive(
         &self,
         actor: &Actor,
-        selection: Selection,
+        selection: BulkSelection,
         note: Option<&str>,
     ) -> Result<(usize, usize), Problem> {
         let redrive = async move {
@@ -69,7 +69,7 @@ impl Admin {
         which: Retryable,
         bounds: RetryBounds,
     ) -> Result<RetryReceipt, Problem> {
-        let selection = Selection::Counted(which, bounds);
+        let selection = BulkSelection::Counted(which, bounds);
         if let Some(id) = selection.destination() {
             self.expect_destination(id)?;
         }
@@ -94,7 +94,7 @@ impl Admin {
                 "a group of {} of {source} ({reason}), from #{first} to #{last}",
                 seqs.len()
             );
-            let selection = Selection::Listed {
+            let selection = BulkSelection::Listed {
                 destination: None,
                 seqs,
                 subject,
@@ -112,7 +112,7 @@ impl Admin {
         seqs: Vec<i64>,
     ) -> Result<RetryReceipt, Problem> {
         self.expect_destination(destination)?;
-        let selection = Selection::Listed {
+        let selection = BulkSelection::Listed {
             destination: Some(destination.to_owned()),
             subject: format!("a group of {} for {destination}", seqs.len()),
             seqs,
@@ -121,7 +121,11 @@ impl Admin {
     }
 
     /// Redrives a selection with a note by which its outcome can be found.
-    async fn retry(&self, actor: &Actor, selection: Selection) -> Result<RetryReceipt, Problem> {
+    async fn retry(
+        &self,
+        actor: &Actor,
+        selection: BulkSelection,
+    ) -> Result<RetryReceipt, Problem> {
         let destination = selection.destination().map(str::to_owned);
         let mut receipt = RetryReceipt::new(destination, self.store.read(ReadClock).await?);
         let note = actor.note(&receipt.label());

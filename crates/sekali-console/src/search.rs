@@ -6,11 +6,11 @@
 
 use sekali_access::actor::Actor;
 use sekali_status::display::redact::redact_rows;
-use sekali_status::reports::{EventPage, ReadEvents, StoredEvent};
+use sekali_status::reports::{EventPage, EventWithBody, ReadEvents};
 
 use super::input::EventQuery;
 use super::problem::Problem;
-use super::state::Admin;
+use super::state::ConsoleState;
 
 /// The most events that are searched for one page.
 const MAX_SCANNED: usize = 1_000;
@@ -18,7 +18,7 @@ const MAX_SCANNED: usize = 1_000;
 const BATCH_LEN: i64 = 200;
 const MAX_TEXT_BYTES: usize = 200;
 
-impl Admin {
+impl ConsoleState {
     /// Lists events, newest first. A text search reads bodies, so it is recorded in the audit log.
     pub(super) async fn events(
         &self,
@@ -54,7 +54,7 @@ impl Admin {
             };
             let damaged = events.iter().filter(|event| event.body_damaged);
             found.damaged.extend(damaged.map(|event| event.row.seq));
-            let matches = |event: &StoredEvent| {
+            let matches = |event: &EventWithBody| {
                 let body = event.body.as_deref().unwrap_or_default();
                 let body = self.shown_body(&event.row.source, body);
                 body.to_lowercase().contains(&text)

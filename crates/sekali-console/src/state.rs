@@ -31,7 +31,7 @@ pub struct ConsoleSettings {
 }
 
 /// The state shared by the console and the API.
-pub(super) struct Admin {
+pub(super) struct ConsoleState {
     pub(super) store: Store,
     pub(super) sources: Sources,
     pub(super) destinations: Vec<Destination>,
@@ -42,7 +42,7 @@ pub(super) struct Admin {
     pub(super) in_flight: Mutex<HashSet<String>>,
 }
 
-impl Admin {
+impl ConsoleState {
     /// Creates the state for one configuration.
     pub(super) fn new(
         engine: &Engine,

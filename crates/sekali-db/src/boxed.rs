@@ -22,7 +22,7 @@ pub(crate) struct BoxedTransaction {
     pub(crate) runs_only_own_statements: bool,
     /// Whether it ends with a [`ForeignLock`](crate::ForeignLock) as its output, if it waits for one.
     pub(crate) gives_way_to_locks: bool,
-    statements: Box<dyn Statements>,
+    statements: Box<dyn BoxedStatements>,
 }
 
 impl BoxedTransaction {
@@ -47,13 +47,13 @@ impl BoxedTransaction {
 }
 
 /// The methods of [`Transaction`] that keep it from being a trait object, with boxed results.
-trait Statements: Send + Sync {
+trait BoxedStatements: Send + Sync {
     fn batches(&self) -> Vec<&StatementBatch>;
 
     fn run_boxed<'a>(&'a self, conn: &'a mut Conn<'_>) -> BoxFuture<'a, Result<BoxedOutput>>;
 }
 
-impl<T: Transaction> Statements for T {
+impl<T: Transaction> BoxedStatements for T {
     fn batches(&self) -> Vec<&StatementBatch> {
         self.statement_batches().collect()
     }

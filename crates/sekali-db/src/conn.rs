@@ -5,7 +5,7 @@
 //! run on the store's own thread.
 //!
 //! The drivers' futures are boxed. They are deeply nested, and the compiler would search them again for every
-//! transaction, to prove it `Send`.
+//! transaction, to prove it `SendArgs`.
 
 use std::pin::pin;
 use std::sync::Arc;

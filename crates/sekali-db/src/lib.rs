@@ -61,13 +61,13 @@ pub use foreign::{TextRow, query_foreign};
 pub use guard::Interruption;
 pub use locks::{ForeignLock, LockScope, ReadTableLocks, UsedTable};
 pub use migrations::Migration;
-pub use namespace::Survey;
+pub use namespace::NamespaceSurvey;
 use network::CommitMode;
 pub use network::ListenerEvent;
 pub use rows::Kind;
 pub use sandbox::{Sandbox, TableName};
 pub use settings::{Compression, OtherTables, Pooler, Safeguard, Schema, StoreSettings};
-pub use sql::{ChangeKind, Loss, ParameterKind, RowChoice, Sql, TableChange};
+pub use sql::{ChangeKind, DataLossRisk, ParameterKind, RowChoice, Sql, TableChange};
 pub use sqlite::backup::{BackupSummary, back_up, restore};
 pub use sqlite::inspect::inspect;
 pub use statement_batch::StatementBatch;
@@ -75,10 +75,10 @@ pub use tables::{
     Check, CheckAll, ListTables, ReadTable, SampleValues, Setup, Table, TableColumn, UniqueIndex,
 };
 pub use tables::{
-    Checked, ChildFinder, Columns, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller,
-    ReadRow, RowFinder, StateColumn, TableCopy, TableWatch, Write, WriteKind, WriteOutcome,
-    WritePolicy, hand_over_sequences, has_values, is_same_table, quoted, read_foreign_keys,
-    read_left_behind, read_referrers,
+    ChildFinder, ConvertedRow, CopyRows, ExpectedValue, ForeignKey, KeySpeller, ReadRow, RowFinder,
+    SchemaCheckTarget, StateColumn, TableCopy, TableWatch, TableWriter, WriteKind, WriteOutcome,
+    WritePolicy, WrittenColumns, hand_over_sequences, has_values, is_same_table, quoted,
+    read_foreign_keys, read_left_behind, read_referrers,
 };
 
 /// One unit of work against the database; it commits or rolls back as a whole.
@@ -393,7 +393,7 @@ impl Store {
         })
     }
 
-    /// Returns whether the database supports [`rows::Native`] statements.
+    /// Returns whether the database supports [`rows::NativeStatement`] statements.
     #[doc(hidden)]
     pub fn has_native_statements(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))

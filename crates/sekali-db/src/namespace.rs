@@ -2,7 +2,7 @@
 //!
 //! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what migrations change.
 //!
-//! A [`Survey`] finds every set of Sekali's tables in a database. [`prepare`] creates a set or moves one. Statements do not
+//! A [`NamespaceSurvey`] finds every set of Sekali's tables in a database. [`prepare`] creates a set or moves one. Statements do not
 //! name the namespace, but find it through the session's [`SearchPath`].
 //!
 //! A new set knows no event, so it would apply every retry again. It is refused if the key is set and there is any other set,
@@ -20,7 +20,7 @@ mod survey;
 
 pub(crate) use placement::{create, prepare};
 pub(crate) use search_path::SearchPath;
-pub use survey::Survey;
+pub use survey::NamespaceSurvey;
 
 /// The setting's name in errors.
 const KEY: &str = "store.schema";
@@ -41,9 +41,9 @@ pub(crate) struct Location {
 
 impl DirectConnection {
     /// Finds Sekali's tables in all schemas. Returns `None` if the database is not PostgreSQL.
-    pub async fn survey(&mut self) -> Result<Option<Survey>> {
+    pub async fn survey(&mut self) -> Result<Option<NamespaceSurvey>> {
         match &mut self.driver {
-            DriverConnection::Postgres(db, _) => Survey::read(db).await.map(Some),
+            DriverConnection::Postgres(db, _) => NamespaceSurvey::read(db).await.map(Some),
             DriverConnection::Sqlite(..) | DriverConnection::MySql(_) => Ok(None),
         }
     }

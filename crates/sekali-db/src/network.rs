@@ -34,7 +34,7 @@ mod postgres;
 pub(crate) mod reach;
 mod tls;
 
-use driver::{Begun, Driver, Session};
+use driver::{BeginReply, Driver, SessionSettings};
 pub use notifications::ListenerEvent;
 use pool::{ConnectionPool, PooledConnection};
 
@@ -91,7 +91,7 @@ impl<DB: Driver> NetworkStore<DB> {
             Priority::Admission | Priority::Report => &self.admission,
             Priority::Normal | Priority::Read => &self.normal,
         };
-        let mut tries = Tries::default();
+        let mut tries = TryCounter::default();
         let deadline = Instant::now() + transaction.within;
         loop {
             match self.run_once(pool, transaction, mode).await {
@@ -158,13 +158,13 @@ impl<DB: Driver> NetworkStore<DB> {
     /// Behind a transaction pooler, it sets `backend` to the server's session that it got.
     async fn run_on_connection(
         &self,
-        session: &Session,
+        session: &SessionSettings,
         pooled: &mut PooledConnection<DB>,
         transaction: &BoxedTransaction,
         mode: CommitMode,
         backend: &OnceLock<i64>,
     ) -> Result<Result<BoxedOutput>, DbError> {
-        let session = &Session {
+        let session = &SessionSettings {
             server: pooled.server(),
             ..session.clone()
         };
@@ -186,7 +186,7 @@ impl<DB: Driver> NetworkStore<DB> {
             }
         }
         let begun = if autocommits {
-            Begun::default()
+            BeginReply::default()
         } else {
             DB::begin(db, session, mode, transaction.statement_timeout).await?
         };
@@ -225,9 +225,9 @@ impl<DB: Driver> NetworkStore<DB> {
 
 /// Counts how often a transaction was run.
 #[derive(Default)]
-struct Tries(u32);
+struct TryCounter(u32);
 
-impl Tries {
+impl TryCounter {
     /// Counts a failed run and returns whether to retry the transaction.
     fn should_retry(&mut self, error: &Error) -> bool {
         let Error::Store { source, .. } = error else {

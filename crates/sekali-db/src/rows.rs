@@ -16,7 +16,7 @@ mod statement;
 pub use change::BulkWrite;
 pub(crate) use change::combine_writes;
 pub(crate) use dialect::{Binding, PostgresText, fill_placeholders};
-pub use native::Native;
+pub use native::NativeStatement;
 pub use select::Select;
 pub use statement::{Delete, Insert, OnConflict, Update};
 
@@ -34,12 +34,12 @@ pub enum Kind {
 }
 
 /// Rows of values, all of one width.
-pub struct Rows<'v> {
+pub struct ValueRows<'v> {
     width: usize,
     values: Vec<Value<'v>>,
 }
 
-impl<'v> Rows<'v> {
+impl<'v> ValueRows<'v> {
     /// Creates an empty list with room for `len` rows of `width` values.
     pub fn with_capacity(width: usize, len: usize) -> Self {
         Self {
@@ -89,7 +89,7 @@ impl<'v> Rows<'v> {
     }
 }
 
-impl<'v> FromIterator<i64> for Rows<'v> {
+impl<'v> FromIterator<i64> for ValueRows<'v> {
     fn from_iter<T: IntoIterator<Item = i64>>(numbers: T) -> Self {
         Self {
             width: 1,
@@ -104,7 +104,7 @@ mod tests {
 
     #[test]
     fn column_returns_one_value_per_row() {
-        let mut rows = Rows::with_capacity(2, 2);
+        let mut rows = ValueRows::with_capacity(2, 2);
         rows.push([1.into(), Value::Text("a")]);
         rows.push([2.into(), Value::Null(Kind::Text)]);
         let numbers: Vec<_> = rows.column(0).collect();

@@ -36,24 +36,24 @@ pub struct Sandbox {
 
 /// The sandbox's one connection, which transactions take turns on.
 #[derive(Clone)]
-pub(crate) struct SharedSession(Arc<Mutex<Session>>);
+pub(crate) struct SharedSession(Arc<Mutex<SandboxSession>>);
 
-struct Session {
+struct SandboxSession {
     db: DirectConnection,
-    undo: Undo,
+    undo: UndoSteps,
     /// Whether an operation began and did not end, so that the connection is in an unknown state.
     is_busy: bool,
 }
 
 /// What it takes to undo changes.
-enum Undo {
-    Sqlite(sqlite::Copies),
-    Postgres(postgres::Outer),
-    MySql(mysql::Outer),
+enum UndoSteps {
+    Sqlite(sqlite::DatabaseCopies),
+    Postgres(postgres::PostgresOuterTransaction),
+    MySql(mysql::MySqlOuterTransaction),
 }
 
 /// The statements around one of the engine's transactions.
-struct Brackets<'s> {
+struct BoundaryStatements<'s> {
     begin: Option<&'s str>,
     commit: &'s str,
     roll_back: &'s str,
@@ -65,22 +65,21 @@ impl Sandbox {
     /// `namespace` is `store.schema`. Only PostgreSQL uses it, so a test may run on another kind of database than the store.
     pub async fn open(database: Database, namespace: Option<&str>, clock: Clock) -> Result<Self> {
         let (mut db, undo) = match &database {
-            Database::Sqlite(path) => {
-                sqlite::Copies::open(path).map(|(db, undo)| (db, Undo::Sqlite(undo)))?
-            }
+            Database::Sqlite(path) => sqlite::DatabaseCopies::open(path)
+                .map(|(db, undo)| (db, UndoSteps::Sqlite(undo)))?,
             Database::Postgres(_) => {
                 let mut db = server::connect(&database).await?;
-                let undo = postgres::Outer::open(&mut db, namespace).await?;
-                (db, Undo::Postgres(undo))
+                let undo = postgres::PostgresOuterTransaction::open(&mut db, namespace).await?;
+                (db, UndoSteps::Postgres(undo))
             }
             Database::MySql(_) => {
                 let mut db = server::connect(&database).await?;
-                let undo = mysql::Outer::open(&mut db).await?;
-                (db, Undo::MySql(undo))
+                let undo = mysql::MySqlOuterTransaction::open(&mut db).await?;
+                (db, UndoSteps::MySql(undo))
             }
         };
         db.clock = clock.clone();
-        let session = SharedSession(Arc::new(Mutex::new(Session {
+        let session = SharedSession(Arc::new(Mutex::new(SandboxSession {
             db,
             undo,
             is_busy: false,
@@ -102,11 +101,11 @@ impl Sandbox {
     /// those ran: MySQL skips them if they could not be undone.
     pub async fn begin(&self, setup: Option<&str>) -> Result<bool> {
         let mut session = self.session.enter("prepare the test database").await?;
-        let Session { db, undo, .. } = &mut *session;
+        let SandboxSession { db, undo, .. } = &mut *session;
         let has_run = match undo {
-            Undo::Sqlite(copies) => copies.begin(db, setup).await.map(|()| true),
-            Undo::Postgres(outer) => outer.begin(db, setup).await.map(|()| true),
-            Undo::MySql(outer) => outer.begin(db, setup).await,
+            UndoSteps::Sqlite(copies) => copies.begin(db, setup).await.map(|()| true),
+            UndoSteps::Postgres(outer) => outer.begin(db, setup).await.map(|()| true),
+            UndoSteps::MySql(outer) => outer.begin(db, setup).await,
         }?;
         session.is_busy = false;
         Ok(has_run)
@@ -116,11 +115,11 @@ impl Sandbox {
     pub async fn script(&self, sql: &str) -> Result<()> {
         const STEP: &str = "run the statements";
         let mut session = self.session.enter(STEP).await?;
-        let Session { db, undo, .. } = &mut *session;
+        let SandboxSession { db, undo, .. } = &mut *session;
         match undo {
-            Undo::Sqlite(_) => db.script(sql).await,
-            Undo::Postgres(outer) => outer.script(db, sql).await,
-            Undo::MySql(_) => mysql::script(db, &server::without_brackets(sql)).await,
+            UndoSteps::Sqlite(_) => db.script(sql).await,
+            UndoSteps::Postgres(outer) => outer.script(db, sql).await,
+            UndoSteps::MySql(_) => mysql::script(db, &server::without_brackets(sql)).await,
         }
         .step(STEP)?;
         session.is_busy = false;
@@ -131,11 +130,11 @@ impl Sandbox {
     pub async fn mark(&self) -> Result<()> {
         const STEP: &str = "remember the state of the test database";
         let mut session = self.session.enter(STEP).await?;
-        let Session { db, undo, .. } = &mut *session;
+        let SandboxSession { db, undo, .. } = &mut *session;
         match undo {
-            Undo::Sqlite(copies) => copies.mark(db),
-            Undo::Postgres(_) => db.script(postgres::MARK).await,
-            Undo::MySql(_) => db.script(mysql::MARK).await,
+            UndoSteps::Sqlite(copies) => copies.mark(db),
+            UndoSteps::Postgres(_) => db.script(postgres::MARK).await,
+            UndoSteps::MySql(_) => db.script(mysql::MARK).await,
         }
         .step(STEP)?;
         session.is_busy = false;
@@ -146,11 +145,11 @@ impl Sandbox {
     pub async fn rewind(&self) -> Result<()> {
         const STEP: &str = "undo the changes to the test database";
         let mut session = self.session.enter(STEP).await?;
-        let Session { db, undo, .. } = &mut *session;
+        let SandboxSession { db, undo, .. } = &mut *session;
         match undo {
-            Undo::Sqlite(copies) => copies.rewind(db),
-            Undo::Postgres(_) => db.script(postgres::REWIND).await,
-            Undo::MySql(_) => db.script(mysql::REWIND).await,
+            UndoSteps::Sqlite(copies) => copies.rewind(db),
+            UndoSteps::Postgres(_) => db.script(postgres::REWIND).await,
+            UndoSteps::MySql(_) => db.script(mysql::REWIND).await,
         }
         .step(STEP)?;
         session.is_busy = false;
@@ -175,8 +174,8 @@ impl Sandbox {
         const SQL: &str = "select action_statement from information_schema.triggers where trigger_schema = database()";
         let mut session = self.session.0.lock().await;
         let found = match session.undo {
-            Undo::MySql(_) => session.db.rows(SQL).await.step("list the triggers")?.rows,
-            Undo::Sqlite(_) | Undo::Postgres(_) => Vec::new(),
+            UndoSteps::MySql(_) => session.db.rows(SQL).await.step("list the triggers")?.rows,
+            UndoSteps::Sqlite(_) | UndoSteps::Postgres(_) => Vec::new(),
         };
         Ok(Vec::from_iter(found.into_iter().flatten().flatten()).join(";"))
     }
@@ -201,19 +200,19 @@ impl Sandbox {
     /// Undoes everything.
     pub async fn close(self) -> Result<()> {
         let mut session = self.session.0.lock().await;
-        let Session { db, undo, is_busy } = &mut *session;
+        let SandboxSession { db, undo, is_busy } = &mut *session;
         let backend = match undo {
-            Undo::Sqlite(_) => return Ok(()),
-            Undo::Postgres(outer) => outer.backend,
-            Undo::MySql(outer) => outer.backend,
+            UndoSteps::Sqlite(_) => return Ok(()),
+            UndoSteps::Postgres(outer) => outer.backend,
+            UndoSteps::MySql(outer) => outer.backend,
         };
         // Closing a connection does not stop its statement, which would keep its locks.
         if *is_busy {
             *db = server::replace(self.store.database(), backend).await?;
         }
         match undo {
-            Undo::MySql(outer) => outer.close(db, !*is_busy).await,
-            Undo::Postgres(_) | Undo::Sqlite(_) => db.script("rollback").await,
+            UndoSteps::MySql(outer) => outer.close(db, !*is_busy).await,
+            UndoSteps::Postgres(_) | UndoSteps::Sqlite(_) => db.script("rollback").await,
         }
         .step("restore the test database")
     }
@@ -221,7 +220,7 @@ impl Sandbox {
 
 impl SharedSession {
     /// Takes the connection for an operation, which clears `is_busy` at its end.
-    async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, Session>> {
+    async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, SandboxSession>> {
         let mut session = self.0.lock().await;
         if std::mem::replace(&mut session.is_busy, true) {
             return Err(DbError::Broken).step(step);
@@ -243,16 +242,16 @@ impl SharedSession {
     }
 }
 
-impl Session {
+impl SandboxSession {
     async fn run(
         &mut self,
         transaction: &BoxedTransaction,
         is_read_only: bool,
     ) -> Result<BoxedOutput> {
         let brackets = match &self.undo {
-            Undo::Sqlite(_) => sqlite::BRACKETS,
-            Undo::Postgres(outer) => outer.brackets(),
-            Undo::MySql(_) => mysql::BRACKETS,
+            UndoSteps::Sqlite(_) => sqlite::BRACKETS,
+            UndoSteps::Postgres(outer) => outer.brackets(),
+            UndoSteps::MySql(_) => mysql::BRACKETS,
         };
         let mut conn = self.db.conn();
         if let Some(begin) = brackets.begin.filter(|_| !is_read_only) {

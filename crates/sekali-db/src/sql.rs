@@ -22,9 +22,9 @@ mod walk;
 
 pub use changes::{ChangeKind, TableChange};
 pub use choice::RowChoice;
-use comparison::Comparison;
-pub use losses::Loss;
-use reading::Reading;
+use comparison::ParameterComparison;
+pub use losses::DataLossRisk;
+use reading::ParsedStatement;
 
 /// The type of a parameter.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -85,15 +85,15 @@ impl ParameterKind {
 #[derive(Clone, Debug)]
 pub struct Sql {
     text: String,
-    sqlite: Rendering,
-    postgres: Rendering,
-    mysql: Rendering,
+    sqlite: RenderResult,
+    postgres: RenderResult,
+    mysql: RenderResult,
     /// The SQL for the body of a PostgreSQL function that takes all parameters of the effect.
     in_function: String,
     /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
     /// The numbers that are compared with a column, which on MySQL may hold text.
-    comparisons: Vec<Comparison>,
+    comparisons: Vec<ParameterComparison>,
     /// See [`Self::finds_rows_by`].
     compared: Vec<String>,
     /// `None` if they are unknown.
@@ -105,10 +105,10 @@ pub struct Sql {
 }
 
 /// A statement for one database, or why it is wrong there.
-type Rendering = Result<Rendered, String>;
+type RenderResult = Result<RenderedSql, String>;
 
 #[derive(Clone, Debug)]
-struct Rendered {
+struct RenderedSql {
     sql: String,
     /// The parameter index of each placeholder.
     placeholders: Vec<usize>,
@@ -133,7 +133,7 @@ impl Sql {
             return Err("a statement is empty".into());
         }
         let readings = [Vendor::Sqlite, Vendor::Postgres, Vendor::MySql]
-            .map(|vendor| Reading::of(text, vendor, parameters));
+            .map(|vendor| ParsedStatement::of(text, vendor, parameters));
         if let [Err(_), Err(problem), Err(_)] = &readings {
             return Err(problem.clone());
         }
@@ -146,9 +146,10 @@ impl Sql {
                 quoted(table, '"')
             ),
         };
-        let render = |reading: &Result<Reading, String>, mark: &dyn Fn(usize, usize) -> String| {
+        let render = |reading: &Result<ParsedStatement, String>,
+                      mark: &dyn Fn(usize, usize) -> String| {
             let reading = reading.as_ref().map_err(String::clone)?;
-            Ok(Rendered {
+            Ok(RenderedSql {
                 sql: reading.render(text, mark).0,
                 placeholders: reading.uses.iter().map(|(_, index)| *index).collect(),
             })
@@ -295,7 +296,7 @@ impl Sql {
     }
 
     /// Returns the statement for this database, or what is wrong with it there.
-    fn rendering(&self, conn: &Conn<'_>) -> &Rendering {
+    fn rendering(&self, conn: &Conn<'_>) -> &RenderResult {
         match conn {
             Conn::Sqlite { .. } => &self.sqlite,
             Conn::Postgres { .. } => &self.postgres,
@@ -308,7 +309,7 @@ impl Sql {
         self.rendering(conn).as_ref().err().map(String::as_str)
     }
 
-    fn rendered(&self, conn: &Conn<'_>) -> Result<&Rendered, DbError> {
+    fn rendered(&self, conn: &Conn<'_>) -> Result<&RenderedSql, DbError> {
         self.rendering(conn)
             .as_ref()
             .map_err(|_| DbError::OtherStore)
@@ -320,7 +321,7 @@ impl Sql {
         conn: &mut Conn<'_>,
         values: &[Value<'_>],
     ) -> Result<u64, DbError> {
-        let Rendered { sql, placeholders } = self.rendered(conn)?;
+        let RenderedSql { sql, placeholders } = self.rendered(conn)?;
         if let Conn::Sqlite { .. } = conn {
             self.expect_exact(placeholders, values)?;
         }
@@ -431,9 +432,9 @@ fn compared_parameters(text: &str) -> Vec<String> {
 /// Finds the number parameters that MySQL compares with a column.
 fn comparisons(
     text: &str,
-    mysql: &Reading,
+    mysql: &ParsedStatement,
     parameters: &[(String, ParameterKind)],
-) -> Vec<Comparison> {
+) -> Vec<ParameterComparison> {
     let (_, places) = mysql.render(text, |_, index| parameters[index].1.on_mysql().to_owned());
     let number = |((_, index), place): (&(_, usize), _)| {
         let (name, kind) = &parameters[*index];
@@ -443,7 +444,7 @@ fn comparisons(
     mysql
         .tree
         .iter()
-        .flat_map(|tree| Comparison::all(tree, &numbers))
+        .flat_map(|tree| ParameterComparison::all(tree, &numbers))
         .collect()
 }
 

@@ -29,7 +29,7 @@ pub(crate) mod file;
 pub(crate) mod inspect;
 mod log;
 
-use checkpoint::Progress;
+use checkpoint::CheckpointState;
 use file::{OpenFiles, lock, refuse_other_link};
 
 /// The maximum number of transactions in each queue.
@@ -127,7 +127,7 @@ impl SqliteStore {
 struct WriterThread {
     queues: Arc<JobQueues>,
     files: Arc<OpenFiles>,
-    checkpoints: Arc<Progress>,
+    checkpoints: Arc<CheckpointState>,
     threads: Vec<std::thread::JoinHandle<()>>,
 }
 
@@ -153,7 +153,7 @@ impl WriterThread {
         let no_thread = |error: std::io::Error| Error::Conflict {
             problem: format!("could not start a database thread: {error}"),
         };
-        let checkpoints = Arc::new(Progress::default());
+        let checkpoints = Arc::new(CheckpointState::default());
         let mut threads = Vec::new();
         // Only a server needs a checkpoint thread. A short command relies on the server's thread, or on SQLite's
         // automatic checkpoints.
@@ -231,7 +231,7 @@ impl JobQueues {
     }
 
     /// Waits for the next job. Returns `None` once the store is closed and both queues are empty.
-    fn next(&self, progress: &Progress) -> Option<WriterJob> {
+    fn next(&self, progress: &CheckpointState) -> Option<WriterJob> {
         let mut state = self.lock();
         loop {
             let job = if state.served_admission_last && !state.normal.is_empty() {
@@ -258,7 +258,12 @@ impl JobQueues {
     }
 }
 
-fn serve(db: &mut Connection, queues: &JobQueues, progress: &Progress, options: &StoreSettings) {
+fn serve(
+    db: &mut Connection,
+    queues: &JobQueues,
+    progress: &CheckpointState,
+    options: &StoreSettings,
+) {
     let clock = &options.clock;
     while let Some(job) = queues.next(progress) {
         let run = AssertUnwindSafe(|| {

@@ -23,12 +23,12 @@ pub struct StatementBatch {
     statements: Vec<Sql>,
     /// Whether to skip the remaining statements if the first changes no row.
     only_if_changed: bool,
-    function: Function,
+    function: TemporaryFunction,
 }
 
 /// The SQL that creates and calls the temporary function on PostgreSQL.
 #[derive(Clone, Debug)]
-struct Function {
+struct TemporaryFunction {
     name: String,
     create: String,
     call: String,
@@ -42,7 +42,7 @@ impl StatementBatch {
     /// Creates a batch of statements that share their parameters.
     pub fn new(statements: Vec<Sql>, parameters: usize, only_if_changed: bool) -> Self {
         Self {
-            function: Function::new(&statements, parameters, only_if_changed),
+            function: TemporaryFunction::new(&statements, parameters, only_if_changed),
             statements,
             only_if_changed,
         }
@@ -157,7 +157,7 @@ fn is_transient(code: &str) -> bool {
         .any(|prefix| code.starts_with(prefix))
 }
 
-impl Function {
+impl TemporaryFunction {
     fn new(statements: &[Sql], parameters: usize, only_if_changed: bool) -> Self {
         // The length of the parameter arrays determines the number of calls, so there must be at least one.
         let parameters = parameters.max(1);

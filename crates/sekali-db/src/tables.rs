@@ -53,7 +53,7 @@ pub use targets::{ConvertedRow, ExpectedValue, KeySpeller};
 pub use watch::TableWatch;
 pub(crate) use watch::epoch;
 
-/// The operation of a [`Write`].
+/// The operation of a [`TableWriter`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
     /// Updates the row, or inserts it if it is absent.
@@ -108,9 +108,9 @@ impl WriteOutcome {
 
 /// A write to a user's table.
 #[derive(Clone, Debug)]
-pub struct Write {
+pub struct TableWriter {
     kind: WriteKind,
-    columns: Columns,
+    columns: WrittenColumns,
     sqlite: sqlite::SqliteWrites,
     mysql: mysql::MySqlRowWriter,
     targets: targets::TargetCache,
@@ -118,7 +118,7 @@ pub struct Write {
 
 /// The columns of a user's table that an effect writes.
 #[derive(Clone, Debug, Default)]
-pub struct Columns {
+pub struct WrittenColumns {
     /// The table's name, with its schema if the user wrote one.
     pub table: String,
     /// The columns that identify a row.
@@ -137,7 +137,7 @@ pub struct Columns {
     pub spelled_times: Vec<String>,
 }
 
-impl Columns {
+impl WrittenColumns {
     /// Names the columns in the order of a row's values.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.keys.iter().chain(&self.others)
@@ -178,9 +178,9 @@ impl Columns {
     }
 }
 
-impl Write {
+impl TableWriter {
     /// Builds the statements. Names are quoted and values are bound.
-    pub fn new(kind: WriteKind, columns: Columns) -> Self {
+    pub fn new(kind: WriteKind, columns: WrittenColumns) -> Self {
         Self {
             sqlite: sqlite::SqliteWrites::new(kind, &columns),
             mysql: mysql::MySqlRowWriter::default(),
@@ -272,7 +272,7 @@ impl Write {
         let table = table.to_owned();
         Self::new(
             self.kind,
-            Columns {
+            WrittenColumns {
                 table,
                 ..self.columns.clone()
             },
@@ -290,7 +290,7 @@ impl Write {
     }
 
     /// Returns the columns that it writes.
-    pub fn columns(&self) -> &Columns {
+    pub fn columns(&self) -> &WrittenColumns {
         &self.columns
     }
 
@@ -389,9 +389,9 @@ fn equal(names: &[String], quote: char, separator: &str) -> String {
 
 /// A part of an effect that can be checked against the schema.
 #[derive(Clone, Debug)]
-pub enum Checked {
+pub enum SchemaCheckTarget {
     /// A write to a table, with the samples for each of its columns.
-    Write(Box<Write>, Vec<Vec<ExpectedValue>>),
+    Write(Box<TableWriter>, Vec<Vec<ExpectedValue>>),
     /// A user-written statement.
     Sql(Box<Sql>),
     /// A column that holds a state.
@@ -400,20 +400,20 @@ pub enum Checked {
     Find(RowFinder),
     /// The rows of a list: a write whose key lacks the parent's columns, one whose key has them, the samples, and the columns
     /// that are updated with a value of each element.
-    List(Box<[Write; 2]>, Vec<Vec<ExpectedValue>>, Vec<String>),
+    List(Box<[TableWriter; 2]>, Vec<Vec<ExpectedValue>>, Vec<String>),
 }
 
 /// Checks the statements of an effect against the schema, without running them.
 #[derive(Clone, Debug)]
 pub struct Check {
     field: String,
-    checked: Checked,
+    checked: SchemaCheckTarget,
 }
 
 impl Check {
     /// Creates a check. `field` is the configuration key to name in errors.
     #[doc(hidden)]
-    pub fn new(field: String, checked: Checked) -> Self {
+    pub fn new(field: String, checked: SchemaCheckTarget) -> Self {
         Self { field, checked }
     }
 
@@ -422,7 +422,7 @@ impl Check {
     #[doc(hidden)]
     pub fn tables(&self, database: &crate::Database) -> Vec<String> {
         match (&self.checked, database) {
-            (Checked::Sql(sql), crate::Database::MySql(_)) => sql.likely_tables(),
+            (SchemaCheckTarget::Sql(sql), crate::Database::MySql(_)) => sql.likely_tables(),
             _ => self
                 .any_write()
                 .map(|write| write.table().to_owned())
@@ -439,7 +439,7 @@ impl Check {
             is_written,
         };
         match &self.checked {
-            Checked::Sql(sql) => {
+            SchemaCheckTarget::Sql(sql) => {
                 let changes = sql.changes().unwrap_or_default();
                 let is_written = |name: &str| {
                     let table = name.rsplit('.').next().unwrap_or(name);
@@ -449,8 +449,10 @@ impl Check {
                 let names = sql.likely_tables();
                 Vec::from_iter(names.iter().map(|name| used(name, is_written(name))))
             }
-            Checked::Find(finder) => vec![used(finder.key().table(), false)],
-            Checked::Write(..) | Checked::State(_) | Checked::List(..) => {
+            SchemaCheckTarget::Find(finder) => vec![used(finder.key().table(), false)],
+            SchemaCheckTarget::Write(..)
+            | SchemaCheckTarget::State(_)
+            | SchemaCheckTarget::List(..) => {
                 Vec::from_iter(self.any_write().map(|write| used(write.table(), true)))
             }
         }
@@ -464,21 +466,23 @@ impl Check {
             format!("{}({};{})", write.table(), keys.join(","), others.join(","))
         });
         let more = match &self.checked {
-            Checked::Sql(sql) => sql.text(),
-            Checked::Find(finder) => finder.take().unwrap_or_default(),
-            Checked::Write(write, _) if write.kind.inserts() => "insert",
-            Checked::Write(..) | Checked::State(_) | Checked::List(..) => "",
+            SchemaCheckTarget::Sql(sql) => sql.text(),
+            SchemaCheckTarget::Find(finder) => finder.take().unwrap_or_default(),
+            SchemaCheckTarget::Write(write, _) if write.kind.inserts() => "insert",
+            SchemaCheckTarget::Write(..)
+            | SchemaCheckTarget::State(_)
+            | SchemaCheckTarget::List(..) => "",
         };
         columns.unwrap_or_default() + more
     }
 
-    fn any_write(&self) -> Option<&Write> {
+    fn any_write(&self) -> Option<&TableWriter> {
         match &self.checked {
-            Checked::Write(write, _) => Some(write),
-            Checked::List(writes, ..) => Some(&writes[1]),
-            Checked::State(column) => Some(column.write()),
-            Checked::Find(finder) => Some(finder.key()),
-            Checked::Sql(_) => None,
+            SchemaCheckTarget::Write(write, _) => Some(write),
+            SchemaCheckTarget::List(writes, ..) => Some(&writes[1]),
+            SchemaCheckTarget::State(column) => Some(column.write()),
+            SchemaCheckTarget::Find(finder) => Some(finder.key()),
+            SchemaCheckTarget::Sql(_) => None,
         }
     }
 
@@ -486,10 +490,10 @@ impl Check {
     async fn write(
         &self,
         conn: &mut Conn<'_>,
-    ) -> Result<Option<(&Write, &[Vec<ExpectedValue>])>, DbError> {
+    ) -> Result<Option<(&TableWriter, &[Vec<ExpectedValue>])>, DbError> {
         Ok(match &self.checked {
-            Checked::Write(write, samples) => Some((write, samples)),
-            Checked::List(writes, samples, _) => {
+            SchemaCheckTarget::Write(write, samples) => Some((write, samples)),
+            SchemaCheckTarget::List(writes, samples, _) => {
                 let table = describe::read_table(conn, writes[0].table())
                     .await?
                     .unwrap_or_default();
@@ -498,13 +502,15 @@ impl Check {
                     samples,
                 ))
             }
-            Checked::Sql(_) | Checked::State(_) | Checked::Find(_) => None,
+            SchemaCheckTarget::Sql(_)
+            | SchemaCheckTarget::State(_)
+            | SchemaCheckTarget::Find(_) => None,
         })
     }
 
     /// Fails if the database refuses the statement, and returns the risks if it does not.
     async fn warnings(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>> {
-        if let Checked::Sql(sql) = &self.checked
+        if let SchemaCheckTarget::Sql(sql) = &self.checked
             && let Some(problem) = sql.problem(conn)
         {
             return Err(Error::config(&self.field, problem));
@@ -513,7 +519,7 @@ impl Check {
         // First, because a refusal aborts the transaction on PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
         let write = self.write(conn).await.step(Self::STEP)?;
-        if let Checked::Find(finder) = &self.checked
+        if let SchemaCheckTarget::Find(finder) = &self.checked
             && let Some(problem) = risks::unusable_lookup(conn, finder)
                 .await
                 .step(Self::STEP)?
@@ -522,10 +528,10 @@ impl Check {
         }
         let checked = match (&self.checked, write) {
             (_, Some((write, _))) => write.check(conn).await,
-            (Checked::Sql(sql), _) => sql.check(conn).await,
-            (Checked::State(column), _) => column.check(conn).await,
-            (Checked::Find(finder), _) => finder.check(conn).await,
-            (Checked::Write(..) | Checked::List(..), None) => Ok(()),
+            (SchemaCheckTarget::Sql(sql), _) => sql.check(conn).await,
+            (SchemaCheckTarget::State(column), _) => column.check(conn).await,
+            (SchemaCheckTarget::Find(finder), _) => finder.check(conn).await,
+            (SchemaCheckTarget::Write(..) | SchemaCheckTarget::List(..), None) => Ok(()),
         };
         match checked {
             Ok(()) => Ok(warnings),
@@ -555,14 +561,16 @@ impl Check {
         let write = self.write(conn).await?;
         let (table, keys) = match (&self.checked, write) {
             (_, Some((write, _))) => (write.table(), &write.columns.keys[..]),
-            (Checked::State(column), _) => (column.table(), column.keys()),
-            (Checked::Find(finder), _) => {
+            (SchemaCheckTarget::State(column), _) => (column.table(), column.keys()),
+            (SchemaCheckTarget::Find(finder), _) => {
                 return Ok(Vec::from_iter(
                     risks::row_security(conn, finder.key().table()).await?,
                 ));
             }
-            (Checked::Sql(sql), _) => return sql.risks(conn).await,
-            (Checked::Write(..) | Checked::List(..), None) => return Ok(Vec::new()),
+            (SchemaCheckTarget::Sql(sql), _) => return sql.risks(conn).await,
+            (SchemaCheckTarget::Write(..) | SchemaCheckTarget::List(..), None) => {
+                return Ok(Vec::new());
+            }
         };
         let loose = loose::find(conn, table, keys).await?;
         let mut warnings: Vec<_> = loose
@@ -574,7 +582,7 @@ impl Check {
             if write.kind.inserts() {
                 warnings.extend(risks::of_upsert(conn, &write.columns).await?);
             }
-            if let Checked::List(.., moving) = &self.checked {
+            if let SchemaCheckTarget::List(.., moving) = &self.checked {
                 warnings.extend(swaps::collisions(conn, &write.columns, moving).await?);
             }
             warnings.extend(write.type_mismatches(conn, samples).await?);

@@ -26,30 +26,30 @@ use sekali_model::limits::Limits;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
-use crate::queue::claims::{ERROR_BACKOFF, Job, SourceQueue, held};
+use crate::queue::claims::{ERROR_BACKOFF, LeasedJob, SourceQueue, lock_leases};
 use crate::sources::source::{Sources, Work};
 use crate::store::{LeasedRows, Leases};
 
 mod awaited;
 mod batch;
 mod decide;
-mod fit;
 mod load;
 mod missing_row;
 mod prepare;
+mod schema_checks;
 pub mod side_paths;
 mod worker;
 mod write;
 
-pub(crate) use fit::Fits;
-pub use fit::find_table_lock;
-pub(crate) use load::Owners;
-use prepare::{Exclusion, Prepared, source_of};
+pub(crate) use load::OwnerCache;
+use prepare::{Exclusion, MatchedEvent, source_of};
+pub(crate) use schema_checks::SchemaChecks;
+pub use schema_checks::find_table_lock;
 pub(crate) use side_paths::forward::groups::AllForwardGroups;
 pub use side_paths::synchronous::Applier;
 pub use side_paths::synchronous::LeasedEvent;
 pub(crate) use worker::Worker;
-use worker::filtering::{Filtering, PreparedEvents, WorkerTurn};
+use worker::filtering::{PreparedEvents, RunningFilters, WorkerTurn};
 pub(crate) use worker::watchdog::Watchdog;
 
 /// How many claims of a source may wait for its provider. They occupy no worker, so nothing else would limit them.
@@ -119,7 +119,7 @@ impl Worker {
     }
 
     /// Applies the events of a job, and releases those that are left.
-    pub(crate) async fn work(self: Arc<Self>, job: Job, is_slow: Arc<Notify>) {
+    pub(crate) async fn work(self: Arc<Self>, job: LeasedJob, is_slow: Arc<Notify>) {
         if job.taken.chunks.len() > 1 && !job.taken.is_more {
             self.claims.scheduler.record_stream();
         }
@@ -159,7 +159,7 @@ impl Worker {
                 before = events.len();
                 self.apply_events(events.clone().into(), &leases, None)
                     .await;
-                events.retain(|event| held(&leases).holding([event.seq].into_iter()) > 0);
+                events.retain(|event| lock_leases(&leases).holding([event.seq].into_iter()) > 0);
             }
         };
         tokio::select! {
@@ -208,7 +208,7 @@ impl Worker {
         let notices = Vec::from_iter(
             held.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
         );
-        let (unfiltered, mut filtering) = Filtering::start(self, held);
+        let (unfiltered, mut filtering) = RunningFilters::start(self, held);
         self.apply_prepared(
             PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
             leases,
@@ -251,7 +251,7 @@ impl Worker {
                 None => usable.push(prepared),
             }
         }
-        let is_forwarded = |prepared: &Prepared| {
+        let is_forwarded = |prepared: &MatchedEvent| {
             prepared.source.forward.is_some()
                 || prepared.event.stored_answer.is_some()
                 || prepared.event.has_damaged_answer
@@ -262,9 +262,12 @@ impl Worker {
         // Events without a forward go first, so that they do not wait for another source's application.
         self.apply_usable(usable, leases).await;
         let answered = self.forward_all(forwarded, leases).await;
-        let is_waited_for =
-            |prepared: &Prepared| held(leases).answers.contains_key(&prepared.event.seq);
-        match <[Prepared; 1]>::try_from(answered) {
+        let is_waited_for = |prepared: &MatchedEvent| {
+            lock_leases(leases)
+                .answers
+                .contains_key(&prepared.event.seq)
+        };
+        match <[MatchedEvent; 1]>::try_from(answered) {
             // A retry is likely to fail again, and would roll back the others.
             Ok([prepared]) if prepared.event.attempt == 1 && is_waited_for(&prepared) => {
                 self.commit_together(prepared, leases).await;
@@ -275,7 +278,7 @@ impl Worker {
     }
 
     /// Applies the event of a synchronous request together with those of other requests whose forwards have ended.
-    async fn commit_together(&self, prepared: Prepared, leases: &Mutex<Leases>) {
+    async fn commit_together(&self, prepared: MatchedEvent, leases: &Mutex<Leases>) {
         let source = prepared.source.id.clone();
         let Some(groups) = self.forward_groups.get(&source) else {
             return self.commit_answered(vec![prepared], leases).await;
@@ -284,30 +287,30 @@ impl Worker {
             groups.gather().await;
             self.claims.scheduler.transaction_len(repeat(&*source))
         };
-        let commit = |members: Vec<(Prepared, Leases)>| async move {
+        let commit = |members: Vec<(MatchedEvent, Leases)>| async move {
             let (events, all): (Vec<_>, Vec<_>) = members.into_iter().unzip();
             let (len, joint) = (events.len(), Mutex::new(Leases::join_requests(all)));
             self.commit_answered(events, &joint).await;
             let joint = Arc::new(joint.into_inner().unwrap_or_else(PoisonError::into_inner));
             vec![joint; len]
         };
-        let member = (prepared, held(leases).clone());
+        let member = (prepared, lock_leases(leases).clone());
         if let Some(joint) = groups.commits.join(member, max_len, commit).await {
-            held(leases).follow(&joint);
+            lock_leases(leases).follow(&joint);
         }
     }
 
     /// Applies events that their applications have answered.
-    async fn commit_answered(&self, answered: Vec<Prepared>, leases: &Mutex<Leases>) {
+    async fn commit_answered(&self, answered: Vec<MatchedEvent>, leases: &Mutex<Leases>) {
         self.store_answers(&answered).await;
         self.apply_usable(answered, leases).await;
     }
 
     /// Applies events, those of the fastest sources first.
-    async fn apply_usable(&self, mut usable: Vec<Prepared>, leases: &Mutex<Leases>) {
+    async fn apply_usable(&self, mut usable: Vec<MatchedEvent>, leases: &Mutex<Leases>) {
         let began = Instant::now();
         self.claims.scheduler.sort(&mut usable, source_of);
-        let usable: Arc<[Prepared]> = usable.into();
+        let usable: Arc<[MatchedEvent]> = usable.into();
         self.apply(&usable, leases).await;
         let sources = usable.iter().map(source_of);
         self.claims.scheduler.charge_time(sources, began.elapsed());

@@ -14,9 +14,9 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 
 use crate::queue::claims::{
-    ERROR_BACKOFF, HandedMessages, Job, QueueConsumer, SlotGuard, SourceQueue,
+    ERROR_BACKOFF, HandedMessages, LeasedJob, QueueConsumer, SlotGuard, SourceQueue,
 };
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::sources::app::AppAnswer;
 use crate::sources::outbox::{Answer, Destination};
 use crate::sources::source::Sources;
@@ -33,9 +33,9 @@ mod sends;
 mod side_paths;
 
 use chains::{by_destination, chains};
-use health::Health;
+use health::DestinationHealth;
 use judge::retired;
-use outcomes::Outcomes;
+use outcomes::PendingResults;
 use rate::RateLimiter;
 use sends::InFlightSends;
 pub use side_paths::pull::{Pull, PullOptions, PulledMessage};
@@ -48,7 +48,7 @@ const CLAIMS_AT_ONCE: u32 = 4;
 pub(crate) struct Relay {
     claims: QueueConsumer,
     handed: Arc<tokio::sync::Mutex<mpsc::Receiver<HandedMessages>>>,
-    outcomes: Arc<Outcomes>,
+    outcomes: Arc<PendingResults>,
     clock: Clock,
     sources: Arc<Sources>,
     destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
@@ -63,7 +63,7 @@ struct DestinationState {
     destination: Destination,
     permits: Semaphore,
     rate_limiter: RateLimiter,
-    health: Health,
+    health: DestinationHealth,
 }
 
 /// Returns a queue for each destination that the relay sends to, and for each retired one.
@@ -123,7 +123,7 @@ impl Relay {
             let state = DestinationState {
                 permits: Semaphore::new(destination.concurrency.max(1)),
                 rate_limiter: RateLimiter::new(destination.per_second),
-                health: Health::default(),
+                health: DestinationHealth::default(),
                 destination,
             };
             (state.destination.id.clone(), Arc::new(state))
@@ -141,7 +141,7 @@ impl Relay {
     }
 
     /// Runs until the engine stops. Messages in flight are then finished, and the others released.
-    pub(crate) async fn run(self, paused: Wake) {
+    pub(crate) async fn run(self, paused: WakeSignal) {
         let (mut tasks, mut stop) = (JoinSet::new(), self.claims.stop.clone());
         // Read the pauses first, so that a paused destination does not get even one message.
         while self.refresh_pauses().await.is_none() && !*stop.borrow() {
@@ -216,7 +216,7 @@ impl Relay {
     }
 
     /// Reads a job's messages, and starts a task for each destination.
-    async fn read_and_start(&self, job: Job, tasks: &mut JoinSet<()>) {
+    async fn read_and_start(&self, job: LeasedJob, tasks: &mut JoinSet<()>) {
         let (taken, mut holding) = (Mutex::new(job.taken), job.holding);
         let read = |taken| self.read_messages(taken);
         let (messages, is_whole) = match self.claims.read(&taken, read).await {
@@ -251,7 +251,7 @@ impl Relay {
     }
 
     /// Keeps the scheduler up to date with the destinations that operators have paused.
-    async fn watch_pauses(&self, paused: &Wake) {
+    async fn watch_pauses(&self, paused: &WakeSignal) {
         let mut stop = self.claims.stop.clone();
         // The poller reports that a destination is paused, but not that the last one was resumed.
         let mut may_be_paused = true;

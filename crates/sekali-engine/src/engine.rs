@@ -9,7 +9,7 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_model::clock::Clock;
 use sekali_model::limits::Limits;
 use sekali_model::observer::{Observer, Silent};
-use sekali_model::warning::Command;
+use sekali_model::warning::WarningCommand;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use crate::admit::admission::{Admission, AdmissionTasks};
 use crate::apply::side_paths::fetcher::Fetchers;
 use crate::apply::{
-    AllForwardGroups, Applier, Fits, Owners, Watchdog, Worker, longest_lease, source_queues,
+    AllForwardGroups, Applier, OwnerCache, SchemaChecks, Watchdog, Worker, longest_lease,
+    source_queues,
 };
 use crate::deliver::{self, Pull, Relay};
 use crate::queue::claims::{
@@ -25,7 +26,7 @@ use crate::queue::claims::{
 };
 use crate::queue::congestion::Congestion;
 use crate::queue::poller::Poller;
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::sources::forward::Forwarder;
 use crate::sources::outbox::Destination;
 use crate::sources::source::{Entrance, Sources};
@@ -91,12 +92,12 @@ pub struct Engine {
     applier_tasks: Vec<JoinHandle<()>>,
     workers: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
-    fits: Arc<Fits>,
+    fits: Arc<SchemaChecks>,
     /// Stops the tasks that claim work.
     pause: StopSignal,
     /// Stops the tasks that serve synchronous requests.
     stop: StopSignal,
-    wake: Wake,
+    wake: WakeSignal,
     /// The tasks that exchange notifications with other nodes.
     notification_tasks: Vec<JoinHandle<()>>,
 }
@@ -126,7 +127,7 @@ impl Engine {
         options: EngineOptions,
         fetchers: Fetchers,
     ) -> Result<Self> {
-        for warning in Command::Serve.select(store.warnings()) {
+        for warning in WarningCommand::Serve.select(store.warnings()) {
             tracing::warn!(
                 target: "sekali::engine",
                 event = "store.warning",
@@ -138,7 +139,7 @@ impl Engine {
         if store.mark_used() && store.is_alone() {
             store.write(TakeOver).await?;
         }
-        let wake = Wake::new();
+        let wake = WakeSignal::new();
         let (stop, stopped) = StopSignal::new();
         let (pause, paused) = StopSignal::new();
         let delivery = DeliverySetup::new(&options, &wake);
@@ -290,13 +291,13 @@ impl Drop for StopSignal {
 struct DeliverySetup {
     /// The queues that the relay serves.
     queues: Vec<SourceQueue>,
-    relay: Wake,
+    relay: WakeSignal,
     /// The pull destinations.
-    pulled: Vec<(Arc<str>, Wake)>,
+    pulled: Vec<(Arc<str>, WakeSignal)>,
 }
 
 impl DeliverySetup {
-    fn new(options: &EngineOptions, wake: &Wake) -> Self {
+    fn new(options: &EngineOptions, wake: &WakeSignal) -> Self {
         let pulled = options
             .destinations
             .iter()
@@ -311,7 +312,7 @@ impl DeliverySetup {
     }
 
     /// Returns the wake-ups for a new message, whichever process wrote it.
-    fn wakes(&self) -> Vec<Wake> {
+    fn wakes(&self) -> Vec<WakeSignal> {
         let pulled = self.pulled.iter().map(|(_, wake)| wake.clone());
         (!self.queues.is_empty())
             .then(|| self.relay.clone())
@@ -433,7 +434,7 @@ fn start_tasks(
 fn worker(
     store: &Store,
     options: &EngineOptions,
-    wake: &Wake,
+    wake: &WakeSignal,
     delivery: &DeliverySetup,
     stop: watch::Receiver<bool>,
 ) -> Worker {
@@ -443,7 +444,7 @@ fn worker(
         .iter()
         .filter(|destination| destination.in_order);
     Worker {
-        owners: Owners::default(),
+        owners: OwnerCache::default(),
         fits: Arc::default(),
         grants: Grants::default(),
         waiters: Arc::default(),
@@ -479,7 +480,7 @@ fn worker(
 }
 
 /// Checks the configuration against the store.
-async fn check(store: &Store, options: &EngineOptions) -> Result<Fits> {
+async fn check(store: &Store, options: &EngineOptions) -> Result<SchemaChecks> {
     let EngineOptions {
         sources,
         destinations,
@@ -488,9 +489,9 @@ async fn check(store: &Store, options: &EngineOptions) -> Result<Fits> {
         ..
     } = options;
     let fits = if runs_effects(sources, *workers) {
-        Fits::check(store, sources).await?
+        SchemaChecks::check(store, sources).await?
     } else {
-        Fits::default()
+        SchemaChecks::default()
     };
     sources.check_destinations(destinations)?;
     check_retired(store, sources, destinations, retired).await?;
@@ -510,7 +511,7 @@ pub async fn check_new_effects(
     workers: usize,
 ) -> Result<()> {
     if runs_effects(next, workers) {
-        Fits::check_replacement(store, next, running).await?;
+        SchemaChecks::check_replacement(store, next, running).await?;
     }
     Ok(())
 }

@@ -48,7 +48,7 @@ pub(crate) use answers::{DeliveryAnswer, ReadAnswers, StoreAnswers};
 pub(crate) use attempts::Attempt;
 pub use attempts::read_attempts;
 pub(crate) use claim::{
-    Claim, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, Renew,
+    ClaimDueWork, FairShare, QueueBounds, QueueHead, ReadQueueBounds, ReleaseLeases, RenewLeases,
     WORKER_TIMEOUT, expire_all_leases,
 };
 pub(crate) use deliveries::WriteRejected;
@@ -56,8 +56,8 @@ pub use destinations::{PausedDestinations, PausedRow};
 pub(crate) use destinations::{PendingDestinations, ReadRecentRedrive};
 pub use entities::{decode_origins, lock_entities, read_entity, save_entities};
 pub use handshakes::{HandshakeOutcome, NoteHandshake};
-pub(crate) use held::{Fitted, ReadFitted, RecordFitted, wake_held};
-pub use inbox::{Admit, Admitted, FastAdmit, WorkerLease};
+pub(crate) use held::{CheckedEffect, ReadFitted, RecordFitted, wake_held};
+pub use inbox::{AdmissionResult, Admit, FastAdmit, WorkerLease};
 pub(crate) use leases::{LeaseDeadline, LeasedRows, Leases, ReadLeasedEvents, WaitingDelivery};
 pub(crate) use next_due::{ReadNextDue, WorkKind};
 pub(crate) use outbox::{
@@ -65,7 +65,7 @@ pub(crate) use outbox::{
     SettledMessage, WrittenMessages, has_message, read_placements, write_messages,
 };
 pub use past::{
-    AppliedEffects, MAX_BODY_BYTES, PastEvent, ReadAppliedEffects, ReadPast, find_entity,
+    AppliedEffects, MAX_BODY_BYTES, ReadAppliedEffects, ReadPast, UnleasedEvent, find_entity,
     find_event, find_event_seq,
 };
 pub(crate) use positions::{
@@ -73,7 +73,7 @@ pub(crate) use positions::{
     waiting_since, wake_followers, wake_steps,
 };
 pub(crate) use pull::{ExtendLease, LeaseToPuller, MessageToLease, ReadAttemptStatus};
-pub(crate) use queue::{EVENTS, MESSAGES, Queue};
+pub(crate) use queue::{EVENTS, MESSAGES, QueueTables};
 pub use readiness::{Grants, PendingSources, Ping, ReadGrants};
 pub use redrive::{
     FindRedrivable, Redrive, StoredState, WithoutOvertaken, operator_attempt, read_state,
@@ -84,7 +84,7 @@ pub(crate) use replays::{ReplayProgress, advance_replay, count_replayed, deliver
 pub use scan::{EventFilter, FindSpan, NextEvents, WhereClause};
 pub use sekali_order::{EntityState, EventSummary, PastAttempt};
 pub(crate) use settle::{
-    AttemptResults, EncodedAnswer, FailedAttempt, RecordFailures, Settlement, settle,
+    AttemptResults, EncodedAnswer, FailedAttempt, RecordFailures, StatusUpdate, settle,
 };
 pub use signatures::{
     ReadRefusedSources, ReadWrongSignatures, RefusedSources, RejectedDeliveries, WrongSignatures,
@@ -94,7 +94,7 @@ pub use stalls::{Stall, read_stalls};
 pub(crate) use summaries::recent_events;
 pub use summaries::{history, read_event};
 pub use variants::VariantRow;
-pub(crate) use waits::{ReadWaits, Wait, WakeEvents};
+pub(crate) use waits::{ReadWaits, RowWait, WakeEvents};
 
 pub(crate) use inbox::readmit;
 pub use inbox::{IsStored, discard_reconciled, erased_at};

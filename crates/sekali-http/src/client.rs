@@ -81,16 +81,17 @@ impl fmt::Debug for FetchRequest {
 }
 
 /// A fetch in flight.
-pub(crate) type Fetching<'a> = Pin<Box<dyn Future<Output = Result<Bytes, FetchError>> + Send + 'a>>;
+pub(crate) type FetchInFlight<'a> =
+    Pin<Box<dyn Future<Output = Result<Bytes, FetchError>> + Send + 'a>>;
 
 /// Fetches documents. Tests use a fake.
-pub(crate) trait Fetch: Send + Sync {
+pub(crate) trait DocumentFetcher: Send + Sync {
     /// Returns the body of a 2xx response.
-    fn fetch(&self, request: FetchRequest) -> Fetching<'_>;
+    fn fetch(&self, request: FetchRequest) -> FetchInFlight<'_>;
 }
 
 /// A connection or TLS error, shared by all requests that waited for the same fetch.
-pub(crate) type Cause = Arc<dyn std::error::Error + Send + Sync>;
+pub(crate) type SharedError = Arc<dyn std::error::Error + Send + Sync>;
 
 /// Why a fetch failed.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -115,13 +116,13 @@ pub enum FetchError {
     Status(u16),
     /// The TLS handshake failed, for example on an invalid certificate.
     #[error("{}", RequestError::Tls)]
-    Tls(#[source] Cause),
+    Tls(#[source] SharedError),
     /// The host could not be resolved or reached. Nothing was sent.
     #[error("{}", RequestError::Connection)]
-    Connect(#[source] Cause),
+    Connect(#[source] SharedError),
     /// The connection broke, or the server did not answer in HTTP.
     #[error("{}", RequestError::Connection)]
-    Exchange(#[source] Cause),
+    Exchange(#[source] SharedError),
 }
 
 impl FetchError {

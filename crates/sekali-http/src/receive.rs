@@ -43,7 +43,7 @@ pub use body::{MemoryBudget, MemoryShare};
 pub use idempotency::{Idempotent, Once};
 pub use public_url::PublicUrl;
 
-use keys::Keys;
+use keys::FetchedKeys;
 use store_health::StoreHealth;
 use throttle::Throttle;
 
@@ -55,7 +55,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ReceiverOptions {
     /// The base URL that senders call. If `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
-    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
+    /// The proxies whose `ForwardResult` and `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Addresses,
     /// The largest body, in bytes.
     pub max_body: usize,
@@ -136,7 +136,7 @@ struct ReceiverState {
     clock: Clock,
     observer: Arc<dyn Observer>,
     config: ReceiverOptions,
-    keys: Keys,
+    keys: FetchedKeys,
     budget: MemoryBudget,
     throttle: Throttle,
     store_health: StoreHealth,
@@ -161,7 +161,7 @@ impl Receiver {
             store: engine.store().clone(),
             clock: engine.clock().clone(),
             observer: engine.observer().clone(),
-            keys: Keys::new(&options.keys, engine.sources())?,
+            keys: FetchedKeys::new(&options.keys, engine.sources())?,
             budget: MemoryBudget::new(
                 options.max_in_flight,
                 engine

@@ -7,7 +7,7 @@ use sekali_verify::{Json, JsonError};
 use self_cell::self_cell;
 
 self_cell!(
-    struct Parsed {
+    struct ParsedJson {
         owner: Bytes,
         #[covariant]
         dependent: Json,
@@ -16,14 +16,14 @@ self_cell!(
 
 /// JSON, together with the bytes that it borrows from.
 pub struct Document {
-    parsed: Parsed,
+    parsed: ParsedJson,
     tree_bytes: usize,
 }
 
 impl Document {
     /// Parses one document.
     pub fn parse(bytes: Bytes) -> Result<Self, JsonError> {
-        let parsed = Parsed::try_new(bytes, |bytes| Json::parse(bytes))?;
+        let parsed = ParsedJson::try_new(bytes, |bytes| Json::parse(bytes))?;
         Ok(Self {
             tree_bytes: tree_bytes(parsed.borrow_dependent()),
             parsed,

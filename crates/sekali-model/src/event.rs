@@ -9,7 +9,7 @@ use sekali_verify::MapRule;
 use sha2::{Digest as _, Sha256};
 
 use crate::document::Document;
-use crate::facts::{AllowedEffects, EventOrigin, KeyForm};
+use crate::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use crate::limits::MAX_KEY_BYTES;
 use crate::order::Position;
 use crate::private::Private;
@@ -148,7 +148,7 @@ pub struct NewEvent {
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
     /// The form of its key, if it is forwarded.
-    pub key_form: KeyForm,
+    pub key_form: IdempotencyKeyForm,
     /// Allowed headers as a JSON object.
     pub headers: String,
     /// The values that effects read from other parts of the request, as a JSON object.
@@ -318,7 +318,7 @@ pub struct ClaimedEvent {
     /// Which effects it may run.
     pub allowed_effects: AllowedEffects,
     /// The form of its key, if it is forwarded.
-    pub key_form: KeyForm,
+    pub key_form: IdempotencyKeyForm,
     /// The token of its own lease, or `None` if the lease is on its chunk.
     pub token: Option<String>,
     /// W3C trace context of its delivery.

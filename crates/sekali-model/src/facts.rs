@@ -65,7 +65,7 @@ column_codes!(AllowedEffects { All, Rows = "rows", RowsAndLatest = "rows_and_lat
 ///
 /// An application that committed under one key would do its work again under another, so later settings do not change it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeyForm {
+pub enum IdempotencyKeyForm {
     /// The event id.
     Plain,
     /// The event id, percent-encoded.
@@ -74,4 +74,4 @@ pub enum KeyForm {
     Scoped,
 }
 
-column_codes!(KeyForm { Plain, Percent = "percent", Scoped = "scoped" });
+column_codes!(IdempotencyKeyForm { Plain, Percent = "percent", Scoped = "scoped" });

@@ -96,7 +96,7 @@ impl fmt::Display for HandlerKind {
 
 /// An application's answer about one event.
 #[derive(Clone, Copy, Debug)]
-pub struct Handled<'a> {
+pub struct HandlerResults<'a> {
     /// The destination's id, or `None` for the forward of the event's source.
     pub destination: Option<&'a str>,
     /// The event's source.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::handled::Handled;
+use crate::handled::HandlerResults;
 use crate::order::TieRule;
 use crate::reason::{Outcome, Reason, Status};
 
@@ -115,7 +115,7 @@ pub trait Observer: Send + Sync {
     fn handed_on(&self, _handed_on: DeliveryAttempt<'_>) {}
     /// A request to an application's handlers ended.
     #[doc(hidden)]
-    fn handled(&self, _handled: Handled<'_>) {}
+    fn handled(&self, _handled: HandlerResults<'_>) {}
     /// An admission transaction committed this many deliveries.
     fn admitted_batch(&self, _len: usize) {}
     /// An apply transaction committed this many events.
@@ -159,7 +159,7 @@ impl<A: Observer, B: Observer> Observer for (Arc<A>, Arc<B>) {
         self.1.handed_on(handed_on);
     }
 
-    fn handled(&self, handled: Handled<'_>) {
+    fn handled(&self, handled: HandlerResults<'_>) {
         self.0.handled(handled);
         self.1.handled(handled);
     }

@@ -2,7 +2,7 @@
 
 /// An event's place for an application's handlers, and why it is sent again, if it is.
 #[derive(Clone, Debug, Default)]
-pub struct Placed {
+pub struct HandlerPosition {
     /// The text of its sort key.
     pub sort_key: String,
     /// The time of a forced replay, which gives the event another receipt.

@@ -8,7 +8,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use sekali_verify::{Json, Pointer, Text};
 
-use folded::Folded;
+use folded::CaseFoldedText;
 
 mod folded;
 
@@ -254,11 +254,12 @@ impl Private {
             return HIDDEN.to_owned();
         }
         let message = &message[..message.floor_char_boundary(MAX_SEARCHED_BYTES)];
-        let folded = Folded::new(message);
+        let folded = CaseFoldedText::new(message);
         let mut quoted = Vec::new();
         for value in &self.values {
             // The message cannot quote more of a value than it holds itself.
-            let value = Folded::new(&value[..value.floor_char_boundary(MAX_SEARCHED_BYTES)]);
+            let value =
+                CaseFoldedText::new(&value[..value.floor_char_boundary(MAX_SEARCHED_BYTES)]);
             quoted.extend(quotes(&folded.text, &value.text).map(|quote| folded.original(&quote)));
         }
         quoted.sort_unstable_by_key(|quote| quote.start);

@@ -1,7 +1,7 @@
 //! Every code that explains a decision: one spelling in SQL, JSON, metrics, logs and answers.
 //!
 //! [`Outcome`] is the result of a delivery, [`Status`] is the state of an event, and [`Reason`] explains either.
-//! [`Detail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
+//! [`ValueProblemDetail`] tells apart the cases that share a reason. A code never changes its meaning and is never reused.
 //! Its sentence is shown to users and may be improved at any time.
 
 /// Declares a closed set of codes, each with its spelling and its sentence.

@@ -11,7 +11,7 @@ mod codes;
 mod spec;
 
 pub use codes::WarningCode;
-pub use spec::{Command, Needs, Search, Strictness, WarningSpec};
+pub use spec::{SearchInput, Strictness, WarningCommand, WarningSearch, WarningSpec};
 
 /// A risk in the configuration or in the database.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,14 +73,14 @@ impl WarningCode {
     }
 }
 
-impl Command {
+impl WarningCommand {
     /// Returns whether it shows warnings with this code.
     pub fn shows(self, code: WarningCode) -> bool {
         code.spec().shown_by.contains(&self)
     }
 
     /// Returns whether it shows any of the warnings that a search finds.
-    pub fn runs(self, search: Search) -> bool {
+    pub fn runs(self, search: WarningSearch) -> bool {
         WarningCode::ALL
             .iter()
             .any(|code| code.spec().found_by == search && self.shows(*code))
@@ -99,15 +99,18 @@ mod tests {
     /// A command never calls the other searches, so it would ignore such a declaration.
     #[test]
     fn each_command_is_able_to_run_its_searches() {
-        use Command::{Check, Doctor, Reload, Serve};
+        use WarningCommand::{Check, Doctor, Reload, Serve};
         for code in WarningCode::ALL {
-            let able: &[Command] = match code.spec().found_by {
-                Search::Settings | Search::Effects | Search::Connection => &[Check, Doctor, Serve],
-                Search::Tables => &[Check, Serve],
-                Search::PacketSize | Search::Providers => &[Check],
-                Search::Catalog | Search::RecentEvents | Search::StoredOrder | Search::ListRows => {
-                    &[Check, Doctor, Reload]
+            let able: &[WarningCommand] = match code.spec().found_by {
+                WarningSearch::Settings | WarningSearch::Effects | WarningSearch::Connection => {
+                    &[Check, Doctor, Serve]
                 }
+                WarningSearch::Tables => &[Check, Serve],
+                WarningSearch::PacketSize | WarningSearch::Providers => &[Check],
+                WarningSearch::Catalog
+                | WarningSearch::RecentEvents
+                | WarningSearch::StoredOrder
+                | WarningSearch::ListRows => &[Check, Doctor, Reload],
             };
             for command in code.spec().shown_by {
                 assert!(able.contains(command), "{command:?} cannot find {code}");

@@ -23,7 +23,7 @@ use sekali_status::reports::{AwaitsRetry, Latest, ReadLatest};
 use serde::{Deserialize, Serialize};
 
 use crate::config::AlertsConfig;
-use crate::node::Node;
+use crate::node::LocalNode;
 
 /// The change in a condition that an alert reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,7 +85,7 @@ const PAUSE_FACTOR: u32 = 10;
 #[derive(Clone)]
 pub(crate) struct Alerts {
     pub(crate) store: Store,
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<LocalNode>,
     pub(crate) emitter: AlertEmitter,
     pub(crate) health: HealthSettings,
     pub(crate) settings: AlertsConfig,

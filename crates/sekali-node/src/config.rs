@@ -60,11 +60,11 @@ pub(crate) use destination::DestinationConfig;
 use explain::explain;
 pub use guesses::GUESS_MARK;
 pub(crate) use keys::KeysConfig;
-use listen::Listen;
+use listen::ListenAddress;
 use location::line_of;
 pub use lock::LockConfig;
 use metrics::MetricsConfig;
-pub use provider::{Provider, Schedule};
+pub use provider::{ProviderSchedule, ProviderSource};
 use references::Resolver;
 pub use references::{resolve_secret, resolve_url};
 pub(crate) use reload::digest_of;
@@ -72,7 +72,7 @@ pub(crate) use retention::RetentionConfig;
 pub use store::{StoreConfig, parse_database};
 pub(crate) use tls::TlsConfig;
 pub(crate) use trace::{TraceConfig, TraceFormat};
-pub(crate) use units::{Keep, Size};
+pub(crate) use units::{KeepDuration, Size};
 use variables::OrVariable;
 
 /// The file that is read unless another is named.
@@ -86,12 +86,12 @@ pub const TEMPLATE: &str = include_str!("config.default.toml");
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct ServerConfig {
     /// The address that receives webhooks.
-    listen: OrVariable<Listen>,
+    listen: OrVariable<ListenAddress>,
     /// The address that serves metrics. It must not be public.
-    internal_listen: OrVariable<Listen>,
+    internal_listen: OrVariable<ListenAddress>,
     /// The URL that senders call, if it is fixed.
     public_url: Option<OrVariable<PublicUrl>>,
-    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
+    /// The proxies whose `ForwardResult` and `X-Forwarded-*` headers are trusted.
     pub(crate) trusted_proxies: Addresses,
     /// The largest body. Defaults to 5 MiB, or to the largest body that a source's provider sends.
     pub(crate) max_body: Option<Size>,
@@ -116,8 +116,8 @@ pub(crate) struct ServerConfig {
 impl Default for ServerConfig {
     fn default() -> Self {
         Self {
-            listen: OrVariable::Value(Listen::loopback(8686)),
-            internal_listen: OrVariable::Value(Listen::loopback(8687)),
+            listen: OrVariable::Value(ListenAddress::loopback(8686)),
+            internal_listen: OrVariable::Value(ListenAddress::loopback(8687)),
             public_url: None,
             trusted_proxies: Addresses::default(),
             max_body: None,

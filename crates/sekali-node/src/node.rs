@@ -11,7 +11,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result, if_granted};
 use sekali_model::clock::Clock;
 use sekali_model::error::{chain, storable};
-use sekali_model::handled::Handled;
+use sekali_model::handled::HandlerResults;
 use sekali_model::observer::{DeliveryAttempt, Observer, Received, Settled};
 use sekali_model::reason::{Outcome, Reason};
 use sekali_model::timings;
@@ -35,7 +35,7 @@ const SAME_OFFSET_SECONDS: u64 = 5;
 const NO_ANSWER: &str = "the database did not answer in time";
 
 /// This process.
-pub(crate) struct Node {
+pub(crate) struct LocalNode {
     report: watch::Sender<NodeReport>,
     /// The number of the latest `sekali reload`.
     reload_request: watch::Sender<i64>,
@@ -43,13 +43,13 @@ pub(crate) struct Node {
     is_heartbeat_wanted: AtomicBool,
     has_traffic: AtomicBool,
     active_at: Mutex<Instant>,
-    unrecorded: Mutex<Unrecorded>,
+    unrecorded: Mutex<UnrecordedOutages>,
     handlers: HandlerLog,
 }
 
 /// The outages that the database does not know yet.
 #[derive(Default)]
-struct Unrecorded {
+struct UnrecordedOutages {
     /// The sources whose senders do not retry.
     at_risk: HashSet<String>,
     lost: BTreeMap<String, Outage>,
@@ -67,7 +67,7 @@ fn outage(kind: OutageKind, subject: &str, now_ms: i64) -> Outage {
     }
 }
 
-impl Unrecorded {
+impl UnrecordedOutages {
     /// Begins or extends the failure to store.
     fn store_failed(&mut self, cause: Option<String>) -> &mut Outage {
         let now_ms = Clock::System.now_ms();
@@ -93,7 +93,7 @@ impl Unrecorded {
     }
 }
 
-impl Node {
+impl LocalNode {
     /// Creates the node that listens at a port.
     pub(crate) fn new(role: Role, port: u16) -> Self {
         let report = NodeReport {
@@ -301,7 +301,7 @@ impl Node {
         Ok(())
     }
 
-    fn unrecorded(&self) -> MutexGuard<'_, Unrecorded> {
+    fn unrecorded(&self) -> MutexGuard<'_, UnrecordedOutages> {
         lock(&self.unrecorded)
     }
 
@@ -327,7 +327,7 @@ impl Node {
     }
 }
 
-impl Observer for Node {
+impl Observer for LocalNode {
     fn received(&self, received: Received<'_>) {
         self.note_traffic();
         if received.outcome == Outcome::Unavailable {
@@ -346,7 +346,7 @@ impl Observer for Node {
         self.note_traffic();
     }
 
-    fn handled(&self, handled: Handled<'_>) {
+    fn handled(&self, handled: HandlerResults<'_>) {
         self.handlers.observe(handled);
     }
 

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::http::{ConnectionLimits, Listener, Routes};
-use crate::node::Node;
+use crate::node::LocalNode;
 use crate::role::Role;
 use crate::telemetry;
 
@@ -32,7 +32,7 @@ mod setup;
 pub use prune::prune_all;
 pub use reload::Reload;
 use reload::Reloader;
-use serving::{ProcessState, Serving};
+use serving::{ProcessState, RunningServices};
 
 /// How long a shutdown keeps accepting connections and answering 503, so that a load balancer notices it.
 const GRACE: Duration = Duration::from_millis(500);
@@ -198,9 +198,9 @@ pub async fn run(
     orders: Signals<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
-    let process = ProcessState::new(&config, role, store, Node::new(role, listeners.port()))?;
+    let process = ProcessState::new(&config, role, store, LocalNode::new(role, listeners.port()))?;
     let [public, internal, admin] = process.routes.clone();
-    let mut serving = Serving::start(&process, &config, config.sources()?).await?;
+    let mut serving = RunningServices::start(&process, &config, config.sources()?).await?;
     let Signals { stop, reload } = orders;
     let mut reloader = Reloader::new(reload, config.clone(), &process).await;
     process.node.join(&process.store).await;

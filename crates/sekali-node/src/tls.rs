@@ -23,10 +23,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Tls {
     certificate: PathBuf,
     key: PathBuf,
-    current: Mutex<Current>,
+    current: Mutex<CurrentCertificate>,
 }
 
-struct Current {
+struct CurrentCertificate {
     acceptor: TlsAcceptor,
     /// The files' modification times.
     modified: [Option<SystemTime>; 2],
@@ -36,7 +36,7 @@ struct Current {
 impl Tls {
     /// Reads a certificate chain and its key, both in PEM.
     pub(crate) fn open(certificate: PathBuf, key: PathBuf) -> anyhow::Result<Self> {
-        let current = Current {
+        let current = CurrentCertificate {
             modified: [modified_at(&certificate), modified_at(&key)],
             acceptor: read(&certificate, &key)?,
             checked_at: Instant::now(),

@@ -6,60 +6,60 @@
 //! | `placement`  | its sort key, for an application's handlers                   |
 //! | `effects`    | what each effect writes, by the origins of its rows           |
 //! | `successors` | whether it shows that tied events were applied in the wrong order |
-//! | `shown`      | its sort key for handlers that follow states                  |
+//! | `state_keys`      | its sort key for handlers that follow states                  |
 
 use std::borrow::Cow;
 
 use sekali_model::reason::{Reason, Status};
 
-use crate::decision::{Comparison, Decision, Outcome, Verdict};
-use crate::event::Event;
-use crate::occasion::Occasion;
-use crate::rules::compare::Standing;
-use crate::snapshot::need::Result;
-use crate::snapshot::{Changes, Snapshot};
+use crate::decision::{AppliedStatus, Comparison, Decision, Disposition};
+use crate::event::OrderEvent;
+use crate::mode::DecisionMode;
+use crate::rules::compare::Freshness;
+use crate::snapshot::missing::Result;
+use crate::snapshot::{OrderChanges, Snapshot};
 
 mod effects;
 pub(crate) mod entity;
 mod placement;
-mod shown;
+mod state_keys;
 mod successors;
 
-use effects::{Decider, Stop};
-use entity::{Entity, Gap};
+use effects::{EarlyExit, EffectDecider};
+use entity::{EntityBefore, VersionGap};
 
 /// Decides what an event writes, whether it waits, and why.
 pub fn decide<'s>(
-    event: &Event<'s>,
-    occasion: Occasion,
+    event: &OrderEvent<'s>,
+    occasion: DecisionMode,
     snapshot: &Snapshot<'s>,
 ) -> Result<Decision<'s>> {
-    let entity = Entity::of(event, occasion, snapshot)?;
+    let entity = EntityBefore::of(event, occasion, snapshot)?;
     let mut decision = Decision {
         comparison: match (occasion, &entity) {
-            (Occasion::Rewrite(standing), _) => Comparison::new(standing),
+            (DecisionMode::Rewrite(standing), _) => Comparison::new(standing),
             (_, Some(entity)) => entity.compare(occasion)?,
-            (_, None) => Comparison::new(Standing::Newer),
+            (_, None) => Comparison::new(Freshness::Newer),
         },
-        verdict: Verdict::Apply,
+        disposition: Disposition::Apply,
         effects: Vec::new(),
         writes: Vec::new(),
-        changes: Changes::default(),
+        changes: OrderChanges::default(),
         placement: None,
         successors: Vec::new(),
     };
-    if let (Occasion::Apply(options), Some(entity)) = (occasion, &entity)
-        && decision.comparison.standing == Standing::Newer
+    if let (DecisionMode::Apply(options), Some(entity)) = (occasion, &entity)
+        && decision.comparison.freshness == Freshness::Newer
     {
-        match entity.gap(options.now)? {
-            Gap::Closed => {}
-            Gap::TimedOut => decision.comparison.gap_timed_out = true,
-            Gap::WaitsUntil(until) => {
-                decision.verdict = Verdict::Wait(Reason::WaitingForVersion, until)
+        match entity.gap(options.now_ms)? {
+            VersionGap::Closed => {}
+            VersionGap::TimedOut => decision.comparison.gap_timed_out = true,
+            VersionGap::WaitsUntil(until) => {
+                decision.disposition = Disposition::Wait(Reason::WaitingForVersion, until)
             }
         }
     }
-    if decision.verdict == Verdict::Apply {
+    if decision.disposition == Disposition::Apply {
         if event.needs_sort_key {
             let placed = placement::place(
                 event,
@@ -70,15 +70,15 @@ pub fn decide<'s>(
             );
             decision.placement = Some(placed?);
         }
-        if let Occasion::Apply(_) | Occasion::Rewrite(_) = occasion {
+        if let DecisionMode::Apply(_) | DecisionMode::Rewrite(_) = occasion {
             decide_effects(event, entity.as_ref(), occasion, snapshot, &mut decision)?;
         }
     }
-    if decision.verdict == Verdict::Apply && !event.followed.is_empty() {
-        shown::place(event, entity.as_ref(), occasion, snapshot, &mut decision)?;
+    if decision.disposition == Disposition::Apply && !event.handler_states.is_empty() {
+        state_keys::place(event, entity.as_ref(), occasion, snapshot, &mut decision)?;
     }
     // What the entity has inherited stays, even if the event changes nothing.
-    if let Some(Entity {
+    if let Some(EntityBefore {
         state: Cow::Owned(state),
         ..
     }) = entity
@@ -93,26 +93,26 @@ pub fn decide<'s>(
 
 /// Adds the writes of an event's effects to its decision, and what they change in the order.
 fn decide_effects<'s>(
-    event: &Event<'s>,
-    entity: Option<&Entity<'_, 's>>,
-    occasion: Occasion,
+    event: &OrderEvent<'s>,
+    entity: Option<&EntityBefore<'_, 's>>,
+    occasion: DecisionMode,
     snapshot: &Snapshot<'s>,
     decision: &mut Decision<'s>,
 ) -> Result<()> {
     let comparison = decision.comparison;
-    let mut decider = Decider::new(event, entity, comparison, occasion, snapshot)?;
+    let mut decider = EffectDecider::new(event, entity, comparison, occasion, snapshot)?;
     let decided = decider.decide_all();
     decision.writes = decider.take_writes();
     match decided {
         Ok(effects) => decision.effects = effects,
-        Err(Stop::Undecided(undecided)) => return Err(undecided),
-        Err(Stop::Verdict(verdict)) => {
-            decision.verdict = verdict;
+        Err(EarlyExit::Undecided(undecided)) => return Err(undecided),
+        Err(EarlyExit::Verdict(verdict)) => {
+            decision.disposition = verdict;
             return Ok(());
         }
     }
-    let is_rewrite = matches!(occasion, Occasion::Rewrite(_));
-    let outcome = Outcome::of(&decision.effects, &comparison, event.is_answered);
+    let is_rewrite = matches!(occasion, DecisionMode::Rewrite(_));
+    let outcome = AppliedStatus::of(&decision.effects, &comparison, event.is_answered);
     decision.changes = decider.finish(is_rewrite || outcome.status == Status::Processed);
     if let Some(entity) = entity
         && !is_rewrite

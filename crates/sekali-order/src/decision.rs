@@ -4,19 +4,19 @@ use std::sync::Arc;
 
 use sekali_model::error::Failure;
 use sekali_model::order::TieRule;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Reason;
 
 use crate::ids::{ListId, RowId};
-use crate::rules::compare::Standing;
+use crate::rules::compare::Freshness;
 use crate::rules::sort_key::SortKey;
-use crate::snapshot::Changes;
+use crate::snapshot::OrderChanges;
 use crate::snapshot::facts::EventSummary;
 use crate::snapshot::past::PastValue;
 
 mod effect;
 
-pub use effect::{EffectDecision, Outcome};
+pub use effect::{AppliedStatus, EffectDecision};
 
 /// The decision about one event.
 #[derive(Debug)]
@@ -24,24 +24,24 @@ pub struct Decision<'s> {
     /// How it compares with its entity's last event.
     pub comparison: Comparison,
     /// Whether it is applied now.
-    pub verdict: Verdict,
+    pub disposition: Disposition,
     /// The decision about each of its plans, as the attempt records it.
     pub effects: Vec<EffectDecision<'s>>,
     /// What has to run, in this order, each with the index of its plan.
     ///
     /// If the event is not applied, they are those that were decided until then. A value that does not fit its column fails it at once.
-    pub writes: Vec<(usize, Write<'s>)>,
+    pub writes: Vec<(usize, PlannedWrite<'s>)>,
     /// What the snapshot [records](crate::Snapshot::record) once they have run.
-    pub changes: Changes,
+    pub changes: OrderChanges,
     /// Its sort key, if it needs one.
     pub placement: Option<Placement>,
-    /// The events whose rows have to be [written again](crate::Occasion::Rewrite), because this one shows that they are newer.
+    /// The events whose rows have to be [written again](crate::DecisionMode::Rewrite), because this one shows that they are newer.
     pub successors: Vec<Successor>,
 }
 
 /// Whether an event is applied now.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum Disposition {
     /// Its writes run. It may have none.
     Apply,
     /// It waits until this time, unless another event wakes it.
@@ -56,9 +56,9 @@ pub enum Verdict {
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison {
     /// Whether it is newer than the entity's last event. Imported objects do not make a sent event stale.
-    pub standing: Standing,
+    pub freshness: Freshness,
     /// The same for its rows, which imported objects have written too.
-    pub row_standing: Standing,
+    pub row_freshness: Freshness,
     /// Whether another event has the same version and different content.
     pub has_version_conflict: bool,
     /// Whether it has a lower version but a later time.
@@ -72,10 +72,10 @@ pub struct Comparison {
 }
 
 impl Comparison {
-    pub(crate) fn new(standing: Standing) -> Self {
+    pub(crate) fn new(standing: Freshness) -> Self {
         Self {
-            standing,
-            row_standing: standing,
+            freshness: standing,
+            row_freshness: standing,
             has_version_conflict: false,
             is_version_regressed: false,
             gap_timed_out: false,
@@ -87,16 +87,16 @@ impl Comparison {
     /// Returns whether a newer event of the entity was applied. An event that is applied again is still the newest.
     pub fn is_late(&self) -> bool {
         !matches!(
-            self.standing,
-            Standing::Newer | Standing::Stale(Reason::AlreadyApplied)
+            self.freshness,
+            Freshness::Newer | Freshness::Stale(Reason::AlreadyApplied)
         )
     }
 
     /// Returns the reason to store with the event's status: an anomaly, or else why the event is stale.
     pub fn reason(&self) -> Option<Reason> {
-        match self.standing {
-            Standing::Stale(reason) => self.anomaly().or(Some(reason)),
-            Standing::Newer => self.anomaly(),
+        match self.freshness {
+            Freshness::Stale(reason) => self.anomaly().or(Some(reason)),
+            Freshness::Newer => self.anomaly(),
         }
     }
 
@@ -116,7 +116,7 @@ impl Comparison {
 
 /// One thing to do. An effect may have several, or none.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Write<'s> {
+pub enum PlannedWrite<'s> {
     /// Upserts, updates or deletes one of the plan's rows.
     Row(RowWrite<'s>),
     /// Deletes a row that has left a list, which need not be the plan's.
@@ -137,7 +137,7 @@ pub struct RowWrite<'s> {
     /// Whether it is an upsert of the columns of all effects on the table, instead of the effect's own statement.
     pub is_widened: bool,
     /// The columns that do not get the event's own value.
-    pub replaced: Vec<(&'s str, Value)>,
+    pub replaced: Vec<(&'s str, Replacement)>,
     /// `None` if it creates a row that is absent.
     pub if_absent: Option<IfAbsent>,
     /// Whether the row's version column may block it.
@@ -148,7 +148,7 @@ pub struct RowWrite<'s> {
 
 /// What a column gets in place of the event's own value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Value {
+pub enum Replacement {
     /// The value that it has.
     Keep,
     /// Its default.
@@ -189,11 +189,11 @@ pub struct Placement {
     /// The event's own key.
     pub sort_key: SortKey,
     /// The other events that got a higher key.
-    pub raised: Vec<(EventSummary, Placed)>,
+    pub raised: Vec<(EventSummary, HandlerPosition)>,
     /// The events that were forwarded before this untimed one, although they arrived later. They need new keys too.
     ///
     /// Say a restore was forwarded before the deletion that it undoes. Its key is then lower than the deletion's.
-    pub overtakers: Vec<EventSummary>,
+    pub forwarded_earlier: Vec<EventSummary>,
     /// What replaces these keys for the destinations that follow states.
     pub by_states: Vec<StatePlacement>,
 }
@@ -206,12 +206,12 @@ pub struct StatePlacement {
     /// The event's key, as its message stores it.
     pub sort_key: String,
     /// The event that a row would now show, if `latest` has to run for it again.
-    pub resend: Option<Resend>,
+    pub resend: Option<LatestResend>,
 }
 
 /// An event that is due to be sent again, for `latest` only.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Resend {
+pub enum LatestResend {
     /// It is sent.
     Event {
         /// Its number in the inbox.
@@ -229,5 +229,5 @@ pub struct Successor {
     /// The event.
     pub event: EventSummary,
     /// How it compares with the entity's last event.
-    pub standing: Standing,
+    pub freshness: Freshness,
 }

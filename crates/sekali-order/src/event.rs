@@ -8,10 +8,10 @@ use sekali_model::machine::Machine;
 use sekali_model::order::{EffectOrder, Position};
 
 use crate::ids::{KeyShape, ListId, RowId};
-use crate::rules::followed::Followed;
 use crate::rules::guard::Guard;
+use crate::rules::handler_states::HandlerStateUpdate;
 use crate::rules::row::RowChange;
-use crate::rules::states::{Merit, Report, States};
+use crate::rules::states::{PaymentRank, PaymentUpdate, States};
 use crate::rules::tick::SequenceValue;
 use crate::schema::{OrderedTable, SourceRules};
 use crate::stored::origin::Origin;
@@ -19,7 +19,7 @@ use crate::stored::shared::Parents;
 
 /// One event. `'s` is the lifetime of the configuration.
 #[derive(Clone, Debug)]
-pub struct Event<'s> {
+pub struct OrderEvent<'s> {
     /// The rules of its source.
     pub source: SourceRules<'s>,
     /// Its entity. The id is empty if the source maps none.
@@ -29,7 +29,7 @@ pub struct Event<'s> {
     /// Its position among its entity's events. An untimed event has the time of its arrival.
     pub position: Position,
     /// When it arrived, in milliseconds UTC.
-    pub received_at: i64,
+    pub received_at_ms: i64,
     /// Its place in the sender's own sequence, if its sort key needs that.
     pub sequence: Option<SequenceValue>,
     /// What its preset's rules say about it.
@@ -45,12 +45,12 @@ pub struct Event<'s> {
     /// Whether an application's handlers get it.
     pub needs_sort_key: bool,
     /// What it reports to handlers that follow states. No destination is there twice.
-    pub followed: Vec<Followed>,
+    pub handler_states: Vec<HandlerStateUpdate>,
     /// The plans of the effects that match it, in their configured order.
     pub plans: Vec<Plan<'s>>,
 }
 
-impl Event<'_> {
+impl OrderEvent<'_> {
     /// Returns its entity, if it has one.
     pub fn key(&self) -> Option<&EntityKey> {
         (!self.entity.entity_id.is_empty()).then_some(&self.entity)
@@ -65,17 +65,17 @@ impl Event<'_> {
     pub fn possible_owner<'e>(
         &'e self,
         plan: &'e Plan<'e>,
-    ) -> Option<(&'e EntityKey, &'e Key<'e>)> {
+    ) -> Option<(&'e EntityKey, &'e EffectKey<'e>)> {
         let key = plan.key()?;
         let may_own = self.source.table(key.table).is_some()
             && plan.row_order() == EffectOrder::LatestWins
-            && !matches!(plan.action, Action::List(_));
+            && !matches!(plan.action, PlanAction::List(_));
         may_own.then_some((self.key()?, key))
     }
 
     /// Returns it as an origin, at its own position and before any reset.
     pub fn origin(&self) -> Origin {
-        Origin::new(&self.entity, &self.position, self.seq, self.received_at)
+        Origin::new(&self.entity, &self.position, self.seq, self.received_at_ms)
     }
 }
 
@@ -104,14 +104,14 @@ pub struct Plan<'s> {
     /// Whether it follows the order of events.
     pub order: EffectOrder,
     /// What it does.
-    pub action: Action<'s>,
+    pub action: PlanAction<'s>,
     /// Set if its values cannot be read. The action then names no row, and has every column that the effect maps.
     pub failure: Option<Failure>,
 }
 
 /// The part of a plan that depends on the effect's kind.
 #[derive(Clone, Debug)]
-pub enum Action<'s> {
+pub enum PlanAction<'s> {
     /// Upserts, updates or deletes a row.
     Row(RowPlan<'s>),
     /// Keeps the rows of a list.
@@ -128,30 +128,30 @@ pub enum Action<'s> {
 
 impl<'s> Plan<'s> {
     /// Returns the key by which it names rows.
-    pub fn key(&self) -> Option<&Key<'s>> {
+    pub fn key(&self) -> Option<&EffectKey<'s>> {
         match &self.action {
-            Action::Row(row) => Some(&row.effect.key),
-            Action::List(list) => Some(&list.effect.key),
-            Action::Statements(statements) => Some(&statements.row.as_ref()?.key),
-            Action::Transition(transition) => Some(&transition.row.as_ref()?.key),
-            Action::Message | Action::Handler => None,
+            PlanAction::Row(row) => Some(&row.effect.key),
+            PlanAction::List(list) => Some(&list.effect.key),
+            PlanAction::Statements(statements) => Some(&statements.row.as_ref()?.key),
+            PlanAction::Transition(transition) => Some(&transition.row.as_ref()?.key),
+            PlanAction::Message | PlanAction::Handler => None,
         }
     }
 
     /// Lists the rows that it names.
     pub fn rows(&self) -> impl Iterator<Item = &RowId> {
         let (one, list) = match &self.action {
-            Action::Row(row) => (row.values.id.as_ref(), None),
-            Action::List(list) => (None, list.values.as_ref()),
-            Action::Statements(statements) => (
+            PlanAction::Row(row) => (row.values.id.as_ref(), None),
+            PlanAction::List(list) => (None, list.values.as_ref()),
+            PlanAction::Statements(statements) => (
                 statements.row.as_ref().and_then(|row| row.id.as_ref()),
                 None,
             ),
-            Action::Transition(transition) => (
+            PlanAction::Transition(transition) => (
                 transition.row.as_ref().and_then(|row| row.id.as_ref()),
                 None,
             ),
-            Action::Message | Action::Handler => (None, None),
+            PlanAction::Message | PlanAction::Handler => (None, None),
         };
         let elements = list.into_iter().flat_map(|list| &list.rows);
         one.into_iter()
@@ -161,7 +161,7 @@ impl<'s> Plan<'s> {
     /// Returns the row of its list's element with this index, or its one row.
     pub fn row(&self, element: usize) -> Option<&RowId> {
         match &self.action {
-            Action::List(list) => list.values.as_ref()?.rows.get(element)?.id.as_ref(),
+            PlanAction::List(list) => list.values.as_ref()?.rows.get(element)?.id.as_ref(),
             _ => self.rows().next(),
         }
     }
@@ -169,7 +169,7 @@ impl<'s> Plan<'s> {
     /// Returns the order in which its writes replace others in a shared row or a list. Only upserts, updates and deletes can go by arrival.
     pub(crate) fn row_order(&self) -> EffectOrder {
         match self.action {
-            Action::Row(_) | Action::List(_) => self.order,
+            PlanAction::Row(_) | PlanAction::List(_) => self.order,
             _ => EffectOrder::LatestWins,
         }
     }
@@ -177,7 +177,7 @@ impl<'s> Plan<'s> {
 
 /// The key by which an effect names rows.
 #[derive(Clone, Copy, Debug)]
-pub struct Key<'s> {
+pub struct EffectKey<'s> {
     /// The table as the effect names it.
     pub table: &'s str,
     /// Its shape.
@@ -190,9 +190,9 @@ pub struct Key<'s> {
 
 /// An upsert, update or delete, apart from any event.
 #[derive(Clone, Copy, Debug)]
-pub struct RowEffect<'s> {
+pub struct RowOperation<'s> {
     /// The key of its rows.
-    pub key: Key<'s>,
+    pub key: EffectKey<'s>,
     /// What it does to them.
     pub change: RowChange,
     /// The column that stores the entity's version.
@@ -245,7 +245,7 @@ pub struct Lookup<'s> {
 #[derive(Clone, Debug)]
 pub struct RowPlan<'s> {
     /// The effect.
-    pub effect: RowEffect<'s>,
+    pub effect: RowOperation<'s>,
     /// Its values.
     pub values: RowValues<'s>,
     /// The digests of its values in columns that name the parent of some list.
@@ -280,7 +280,7 @@ impl RowPlan<'_> {
     }
 
     /// Returns the report of the event `origin`, if the effect has `states`.
-    pub fn report(&self, origin: &Arc<Origin>, is_timed: bool) -> Option<Report> {
+    pub fn payment_update(&self, origin: &Arc<Origin>, is_timed: bool) -> Option<PaymentUpdate> {
         let (_, planned) = self.states.as_ref()?;
         Some(planned.report(origin.clone(), is_timed, &self.values.columns))
     }
@@ -292,13 +292,18 @@ pub struct PlannedState {
     /// A digest of the payment attempt's id. It is empty if a row has only one.
     pub attempt: String,
     /// The state, if the event has one.
-    pub state: Option<(String, Merit)>,
+    pub state: Option<(String, PaymentRank)>,
 }
 
 impl PlannedState {
     /// Creates the report of the event `origin`, which gives a value to `columns`.
-    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool, columns: &[&str]) -> Report {
-        Report {
+    pub(crate) fn report(
+        &self,
+        origin: Arc<Origin>,
+        is_timed: bool,
+        columns: &[&str],
+    ) -> PaymentUpdate {
+        PaymentUpdate {
             origin,
             attempt: self.attempt.clone(),
             state: self.state.clone(),
@@ -313,7 +318,7 @@ impl PlannedState {
 #[derive(Clone, Debug)]
 pub struct ListPlan<'s> {
     /// The upsert of each row.
-    pub effect: RowEffect<'s>,
+    pub effect: RowOperation<'s>,
     /// Every ordered column that it maps.
     pub columns: Vec<&'s str>,
     /// `None` if the event has no list, which changes nothing.
@@ -328,7 +333,7 @@ pub struct ListValues<'s> {
     /// The digest of each of its parent's columns.
     pub parents: Parents,
     /// The row that its rows belong to.
-    pub parent: Parent<'s>,
+    pub parent: ParentReference<'s>,
     /// The row of each element. One row may be there several times.
     pub rows: Vec<RowValues<'s>>,
     /// Whether the provider has more elements.
@@ -339,7 +344,7 @@ pub struct ListValues<'s> {
 
 /// How a list names its parent's row.
 #[derive(Clone, Debug)]
-pub enum Parent<'s> {
+pub enum ParentReference<'s> {
     /// By values that are looked up.
     LookedUp(Vec<Lookup<'s>>),
     /// By a foreign key to this row, in the table that the database names so.
@@ -352,7 +357,7 @@ pub enum Parent<'s> {
 #[derive(Clone, Debug)]
 pub struct StatementsPlan<'s> {
     /// The row that they write, if the configuration names it.
-    pub row: Option<NamedRow<'s>>,
+    pub row: Option<StatementRow<'s>>,
     /// What they do to each ordered table that they may write.
     pub writes: Vec<(&'s OrderedTable, TableWrite)>,
     /// Whether `latest_wins` compares the columns that they write. Otherwise any newer event of the entity skips them.
@@ -367,9 +372,9 @@ pub struct StatementsPlan<'s> {
 
 /// The row that statements name.
 #[derive(Clone, Debug)]
-pub struct NamedRow<'s> {
+pub struct StatementRow<'s> {
     /// Its key.
-    pub key: Key<'s>,
+    pub key: EffectKey<'s>,
     /// `None` if that key is null, or its table has no order.
     pub id: Option<RowId>,
     /// The values of the key that are looked up.
@@ -430,7 +435,7 @@ pub struct TransitionPlan<'s> {
 #[derive(Clone, Debug)]
 pub struct StateRow<'s> {
     /// Its key.
-    pub key: Key<'s>,
+    pub key: EffectKey<'s>,
     /// `None` if that key is null, or its table has no order.
     pub id: Option<RowId>,
     /// The values of the key that are looked up.

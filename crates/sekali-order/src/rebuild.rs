@@ -5,5 +5,7 @@
 mod fold;
 mod ranks;
 
-pub use fold::{Computed, Folded, Guarded, Kept, RowEvent, Values, fold};
-pub use ranks::{RankedEvent, Ranks, has_had_its_turn, rank};
+pub use fold::{
+    FoldedRow, ProtectedColumns, RowEvent, WriteValues, WriteWithValues, WriteWithoutValues, fold,
+};
+pub use ranks::{EventRanks, RankedEvent, has_had_its_turn, rank};

@@ -10,8 +10,8 @@ use sekali_verify::{Change, Progress};
 use crate::ids::{KeyShape, ListId, RowId, parent_digest};
 use crate::rules::compare::Rule;
 use crate::rules::guard::Guard;
-use crate::rules::states::OwnOrder;
-use crate::stored::shared::{Child, Parents};
+use crate::rules::states::ConfiguredTieBreakers;
+use crate::stored::shared::{ListPosition, Parents};
 
 /// How one source orders its events.
 #[derive(Clone, Copy, Debug)]
@@ -21,13 +21,13 @@ pub struct SourceRules<'s> {
     /// How an event with the same version as its entity is handled.
     pub equal_version: EqualVersion,
     /// The sender's own order of tied events.
-    pub sequence: Option<Sequence<'s>>,
+    pub sequence: Option<SenderSequence<'s>>,
     /// The tie-breaker for events that the sender does not order.
     pub tie: Tie,
     /// The tie-breakers that its configuration names itself.
-    pub own_order: OwnOrder,
+    pub own_order: ConfiguredTieBreakers,
     /// Set if versions must be contiguous.
-    pub gaps: Option<Gaps>,
+    pub gaps: Option<GapRules>,
     /// Whether some of its events have neither a version nor a time.
     pub has_untimed: bool,
     /// The lowest rank that a deletion without a time can have.
@@ -38,7 +38,7 @@ pub struct SourceRules<'s> {
 
 /// How a sender shows the order of tied events.
 #[derive(Clone, Copy, Debug)]
-pub enum Sequence<'s> {
+pub enum SenderSequence<'s> {
     /// Their ids rise.
     RisingId,
     /// A value in their payloads rises.
@@ -49,7 +49,7 @@ pub enum Sequence<'s> {
 
 /// How an event waits for missing earlier versions.
 #[derive(Clone, Copy, Debug)]
-pub struct Gaps {
+pub struct GapRules {
     /// How long it waits.
     pub wait_ms: i64,
     /// An entity's first version, if that is known.
@@ -59,7 +59,7 @@ pub struct Gaps {
 impl<'s> SourceRules<'s> {
     /// Returns whether events report the values that they replace.
     pub(crate) fn links_events(&self) -> bool {
-        matches!(self.sequence, Some(Sequence::Follows(..)))
+        matches!(self.sequence, Some(SenderSequence::Follows(..)))
     }
 
     pub(crate) fn table(&self, name: &str) -> Option<&'s OrderedTable> {
@@ -82,20 +82,20 @@ pub struct OrderedTable {
 
 /// What all sources do to the tables whose rows have an order.
 #[derive(Debug, Default)]
-pub struct Schema {
+pub struct OrderSchema {
     /// The tables, by their [identities](crate::table_identity).
-    pub tables: BTreeMap<String, Table>,
+    pub tables: BTreeMap<String, TableRules>,
     /// The [tables](SourceRules::tables) of each source.
     pub sources: BTreeMap<Arc<str>, Vec<OrderedTable>>,
 }
 
 /// What all sources do to one table.
 #[derive(Debug, Default)]
-pub struct Table {
+pub struct TableRules {
     /// The columns that follow the order of events.
     pub columns: Vec<String>,
     /// The lists whose rows are in it.
-    pub lists: Vec<List>,
+    pub lists: Vec<ListRules>,
     /// Whether an effect may delete one of its rows.
     pub has_deletes: bool,
     /// Each column that an effect looks up, with the identity of the table that it searches.
@@ -106,7 +106,7 @@ pub struct Table {
 
 /// An effect with `each`.
 #[derive(Debug)]
-pub struct List {
+pub struct ListRules {
     /// What identifies its rows among those of the table.
     pub name: String,
     /// The columns that name the parent, each with its signature in a [`KeyShape`].
@@ -121,14 +121,14 @@ pub struct List {
 #[derive(Debug)]
 pub struct ListParent<'s> {
     /// The list.
-    pub list: &'s List,
+    pub list: &'s ListRules,
     /// The key of a parent.
     pub shape: Arc<KeyShape>,
     /// For each of the list's parent columns, the column of that key whose value it has.
     pub columns: Vec<String>,
 }
 
-impl Schema {
+impl OrderSchema {
     /// Returns whether an effect may delete rows of a table. A foreign key may name it with a schema that the effect omits.
     pub fn has_deletes(&self, name: &str) -> bool {
         self.tables
@@ -153,7 +153,7 @@ impl Schema {
     }
 
     /// Finds a list by its table and name.
-    pub fn list(&self, table: &str, name: &str) -> Option<&List> {
+    pub fn list(&self, table: &str, name: &str) -> Option<&ListRules> {
         let lists = &self.tables.get(table)?.lists;
         lists.iter().find(|list| list.name == name)
     }
@@ -169,12 +169,12 @@ impl Schema {
     }
 
     /// Returns the list that a row of a table belongs to: the one that wrote it, of the parent that it has now.
-    pub fn list_of(&self, table: &str, child: &Child) -> Option<ListId> {
+    pub fn list_of(&self, table: &str, child: &ListPosition) -> Option<ListId> {
         self.list(table, child.list.as_ref()?)?.of(&child.parents)
     }
 }
 
-impl Table {
+impl TableRules {
     /// Lists the lists with these parents that also delete rows which they never had.
     pub fn clearing_lists(&self, parents: &Parents) -> Vec<ListId> {
         let lists = self.lists.iter().filter(|list| list.deletes_unknown);
@@ -187,7 +187,7 @@ impl Table {
     }
 }
 
-impl List {
+impl ListRules {
     /// Returns the list of the parent with these digests, if each of its columns has one.
     pub fn of(&self, parents: &BTreeMap<String, String>) -> Option<ListId> {
         let digests = self

@@ -9,33 +9,33 @@ use sekali_model::reason::Status;
 
 use crate::ids::{ListId, RowId, table_identity};
 use crate::rules::row::RowOrigins;
-use crate::schema::{ListParent, OrderedTable, Schema};
+use crate::schema::{ListParent, OrderSchema, OrderedTable};
 use crate::stored::entity::EntityState;
-use crate::stored::entries::Entries;
+use crate::stored::entries::LockedEntries;
 use crate::stored::origin::Origin;
-use crate::stored::origins::Origins;
+use crate::stored::origins::EntityOrigins;
 use crate::stored::owner::TableOwners;
 use crate::stored::shared::{SharedList, SharedRow};
 
 pub(crate) mod facts;
 pub(crate) mod locks;
-pub(crate) mod need;
+pub(crate) mod missing;
 pub(crate) mod past;
 
 use facts::{EventSummary, Facts, known};
-use need::{Need, Result, Undecided, for_all};
+use missing::{MissingFact, NoDecision, Result, for_all};
 
 /// What one transaction knows. The caller fills it, and saves what has changed.
 pub struct Snapshot<'s> {
     /// The configuration.
-    pub schema: &'s Schema,
+    pub schema: &'s OrderSchema,
     /// The locked entities.
     pub entities: BTreeMap<EntityKey, EntityState>,
     /// The locked rows and lists.
-    pub entries: Entries,
+    pub entries: LockedEntries,
     /// The owners of tables, as far as they are loaded.
     pub owners: Option<TableOwners>,
-    /// See [`Need::ListParents`].
+    /// See [`MissingFact::ListParents`].
     pub list_parents: Option<Vec<ListParent<'s>>>,
     /// The status of each event that the transaction has finished, by its number. The inbox may not have it yet.
     pub finished: HashMap<i64, Status>,
@@ -45,22 +45,22 @@ pub struct Snapshot<'s> {
 
 /// What a decision changes in the order.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct OrderChanges {
     pub(crate) entity: Option<(EntityKey, EntityState)>,
     pub(crate) rows: HashMap<RowId, SharedRow>,
     pub(crate) lists: HashMap<ListId, SharedList>,
 }
 
 /// An entity whose state differs from that in the snapshot, because a decision has inherited it.
-pub(crate) type Inherited<'a> = Option<(&'a EntityKey, &'a EntityState)>;
+pub(crate) type InheritedEntity<'a> = Option<(&'a EntityKey, &'a EntityState)>;
 
 impl<'s> Snapshot<'s> {
     /// Creates a snapshot that knows only the configuration.
-    pub fn new(schema: &'s Schema) -> Self {
+    pub fn new(schema: &'s OrderSchema) -> Self {
         Self {
             schema,
             entities: BTreeMap::new(),
-            entries: Entries::default(),
+            entries: LockedEntries::default(),
             owners: None,
             list_parents: None,
             finished: HashMap::default(),
@@ -69,7 +69,7 @@ impl<'s> Snapshot<'s> {
     }
 
     /// Takes over the changes of a decision whose writes have run.
-    pub fn record(&mut self, changes: Changes) {
+    pub fn record(&mut self, changes: OrderChanges) {
         self.entities.extend(changes.entity);
         for (id, row) in changes.rows {
             self.entries.set_row(&id, row);
@@ -83,13 +83,15 @@ impl<'s> Snapshot<'s> {
     pub fn entity(&self, key: &EntityKey) -> Result<&EntityState> {
         match self.entities.get(key) {
             Some(state) => Ok(state),
-            None => known(&self.facts.entities, key, || Need::Entity(key.clone())),
+            None => known(&self.facts.entities, key, || {
+                MissingFact::Entity(key.clone())
+            }),
         }
     }
 
     /// Returns whether the role may store the order of rows. If not, only each entity's own order holds.
     pub(crate) fn stores_rows(&self) -> Result<bool> {
-        Ok(self.owners.as_ref().ok_or(Need::Grants)?.is_stored)
+        Ok(self.owners.as_ref().ok_or(MissingFact::Grants)?.is_stored)
     }
 
     /// Returns the entity that owns a row. The owner of its table must be loaded.
@@ -115,18 +117,22 @@ impl<'s> Snapshot<'s> {
         self.any_row(id, None)
     }
 
-    pub(crate) fn locked_row(&self, id: &RowId, inherited: Inherited<'_>) -> Result<SharedRow> {
+    pub(crate) fn locked_row(
+        &self,
+        id: &RowId,
+        inherited: InheritedEntity<'_>,
+    ) -> Result<SharedRow> {
         let row = self
             .entries
             .row(id)
-            .ok_or_else(|| Need::LockRow(id.clone()))?;
+            .ok_or_else(|| MissingFact::LockRow(id.clone()))?;
         self.with_unrecorded(id, row, inherited)
     }
 
-    pub(crate) fn any_row(&self, id: &RowId, inherited: Inherited<'_>) -> Result<SharedRow> {
+    pub(crate) fn any_row(&self, id: &RowId, inherited: InheritedEntity<'_>) -> Result<SharedRow> {
         let row = match self.entries.row(id) {
             Some(row) => row,
-            None => known(&self.facts.rows, id, || Need::Row(id.clone()))?,
+            None => known(&self.facts.rows, id, || MissingFact::Row(id.clone()))?,
         };
         self.with_unrecorded(id, row, inherited)
     }
@@ -135,7 +141,7 @@ impl<'s> Snapshot<'s> {
     pub fn list(&self, id: &ListId) -> Result<&SharedList> {
         self.entries
             .list(id)
-            .ok_or_else(|| Need::LockList(id.clone()).into())
+            .ok_or_else(|| MissingFact::LockList(id.clone()).into())
     }
 
     /// Lists the rows that a list may have to delete.
@@ -168,7 +174,7 @@ impl<'s> Snapshot<'s> {
 
     /// Lists the lists whose parent is this row.
     pub fn lists_under(&self, id: &RowId) -> Result<Vec<ListId>> {
-        let parents = self.list_parents.as_ref().ok_or(Need::ListParents)?;
+        let parents = self.list_parents.as_ref().ok_or(MissingFact::ListParents)?;
         Ok(parents
             .iter()
             .filter_map(|parent| parent.list_under(id))
@@ -180,12 +186,12 @@ impl<'s> Snapshot<'s> {
         &self,
         id: &RowId,
         row: &SharedRow,
-        inherited: Inherited<'_>,
+        inherited: InheritedEntity<'_>,
     ) -> Result<SharedRow> {
         let mut row = row.clone();
         if let Some(mut unrecorded) = self.unrecorded(id, inherited)? {
             // An entity assumes that its newest event wrote the row, but the row may show an older payment attempt.
-            for report in &row.reports.0 {
+            for report in &row.payments.0 {
                 let is_weighed = |origin: &Arc<Origin>| {
                     report.origin.is(origin) || report.origin.is_newer(origin)
                 };
@@ -202,7 +208,11 @@ impl<'s> Snapshot<'s> {
     }
 
     /// Returns what only its owner knows about a row, unless the row's entry has recorded it all.
-    fn unrecorded(&self, id: &RowId, inherited: Inherited<'_>) -> Result<Option<Unrecorded<'s>>> {
+    fn unrecorded(
+        &self,
+        id: &RowId,
+        inherited: InheritedEntity<'_>,
+    ) -> Result<Option<OwnerOrigins<'s>>> {
         let Some(owner) = self.owner_of(id) else {
             return Ok(None);
         };
@@ -228,10 +238,10 @@ impl<'s> Snapshot<'s> {
             let origin = self
                 .facts
                 .origin_at(&owner, &origins.events()[index], origins.epoch)?;
-            Ok::<_, Undecided>((index, Arc::new(origin)))
+            Ok::<_, NoDecision>((index, Arc::new(origin)))
         })?;
         let events = BTreeMap::from_iter(events);
-        Ok(Some(Unrecorded {
+        Ok(Some(OwnerOrigins {
             origins: row.map(|index| events.get(index).cloned()),
             owner,
             table,
@@ -241,7 +251,7 @@ impl<'s> Snapshot<'s> {
 }
 
 /// The origins that a row has with its owner.
-struct Unrecorded<'s> {
+struct OwnerOrigins<'s> {
     origins: RowOrigins<Arc<Origin>>,
     owner: EntityKey,
     /// The row's table, and all ordered tables of the owner's source.
@@ -250,8 +260,8 @@ struct Unrecorded<'s> {
 }
 
 /// Decodes an entity's origins.
-pub(crate) fn origins_of(key: &EntityKey, state: &EntityState) -> Result<Origins> {
+pub(crate) fn origins_of(key: &EntityKey, state: &EntityState) -> Result<EntityOrigins> {
     state
         .origins()
-        .map_err(|cause| Undecided::Undecodable(Box::new(key.clone()), cause))
+        .map_err(|cause| NoDecision::Undecodable(Box::new(key.clone()), cause))
 }

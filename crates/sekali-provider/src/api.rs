@@ -36,7 +36,7 @@ pub type ReadSecret = Box<dyn Fn(&str) -> Result<Vec<u8>, String> + Send + Sync>
 
 /// What all requests to an API have in common. [`Api`] describes the fields.
 #[derive(Default)]
-pub(crate) struct Access {
+pub(crate) struct ApiAccess {
     url: String,
     link_hosts: Vec<String>,
     auth: Auth,
@@ -47,7 +47,7 @@ pub(crate) struct Access {
     tenant_header: Option<String>,
 }
 
-impl Access {
+impl ApiAccess {
     pub(crate) fn of_log(api: &Api) -> Self {
         let Api {
             url,
@@ -76,7 +76,7 @@ impl Access {
 /// One source's access to its provider's API.
 pub struct ProviderApi {
     pub(crate) source: Arc<str>,
-    access: Access,
+    access: ApiAccess,
     /// The values for templates.
     pub(crate) values: Settings,
     base_url: String,
@@ -97,8 +97,8 @@ impl ProviderApi {
         read_secret: ReadSecret,
     ) -> Result<Self> {
         let own = &source.objects;
-        let log = config.log_api().map(Access::of_log).unwrap_or_default();
-        let access = Access {
+        let log = config.log_api().map(ApiAccess::of_log).unwrap_or_default();
+        let access = ApiAccess {
             url: own.url.clone().unwrap_or(log.url),
             auth: own.auth.clone().unwrap_or(log.auth),
             permission: if own.permission.is_empty() {
@@ -126,7 +126,7 @@ impl ProviderApi {
     pub(crate) fn new<E>(
         source: &Source,
         config: &SourceDefinition<E>,
-        access: Access,
+        access: ApiAccess,
         read_secret: ReadSecret,
     ) -> Result<Self> {
         let settings = config.api.as_ref().ok_or_else(|| {

@@ -6,20 +6,20 @@ use std::time::Duration;
 
 use sekali_db::Store;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::{Endpoints, Fetch};
+use sekali_engine::sources::objects::{EndpointsApi, FetchRules};
 use sekali_engine::sources::source::Source;
 use sekali_model::error::chain;
 use sekali_model::pattern::patterns_overlap;
-use sekali_status::findings::{Findings, Job, ReadFindings, SaveFindings};
+use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 use sekali_status::handlers::registrations;
 use sekali_verify::Environment;
 use serde_json::value::RawValue;
 
 use crate::api::ProviderApi;
 use crate::api::client::Client;
-use crate::api::item::Item;
-use crate::api::pages::Pages;
-use crate::api::received::{ReadReceived, Received};
+use crate::api::item::ResponseItem;
+use crate::api::pages::Pager;
+use crate::api::received::{ReadReceived, SourceSample};
 use crate::api::state::{FinishRun, RunLease, RunStart};
 
 /// An endpoint rarely changes, and reads cost quota. So a sound one is checked only at every tenth turn, or after this time.
@@ -29,7 +29,7 @@ const LONGEST_PAUSE: Duration = Duration::from_hours(1);
 pub struct EndpointCheck {
     source: Arc<Source>,
     api: ProviderApi,
-    described: Endpoints,
+    described: EndpointsApi,
     /// What the provider's types have before the source's.
     type_prefix: String,
     public_url: Option<String>,
@@ -39,7 +39,7 @@ impl EndpointCheck {
     /// Returns `None` if the provider does not show its endpoints. Without a `public_url`, an endpoint is known by its path.
     pub fn new(source: Arc<Source>, api: ProviderApi, public_url: Option<String>) -> Option<Self> {
         let (described, type_prefix) = match source.fetch() {
-            Some(Fetch::Thin(thin)) => (thin.endpoint.clone()?, thin.type_prefix.clone()),
+            Some(FetchRules::Thin(thin)) => (thin.endpoint.clone()?, thin.type_prefix.clone()),
             _ => (source.objects.endpoint.clone()?, String::new()),
         };
         Some(Self {
@@ -52,7 +52,7 @@ impl EndpointCheck {
     }
 
     /// Asks the provider. Each cause has its remedy. If the provider does not answer, there is only a note.
-    pub async fn run(&self, store: &Store) -> Result<Findings> {
+    pub async fn run(&self, store: &Store) -> Result<JobFindings> {
         let read = tokio::time::timeout(Duration::from_secs(15), self.read(store)).await;
         let all = match read.unwrap_or_else(|_| Err(self.api.error("did not answer in time"))) {
             Ok(all) => all,
@@ -62,9 +62,9 @@ impl EndpointCheck {
                     self.source.id,
                     chain(&error)
                 );
-                return Ok(Findings {
+                return Ok(JobFindings {
                     note: Some(note),
-                    ..Findings::default()
+                    ..JobFindings::default()
                 });
             }
         };
@@ -84,16 +84,19 @@ impl EndpointCheck {
             &named,
             &store.read(ReadReceived(self.source.clone())).await?,
         );
-        Ok(Findings {
+        Ok(JobFindings {
             causes: causes.into_iter().map(|cause| (cause, 1)).collect(),
-            ..Findings::default()
+            ..JobFindings::default()
         })
     }
 
     /// Replaces what the schedule has found, so that a mended endpoint leaves the verdict at once.
-    pub async fn record(&self, store: &Store, findings: Findings) -> Result<()> {
+    pub async fn record(&self, store: &Store, findings: JobFindings) -> Result<()> {
         store
-            .write(SaveFindings(Job::Endpoint.key(&self.source.id), findings))
+            .write(SaveFindings(
+                ProviderJob::Endpoint.key(&self.source.id),
+                findings,
+            ))
             .await
             .map(drop)
     }
@@ -110,7 +113,7 @@ impl EndpointCheck {
     }
 
     async fn run_if_due(&self, store: &Store, every: Duration) -> Result<()> {
-        let lease = RunLease::new(Job::Endpoint.key(&self.source.id));
+        let lease = RunLease::new(ProviderJob::Endpoint.key(&self.source.id));
         let last = store.read(ReadFindings(lease.source.clone())).await?;
         let pause = if last.causes.is_empty() {
             (every * 10).min(LONGEST_PAUSE)
@@ -140,14 +143,14 @@ impl EndpointCheck {
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
         client.headers.extend(self.described.headers.clone());
-        let request = Item::NONE
+        let request = ResponseItem::NONE
             .request(&self.described.request, &self.api.values)
             .ok_or_else(|| self.api.error("needs a value in api.settings"))?;
         let Some(listing) = &self.described.pages else {
             let response = client.call(&request).await?;
             return Ok(vec![client.json(&response)?.0.to_owned()]);
         };
-        let mut pages = Pages::new(&self.api, listing.clone(), request);
+        let mut pages = Pager::new(&self.api, listing.clone(), request);
         let mut all = Vec::new();
         while let Some(page) = pages.next(&mut client).await? {
             all.extend(page.items);
@@ -155,10 +158,10 @@ impl EndpointCheck {
         Ok(all)
     }
 
-    fn is_own(&self, endpoint: Item<'_>) -> bool {
+    fn is_own(&self, endpoint: ResponseItem<'_>) -> bool {
         let url = endpoint
             .at(&self.described.url)
-            .map(Item::text)
+            .map(ResponseItem::text)
             .unwrap_or_default();
         let url = url
             .split('?')
@@ -178,9 +181,9 @@ impl EndpointCheck {
         &self,
         all: &[Box<RawValue>],
         named: &BTreeSet<String>,
-        received: &Received,
+        received: &SourceSample,
     ) -> Vec<String> {
-        let Endpoints { place, .. } = &self.described;
+        let EndpointsApi { place, .. } = &self.described;
         let command = if self.source.fetch().is_some() {
             format!("import {} --yes", self.source.id)
         } else {
@@ -189,7 +192,7 @@ impl EndpointCheck {
         let catch_up = format!("That resends nothing, so then run `sekali {command}`");
         let own = all
             .iter()
-            .map(|json| Item(json))
+            .map(|json| ResponseItem(json))
             .filter(|endpoint| self.is_own(*endpoint));
         let (mut own, disabled): (Vec<_>, Vec<_>) =
             own.partition(|endpoint| endpoint.has_values(&self.described.enabled));
@@ -251,8 +254,8 @@ impl EndpointCheck {
     }
 
     /// Lists the named types that no endpoint gets. For a pattern, one of its types is enough.
-    fn lacking(&self, endpoints: &[Item<'_>], named: &BTreeSet<String>) -> Vec<String> {
-        let Endpoints {
+    fn lacking(&self, endpoints: &[ResponseItem<'_>], named: &BTreeSet<String>) -> Vec<String> {
+        let EndpointsApi {
             types,
             type_name,
             always_sent,
@@ -267,7 +270,11 @@ impl EndpointCheck {
                 .as_ref()
                 .map_or(Some(element), |at| element.at(at))
         });
-        let subscribed = Vec::from_iter(names.map(Item::text).chain(always_sent.iter().cloned()));
+        let subscribed = Vec::from_iter(
+            names
+                .map(ResponseItem::text)
+                .chain(always_sent.iter().cloned()),
+        );
         let subscribed = self.source.mapping.rules.with_actions(&subscribed);
         let is_implied = |pattern: &str| {
             pattern

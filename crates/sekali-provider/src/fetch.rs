@@ -13,10 +13,10 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::side_paths::fetcher::{Fetched, Fetcher};
+use sekali_engine::apply::side_paths::fetcher::{FetchResult, Fetcher};
 use sekali_engine::apply::side_paths::import::{Candidate, RowState};
-use sekali_engine::sources::effect::Narrowing;
-use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::effect::ImportWriteMask;
+use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Notice, Source, Sources};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::reason::Outcome;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::api::ProviderApi;
 use crate::api::client::Client;
-use crate::api::envelope::{Kind, Read, delivery, to_store};
+use crate::api::envelope::{FetchedObject, SourceObjectKind, delivery, to_store};
 use crate::api::objects::ObjectReader;
 use crate::api::received::{CompareRows, ReadErased};
 use crate::reconcile::store::AdmitListed;
@@ -48,15 +48,15 @@ pub struct NoticeFetcher {
 }
 
 /// The work for the notices of one object.
-struct Fetching<'f> {
+struct ObjectFetch<'f> {
     fetcher: &'f NoticeFetcher,
     store: &'f Store,
     source: &'f Source,
-    kind: Arc<Kind>,
+    kind: Arc<SourceObjectKind>,
     reader: ObjectReader<'f>,
 }
 
-type Notices<'n> = [&'n (ClaimedEvent, Notice)];
+type ClaimedNotices<'n> = [&'n (ClaimedEvent, Notice)];
 
 impl NoticeFetcher {
     /// Creates the fetcher of one of `sources`. What happened before `start` only writes rows.
@@ -79,7 +79,7 @@ impl NoticeFetcher {
         &self,
         store: &Store,
         notices: &[(ClaimedEvent, Notice)],
-    ) -> Result<Vec<Fetched>> {
+    ) -> Result<Vec<FetchResult>> {
         let (first, notice) = &notices[0];
         let Some((fetch, object)) = self
             .source
@@ -87,16 +87,19 @@ impl NoticeFetcher {
             .zip(self.source.objects.object(&notice.object))
         else {
             let problem = "Sekali does not know how to read its kind of object; describe that in api.read.object, and redrive it";
-            return Ok(vec![Fetched::Refused(problem.to_owned()); notices.len()]);
+            return Ok(vec![
+                FetchResult::Refused(problem.to_owned());
+                notices.len()
+            ]);
         };
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
         client.tenant.clone_from(&first.scope);
-        let mut fetching = Fetching {
+        let mut fetching = ObjectFetch {
             fetcher: self,
             store,
             source: &self.source,
-            kind: Kind::new(&self.source, object.clone()),
+            kind: SourceObjectKind::new(&self.source, object.clone()),
             reader: ObjectReader::new(client, &self.source, store, Duration::ZERO).await?,
         };
         let mut outcomes = Vec::new();
@@ -108,9 +111,9 @@ impl NoticeFetcher {
         }
         let mut fetched = match fetch {
             _ if open.is_empty() => Vec::new(),
-            Fetch::Thin(thin) => fetching.thin(thin, &open).await?,
-            Fetch::Bare(bare) => fetching.bare(bare, &open).await?,
-            Fetch::Confirm(confirmation) => fetching.confirm(confirmation, &open).await?,
+            FetchRules::Thin(thin) => fetching.thin(thin, &open).await?,
+            FetchRules::Bare(bare) => fetching.bare(bare, &open).await?,
+            FetchRules::Confirm(confirmation) => fetching.confirm(confirmation, &open).await?,
         }
         .into_iter();
         Ok(outcomes
@@ -125,7 +128,7 @@ impl Fetcher for NoticeFetcher {
         &'a self,
         store: &'a Store,
         notices: &'a [(ClaimedEvent, Notice)],
-    ) -> BoxFuture<'a, Result<Vec<Fetched>>> {
+    ) -> BoxFuture<'a, Result<Vec<FetchResult>>> {
         Box::pin(async move {
             let fetched = timeout(FETCH_TIMEOUT, self.fetch_all(store, notices)).await;
             fetched.unwrap_or_else(|_| Err(self.api.error("is slow, or has asked for a pause")))
@@ -133,27 +136,27 @@ impl Fetcher for NoticeFetcher {
     }
 }
 
-impl Fetching<'_> {
+impl ObjectFetch<'_> {
     /// Returns the outcome of a notice that needs no request.
     async fn without_read(
         &self,
-        fetch: &Fetch,
+        fetch: &FetchRules,
         (event, notice): &(ClaimedEvent, Notice),
-    ) -> Result<Option<Fetched>> {
+    ) -> Result<Option<FetchResult>> {
         let source = self.source;
         if let Some((only, own)) = source.only_environment().zip(source.environment_of(event))
             && only != own
         {
-            return Ok(Some(Fetched::Done(source.explain_exclusion(own))));
+            return Ok(Some(FetchResult::Done(source.explain_exclusion(own))));
         }
         let is_stored = notice.is_stored(source, &event.scope);
         match fetch {
-            Fetch::Bare(_) => Ok(None),
-            _ if self.store.read(is_stored).await? => Ok(Some(Fetched::Done(
+            FetchRules::Bare(_) => Ok(None),
+            _ if self.store.read(is_stored).await? => Ok(Some(FetchResult::Done(
                 "its event is stored already".to_owned(),
             ))),
-            Fetch::Thin(thin) => self.thin_without_read(thin, event, notice).await,
-            Fetch::Confirm(_) => Ok(None),
+            FetchRules::Thin(thin) => self.thin_without_read(thin, event, notice).await,
+            FetchRules::Confirm(_) => Ok(None),
         }
     }
 
@@ -187,8 +190,8 @@ impl Fetching<'_> {
     }
 
     /// Admits an object as an imported one, if that changes a row.
-    async fn write_rows(&self, read: &Read) -> Result<Fetched> {
-        let unchanged = Fetched::Done("the API has nothing new".to_owned());
+    async fn write_rows(&self, read: &FetchedObject) -> Result<FetchResult> {
+        let unchanged = FetchResult::Done("the API has nothing new".to_owned());
         let has_rows = |own: &String| {
             self.source
                 .importing_effects()
@@ -215,9 +218,9 @@ impl Fetching<'_> {
             .map_err(|_| Error::Closed)?
         {
             Ok(planned) => planned,
-            Err(problem) => return Ok(Fetched::Refused(problem)),
+            Err(problem) => return Ok(FetchResult::Refused(problem)),
         };
-        let mut narrowing = Narrowing::default();
+        let mut narrowing = ImportWriteMask::default();
         let mut has_changes = false;
         let rows = self.store.read(compare).await?.concat();
         for row in &rows {
@@ -237,20 +240,20 @@ impl Fetching<'_> {
         }
         event.context = narrowing.to_context();
         self.admit(vec![event]).await?;
-        Ok(Fetched::Done(
+        Ok(FetchResult::Done(
             "fetched its object, which only writes rows".to_owned(),
         ))
     }
 }
 
 /// Returns the outcome of a notice that has given events of these types.
-fn gave(types: &[String]) -> Fetched {
-    Fetched::Done(match types {
+fn gave(types: &[String]) -> FetchResult {
+    FetchResult::Done(match types {
         [] => "its event is stored already".to_owned(),
         _ => format!("fetched its object, and stored {}", types.join(" and ")),
     })
 }
 
-fn erased() -> Fetched {
-    Fetched::Done("its object belongs to something that was erased".to_owned())
+fn erased() -> FetchResult {
+    FetchResult::Done("its object belongs to something that was erased".to_owned())
 }

@@ -18,7 +18,7 @@ use sekali_db::error::Result;
 use sekali_engine::engine::EngineOptions;
 use sekali_engine::sources::source::{ImportSettings, ReconcileSettings, Source, SourceDefinition};
 use sekali_model::error::{chain, storable};
-use sekali_status::findings::{Findings, Job, ReadFindings, SaveFindings};
+use sekali_status::findings::{JobFindings, ProviderJob, ReadFindings, SaveFindings};
 
 use crate::api::ProviderApi;
 use crate::api::state::{FinishRun, RunLease, RunStart};
@@ -104,11 +104,11 @@ pub struct ImportOptions {
 }
 
 impl Input {
-    fn job(&self) -> Job {
+    fn job(&self) -> ProviderJob {
         match self {
-            Self::All => Job::Import,
-            Self::Unfinished => Job::Unfinished,
-            Self::File(_) => Job::File,
+            Self::All => ProviderJob::Import,
+            Self::Unfinished => ProviderJob::Unfinished,
+            Self::File(_) => ProviderJob::File,
         }
     }
 }
@@ -143,9 +143,9 @@ impl Importer {
             kinds::of_unfinished(source, unfinished)
                 .map_err(|problem| config.error("import.unfinished.object", problem))?;
         }
-        if Job::scheduled_by(config)
+        if ProviderJob::scheduled_by(config)
             .into_iter()
-            .any(|(job, every)| job != Job::Endpoint && every < Duration::from_secs(1))
+            .any(|(job, every)| job != ProviderJob::Endpoint && every < Duration::from_secs(1))
         {
             return Err(config.error("import", "every must be at least 1s"));
         }
@@ -174,9 +174,9 @@ impl Importer {
     }
 
     /// Returns how many requests a scheduled run takes: as many as the last one, or else the least possible.
-    pub async fn estimate_requests(&self, store: &Store, job: Job) -> Result<u64> {
+    pub async fn estimate_requests(&self, store: &Store, job: ProviderJob) -> Result<u64> {
         let least = match job {
-            Job::Import => {
+            ProviderJob::Import => {
                 let kinds = kinds::to_read(&self.source, &self.options()).unwrap_or_default();
                 kinds
                     .iter()
@@ -238,7 +238,7 @@ impl Importer {
     }
 
     /// Runs one of its schedules, taking turns with other nodes. Never returns.
-    pub async fn run_on_schedule(&self, store: &Store, job: Job, every: Duration) {
+    pub async fn run_on_schedule(&self, store: &Store, job: ProviderJob, every: Duration) {
         loop {
             let wait = self
                 .run_if_due(store, job, every)
@@ -258,7 +258,12 @@ impl Importer {
     }
 
     /// Returns how long to wait before the next try.
-    async fn run_if_due(&self, store: &Store, job: Job, every: Duration) -> Result<Duration> {
+    async fn run_if_due(
+        &self,
+        store: &Store,
+        job: ProviderJob,
+        every: Duration,
+    ) -> Result<Duration> {
         let lease = RunLease::new(job.key(&self.source.id));
         let leased = match lease.take(store, self.host(), every).await? {
             RunStart::Leased(leased) => leased,
@@ -270,7 +275,7 @@ impl Importer {
             now_ms: leased.now_ms,
             rest: leased.scheduled_rest,
         };
-        let input = if job == Job::Unfinished {
+        let input = if job == ProviderJob::Unfinished {
             Input::Unfinished
         } else {
             Input::All
@@ -290,7 +295,7 @@ impl Importer {
             .await;
         let findings = match &result {
             Ok(report) => report.findings(job),
-            Err(error) => Findings {
+            Err(error) => JobFindings {
                 failure: Some(storable(&chain(error))),
                 ..store.read(ReadFindings(lease.source.clone())).await?
             },

@@ -22,8 +22,9 @@ use tokio::time::sleep;
 use crate::api::ProviderApi;
 pub use crate::api::ReadSecret;
 use crate::api::state::{FinishRun, RunLease, RunStart};
-use rest::Rest;
+use checkpoint::ReconcileCheckpoint;
 
+mod checkpoint;
 mod compare;
 mod evidence;
 mod fill;
@@ -31,7 +32,6 @@ mod listed;
 mod log;
 mod obstacles;
 mod report;
-mod rest;
 mod setup;
 pub(crate) mod store;
 
@@ -90,7 +90,7 @@ impl Reconciler {
             .await?;
         let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
         let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
-        let rest = Rest::decode(leased.manual_rest.as_deref())
+        let rest = ReconcileCheckpoint::decode(leased.manual_rest.as_deref())
             .filter(|rest| rest.is_asked_for(since, until, options.fill));
         let result = lease
             .during(
@@ -155,7 +155,7 @@ impl Reconciler {
             fill: self.settings.fill,
             ..RunOptions::default()
         };
-        let rest = Rest::decode(leased.scheduled_rest.as_deref());
+        let rest = ReconcileCheckpoint::decode(leased.scheduled_rest.as_deref());
         let progress = |progress| {
             tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
         };
@@ -192,6 +192,6 @@ impl Reconciler {
 }
 
 /// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
-fn rest_of(result: &Result<(Report, Option<Rest>)>) -> Option<String> {
+fn rest_of(result: &Result<(Report, Option<ReconcileCheckpoint>)>) -> Option<String> {
     result.as_ref().ok()?.1.as_ref()?.encode()
 }

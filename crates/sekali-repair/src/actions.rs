@@ -9,13 +9,13 @@ use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::admit::identify::restore;
-use sekali_engine::admit::readmit::{Readmit, Readmitted};
+use sekali_engine::admit::readmit::{ReadmissionResult, Readmit};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::{ChangeReplay, Redrive, VariantRow};
 use sekali_model::clock::Clock;
 use sekali_model::reason::ReplayStatus;
 use sekali_status::findings::unhandled::DismissUnhandled;
-use sekali_status::health::{Dismiss, Health, HealthSettings, ProblemKind};
+use sekali_status::health::{DismissalRule, Health, HealthSettings, ProblemKind};
 use sekali_status::outages::SettleLost;
 use sekali_status::reports::EventRow;
 use sekali_status::watch::event_types::DismissCauses;
@@ -69,7 +69,7 @@ pub async fn readmit_event(
     actor: &Actor,
     sources: &Sources,
     seq: i64,
-) -> Result<Readmitted> {
+) -> Result<ReadmissionResult> {
     let change = Readmit {
         sources: sources.clone(),
         seq,
@@ -151,14 +151,14 @@ pub async fn dismiss_problem(
     let subject = format!("{kind} of {source}");
     let source = source.to_owned();
     match (found, kind.spec().dismissal) {
-        (Some(problem), Dismiss::Causes) => {
+        (Some(problem), DismissalRule::Causes) => {
             let causes = problem.to_dismiss.clone();
             actor.commit(store, ACTION, &subject, DismissCauses { source, causes }).await
         }
-        (Some(_), Dismiss::Fields(fault)) => actor.commit(store, ACTION, &subject, DismissFields { source, fault }).await,
-        (Some(_), Dismiss::Payments) => actor.commit(store, ACTION, &subject, DismissUnhandled(source)).await,
+        (Some(_), DismissalRule::Fields(fault)) => actor.commit(store, ACTION, &subject, DismissFields { source, fault }).await,
+        (Some(_), DismissalRule::Payments) => actor.commit(store, ACTION, &subject, DismissUnhandled(source)).await,
         // The same request may have dismissed it a moment ago.
-        (None, _) | (_, Dismiss::Never | Dismiss::Handlers) => actor.stored_result(store).await?.ok_or(Error::Conflict {
+        (None, _) | (_, DismissalRule::Never | DismissalRule::Handlers) => actor.stored_result(store).await?.ok_or(Error::Conflict {
             problem: format!("source {source} has no problem {kind}, so nothing was dismissed; `sekali status` names the problems"),
         }),
     }

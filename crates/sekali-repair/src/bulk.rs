@@ -1,6 +1,6 @@
 //! Redrives or discards many events or messages, for the commands, the API and the console.
 //!
-//! They differ only in their [`Selection`] and their note. Each batch is one transaction with its own audit entry, so
+//! They differ only in their [`BulkSelection`] and their note. Each batch is one transaction with its own audit entry, so
 //! no delivery waits long for a bulk action. The price is that an interrupted action is partly done. Running it again
 //! does the rest.
 //!
@@ -30,7 +30,7 @@ pub const BATCH_LEN: usize = 200;
 /// Each is taken oldest first, because the workers start on one batch before the next is written. A row that fails
 /// again meanwhile is not taken twice.
 #[derive(Clone, Debug)]
-pub enum Selection {
+pub enum BulkSelection {
     /// The events that match a filter. See [`expect_unfinished`].
     Events {
         /// Selects the events.
@@ -60,7 +60,7 @@ pub enum Selection {
     },
 }
 
-impl Selection {
+impl BulkSelection {
     /// Selects all dead letters of a destination.
     pub fn dead_messages(destination: &str) -> Self {
         Self::DeadMessages {
@@ -241,7 +241,7 @@ pub fn expect_unfinished(filter: &mut EventFilter, results: &[ResultKind]) -> Re
 pub async fn redrive(
     store: &Store,
     actor: &Actor,
-    selection: Selection,
+    selection: BulkSelection,
     note: Option<&str>,
 ) -> Result<BulkResult> {
     let (subject, has_messages) = (&selection.subject(), selection.destination().is_some());
@@ -270,7 +270,7 @@ pub async fn redrive(
 
 /// Discards all dead letters of a destination.
 pub async fn discard(store: &Store, actor: &Actor, destination: &str) -> Result<BulkResult> {
-    in_batches(store, Selection::dead_messages(destination), |seqs| {
+    in_batches(store, BulkSelection::dead_messages(destination), |seqs| {
         let act = MessageAction::Discard;
         let change = ChangeMessages { seqs, act };
         store.write(actor.audited("messages.discard", destination, change))
@@ -279,7 +279,7 @@ pub async fn discard(store: &Store, actor: &Actor, destination: &str) -> Result<
 }
 
 /// Counts the selected messages, or the selected events that can be redriven. Changes nothing.
-pub async fn count(store: &Store, selection: Selection) -> Result<BulkResult> {
+pub async fn count(store: &Store, selection: BulkSelection) -> Result<BulkResult> {
     let has_messages = selection.destination().is_some();
     in_batches(store, selection, |seqs| async move {
         if has_messages {
@@ -294,7 +294,7 @@ pub async fn count(store: &Store, selection: Selection) -> Result<BulkResult> {
 /// Calls `change` for each batch of a selection, without its overtaken events, and sums up the counts that it returns.
 async fn in_batches<F: Future<Output = Result<usize>>>(
     store: &Store,
-    selection: Selection,
+    selection: BulkSelection,
     change: impl Fn(Vec<i64>) -> F,
 ) -> Result<BulkResult> {
     let has_events = selection.destination().is_none();

@@ -29,13 +29,13 @@ pub use customer::{
     CountForgotten, CountUnreadable, CustomerIdsLeft, HasTenants, other_events, select_customer,
 };
 pub use linked::linked_events;
-pub use plan::{FindEntities, Plan, Selection, StoredEvent, plan};
-pub use search::{Found, FoundEntity, search};
-pub use sekali_status::matching::{Hits, Matching};
+pub use plan::{ErasurePlan, ErasureSelection, EventToErase, FindEntities, plan};
+pub use search::{FoundEntity, TextHolder, search};
+pub use sekali_status::matching::{MatchMode, SearchHits};
 
 use kept::{DeleteKept, find_kept};
 use notes::scrub_notes;
-use origins::{Lists, find_origins, mask_origins};
+use origins::{ListKeyHandling, find_origins, mask_origins};
 use plan::{HasOtherEvents, IndexedEvents};
 use steps::{EraseEvents, HideEntity, ObtainKey, SaveMarks};
 
@@ -48,7 +48,7 @@ const BATCH_LEN: usize = 50;
 /// What an erasure did.
 #[derive(Clone, Debug, Default, Serialize)]
 #[non_exhaustive]
-pub struct Erased {
+pub struct ErasureResult {
     /// The entities of which only a mask remains.
     pub entities: usize,
     /// The events whose content is gone.
@@ -66,10 +66,10 @@ pub async fn erase(
     store: &Store,
     sources: &Sources,
     actor: &Actor,
-    selection: &Selection,
+    selection: &ErasureSelection,
     force: bool,
     progress: impl Fn(usize, usize),
-) -> Result<Erased> {
+) -> Result<ErasureResult> {
     let key = store.write(ObtainKey).await?;
     let before = plan(store, sources, selection).await?;
     // Undecodable origins cannot be masked. That must fail while a second run can still find the entities.
@@ -89,14 +89,14 @@ pub async fn erase(
     }
     // Deliveries that arrived before the marks were stored are not in the first plan.
     let plan = plan(store, sources, selection).await?;
-    let mut erased = Erased::default();
+    let mut erased = ErasureResult::default();
     let (events, skipped): (Vec<_>, Vec<_>) = plan
         .events
         .iter()
         .cloned()
         .partition(|event| force || event.is_finished);
     let mut unfinished: BTreeSet<EntityKey> =
-        skipped.iter().filter_map(StoredEvent::entity).collect();
+        skipped.iter().filter_map(EventToErase::entity).collect();
     erased.skipped.extend(skipped.iter().map(|event| event.seq));
     // Once an event is masked, its id is no longer known.
     scrub_notes(
@@ -108,7 +108,7 @@ pub async fn erase(
     )
     .await?;
     for batch in events.chunks(BATCH_LEN) {
-        let hides = |event: &StoredEvent| {
+        let hides = |event: &EventToErase| {
             event.entity().is_some_and(|entity| {
                 plan.entities.contains(&entity) && !unfinished.contains(&entity)
             })
@@ -124,12 +124,12 @@ pub async fn erase(
             })
             .await?;
         erased.events += batch.len() - running.len();
-        unfinished.extend(running.iter().filter_map(StoredEvent::entity));
+        unfinished.extend(running.iter().filter_map(EventToErase::entity));
         erased.skipped.extend(running.iter().map(|event| event.seq));
         progress(erased.events, plan.events.len());
     }
     let entities = &plan.entities - &unfinished;
-    mask_origins(store, &key, &entities, Lists::Forget, |_| {}).await?;
+    mask_origins(store, &key, &entities, ListKeyHandling::Forget, |_| {}).await?;
     erased.kept_requests = store.write(DeleteKept(plan.kept_requests)).await?;
     for entity in entities {
         let hide = HideEntity {
@@ -152,7 +152,7 @@ pub async fn erase(
 
 /// What [`hide_if_last`] did with an entity's id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hidden {
+pub enum HideResult {
     /// Nothing. The event has no entity, or that has other events.
     HasOtherEvents,
     /// It is gone.
@@ -163,7 +163,11 @@ pub enum Hidden {
 }
 
 /// Hides the id of an erased event's entity, if no other event of it has content. Its events still apply when they arrive.
-pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) -> Result<Hidden> {
+pub async fn hide_if_last(
+    store: &Store,
+    sources: &Sources,
+    event: &EventRow,
+) -> Result<HideResult> {
     let entity = EntityKey {
         source: event.source.as_str().into(),
         scope: event.scope.clone(),
@@ -173,7 +177,7 @@ pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) ->
     if plan::is_absent_or_masked(&entity.entity_id)
         || store.read(HasOtherEvents(entity.clone())).await?
     {
-        return Ok(Hidden::HasOtherEvents);
+        return Ok(HideResult::HasOtherEvents);
     }
     let entities = BTreeSet::from([entity.clone()]);
     let is_origin = !find_origins(store, &entities).await?.is_empty();
@@ -189,7 +193,7 @@ pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) ->
         entity,
         also: Some(event.seq),
     };
-    let kept = find_kept(store, sources, &Selection::default(), &entities).await?;
+    let kept = find_kept(store, sources, &ErasureSelection::default(), &entities).await?;
     store.write(DeleteKept(kept.to_delete)).await?;
     scrub_notes(
         store,
@@ -206,11 +210,11 @@ pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) ->
         })
         .await?
     {
-        return Ok(Hidden::HasOtherEvents);
+        return Ok(HideResult::HasOtherEvents);
     }
     let mut remains = false;
     if event.occurred_at.is_some() {
-        mask_origins(store, &key, &entities, Lists::Keep, |json| {
+        mask_origins(store, &key, &entities, ListKeyHandling::Keep, |json| {
             remains |= mentions(json, &event.entity_id)
         })
         .await?;
@@ -218,8 +222,8 @@ pub async fn hide_if_last(store: &Store, sources: &Sources, event: &EventRow) ->
         remains = is_origin;
     }
     Ok(if remains {
-        Hidden::ExceptInOrder
+        HideResult::ExceptInOrder
     } else {
-        Hidden::Everywhere
+        HideResult::Everywhere
     })
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::apply::side_paths::recall::{Recall, Recalled, Unsendable};
-use sekali_engine::sources::app::{Action, AppEvent, TooOld};
+use sekali_engine::apply::side_paths::resend::{Recall, ResendObstacle, ResendableEvent};
+use sekali_engine::sources::app::{AppEvent, LibraryAction, TooOld};
 use sekali_engine::sources::source::Sources;
-use sekali_engine::store::{PastEvent, ReadPast};
-use sekali_model::handled::{Handled, HandlerKind, HandlerReport, Registration};
+use sekali_engine::store::{ReadPast, UnleasedEvent};
+use sekali_model::handled::{HandlerKind, HandlerReport, HandlerResults, Registration};
 use sekali_model::reason::Reason;
 use sekali_status::handlers::{HandlerLog, record_listing};
 use sekali_status::test_delivery::AppClient;
@@ -23,7 +23,7 @@ mod history;
 mod verdict;
 
 use history::NoteRun;
-use verdict::Verdict;
+use verdict::ReplayVerdict;
 pub use verdict::{FormerNames, LeftOut};
 
 /// The most events that one read returns.
@@ -34,19 +34,19 @@ pub struct HandlerReplay<'r> {
     store: &'r Store,
     sources: &'r Sources,
     handler: &'r str,
-    targets: Vec<Target>,
+    targets: Vec<ListedApplication>,
     pace: Interval,
 }
 
 /// An application with the handlers that it has listed.
-struct Target {
+struct ListedApplication {
     client: AppClient,
     registered: Vec<Registration>,
 }
 
 /// What a replay would do.
 #[derive(Default)]
-pub struct Plan {
+pub struct ReplayPlan {
     /// The events to send, oldest first, each with what its receipt said.
     due: Vec<(i64, HandlerReport)>,
     /// How many of those have had the handler, and only wait for calls of tasks.
@@ -61,7 +61,7 @@ pub struct Plan {
     pub failures: Vec<EventFailure>,
 }
 
-impl Plan {
+impl ReplayPlan {
     /// Returns the number of events to send.
     pub fn count(&self) -> usize {
         self.due.len()
@@ -71,7 +71,7 @@ impl Plan {
     pub fn is_whole(&self) -> bool {
         let unknown = [
             LeftOut::NotMatched,
-            LeftOut::Unsendable(Unsendable::Damaged),
+            LeftOut::Unsendable(ResendObstacle::Damaged),
         ];
         self.failures.is_empty() && !unknown.iter().any(|why| self.left_out.contains_key(why))
     }
@@ -79,7 +79,7 @@ impl Plan {
 
 /// What a replay has done.
 #[derive(Default)]
-pub struct Tally {
+pub struct ReplayTally {
     /// For how many events the handler ran.
     pub ran: usize,
     /// How many were late for a `latest` handler.
@@ -123,7 +123,7 @@ impl<'r> HandlerReplay<'r> {
                 .handlers
                 .ok_or_else(|| unreachable(&client, TooOld))?;
             registered.retain(|one| client.application.gets(&one.source));
-            targets.push(Target { client, registered });
+            targets.push(ListedApplication { client, registered });
         }
         check_handler(
             handler,
@@ -146,8 +146,8 @@ impl<'r> HandlerReplay<'r> {
         seqs: &[i64],
         former: &FormerNames,
         progress: impl Fn(usize),
-    ) -> Result<Plan> {
-        let (mut plan, mut done) = (Plan::default(), 0);
+    ) -> Result<ReplayPlan> {
+        let (mut plan, mut done) = (ReplayPlan::default(), 0);
         while done < seqs.len() {
             let seqs = seqs[done..].iter().take(BATCH_LEN).copied().collect();
             let (events, consumed) = self.store.read(ReadPast { seqs }).await?;
@@ -162,14 +162,14 @@ impl<'r> HandlerReplay<'r> {
 
     async fn plan_event(
         &mut self,
-        past: PastEvent,
+        past: UnleasedEvent,
         former: &FormerNames,
-        plan: &mut Plan,
+        plan: &mut ReplayPlan,
     ) -> Result<()> {
         let (seq, Some(index)) = (past.event.seq, self.target_of(&past)) else {
             return Ok(());
         };
-        let Recalled {
+        let ResendableEvent {
             mut event,
             forced_at,
             is_history_pruned,
@@ -184,7 +184,7 @@ impl<'r> HandlerReplay<'r> {
         let mut receipts = Vec::new();
         for replayed_at in [None].into_iter().chain(forced_at.into_iter().map(Some)) {
             event.placed.replayed_at = replayed_at;
-            match self.ask(index, &event, &Action::Inspect).await? {
+            match self.ask(index, &event, &LibraryAction::Inspect).await? {
                 (report, None) => receipts.push(report),
                 (_, Some(problem)) => {
                     plan.failures.push(failure(seq, &event, problem));
@@ -198,13 +198,13 @@ impl<'r> HandlerReplay<'r> {
             registered
                 .any(|one| one.name == name && one.matches(&message.source, &message.event_type))
         };
-        match Verdict::of(self.handler, &first, &receipts, former, is_registered) {
-            Verdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
-            Verdict::FinishCalls => {
+        match ReplayVerdict::of(self.handler, &first, &receipts, former, is_registered) {
+            ReplayVerdict::LeftOut(why) => *plan.left_out.entry(why).or_default() += 1,
+            ReplayVerdict::FinishCalls => {
                 plan.with_pending_calls += 1;
                 plan.due.push((seq, first));
             }
-            Verdict::Run { gone } => {
+            ReplayVerdict::Run { gone } => {
                 plan.with_pruned_history += usize::from(is_history_pruned);
                 for name in gone {
                     *plan.gone.entry(name).or_default() += 1;
@@ -216,8 +216,13 @@ impl<'r> HandlerReplay<'r> {
     }
 
     /// Sends the events of a plan, one at a time. `progress` gets the number of events so far.
-    pub async fn run(&mut self, plan: Plan, actor: &Actor, progress: impl Fn(usize)) -> Tally {
-        let (mut tally, log) = (Tally::default(), HandlerLog::default());
+    pub async fn run(
+        &mut self,
+        plan: ReplayPlan,
+        actor: &Actor,
+        progress: impl Fn(usize),
+    ) -> ReplayTally {
+        let (mut tally, log) = (ReplayTally::default(), HandlerLog::default());
         for (done, (seq, receipt)) in plan.due.into_iter().enumerate() {
             progress(done);
             if let Err(error) = self.run_event(seq, receipt, actor, &log, &mut tally).await {
@@ -236,7 +241,7 @@ impl<'r> HandlerReplay<'r> {
         receipt: HandlerReport,
         actor: &Actor,
         log: &HandlerLog,
-        tally: &mut Tally,
+        tally: &mut ReplayTally,
     ) -> Result<()> {
         // The event is read again, since it may have been erased, or have got a higher sort key.
         let changed = || Error::Conflict {
@@ -250,7 +255,7 @@ impl<'r> HandlerReplay<'r> {
             .await?
             .map_err(|_| changed())?
             .event;
-        let action = Action::Only(self.handler.to_owned());
+        let action = LibraryAction::Only(self.handler.to_owned());
         let (report, problem) = self.ask(index, &event, &action).await?;
         // A duplicate's names are the stored ones. Another replay may have added this one since the plan.
         let is_new = !report.duplicate
@@ -275,7 +280,7 @@ impl<'r> HandlerReplay<'r> {
             return Ok(());
         }
         let (id, message) = (&self.targets[index].client.application.id, &event.message);
-        log.observe(Handled {
+        log.observe(HandlerResults {
             destination: id.forward_of.is_none().then_some(&id.destination),
             source: &message.source,
             event_type: &message.event_type,
@@ -296,7 +301,7 @@ impl<'r> HandlerReplay<'r> {
     }
 
     /// Returns the index of the application in which the handler takes this event.
-    fn target_of(&self, PastEvent { event, .. }: &PastEvent) -> Option<usize> {
+    fn target_of(&self, UnleasedEvent { event, .. }: &UnleasedEvent) -> Option<usize> {
         let takes = |one: &Registration| {
             one.name == self.handler && one.matches(&event.source, &event.event_type)
         };
@@ -305,7 +310,11 @@ impl<'r> HandlerReplay<'r> {
             .position(|target| target.registered.iter().any(takes))
     }
 
-    async fn recall(&self, past: PastEvent, index: usize) -> Result<Result<Recalled, Unsendable>> {
+    async fn recall(
+        &self,
+        past: UnleasedEvent,
+        index: usize,
+    ) -> Result<Result<ResendableEvent, ResendObstacle>> {
         let destination = self.targets[index].client.destination.as_ref();
         Ok(match Recall::new(past, self.sources, destination) {
             Ok(recall) => Ok(self.store.read(recall).await?),
@@ -318,7 +327,7 @@ impl<'r> HandlerReplay<'r> {
         &mut self,
         index: usize,
         event: &AppEvent,
-        action: &Action,
+        action: &LibraryAction,
     ) -> Result<(HandlerReport, Option<String>)> {
         self.pace.tick().await;
         let client = &self.targets[index].client;

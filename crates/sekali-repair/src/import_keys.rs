@@ -3,7 +3,7 @@
 //! An imported key is a finished inbox row without a payload or a hash. It runs no effect.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Insert, OnConflict, Rows};
+use sekali_db::rows::{Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::markers;
 use sekali_model::event::StoredAnswer;
@@ -83,7 +83,7 @@ impl Transaction for ImportKeys {
             .map(|key| key.answer.as_ref().map(StoredAnswer::to_bytes))
             .collect();
         let (signature_valid, payload_hash) = markers::IMPORTED;
-        let mut rows = Rows::with_capacity(17, self.keys.len());
+        let mut rows = ValueRows::with_capacity(17, self.keys.len());
         for (key, answer) in self.keys.iter().zip(&answers) {
             rows.push([
                 Value::Text(&self.source),

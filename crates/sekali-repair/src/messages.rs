@@ -1,7 +1,7 @@
 //! Redrives and discards messages.
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::markers::RETRY_NOTE_ATTEMPT;
 use sekali_engine::store::outbox::wake;
@@ -182,7 +182,7 @@ impl Transaction for RetryMessages {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let seqs = self.redrive.change(conn).await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut rows = Rows::with_capacity(8, seqs.len());
+        let mut rows = ValueRows::with_capacity(8, seqs.len());
         for seq in &seqs {
             rows.push([
                 Value::Int(*seq),

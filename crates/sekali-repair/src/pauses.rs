@@ -1,7 +1,7 @@
 //! Pauses and resumes destinations.
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
 /// Pauses a destination on all nodes. Its messages stay queued.
@@ -33,7 +33,7 @@ impl Transaction for PauseDestination {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut rows = Rows::with_capacity(3, 1);
+        let mut rows = ValueRows::with_capacity(3, 1);
         rows.push([
             Value::Text(&self.id),
             now.into(),

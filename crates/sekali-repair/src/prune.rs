@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Rows, Select};
+use sekali_db::rows::{BulkWrite, Delete, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
 /// Retention periods in milliseconds. `None` means forever.
@@ -324,14 +324,14 @@ impl Prune {
 }
 
 async fn delete(conn: &mut Conn<'_>, delete: &'static Delete, ids: &[i64]) -> Result<u64> {
-    let rows: Rows<'_> = ids.iter().copied().collect();
+    let rows: ValueRows<'_> = ids.iter().copied().collect();
     conn.change(BulkWrite::delete(delete, rows))
         .await
         .step(Prune::STEP)
 }
 
 async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
-    let rows: Rows<'_> = ids.iter().copied().collect();
+    let rows: ValueRows<'_> = ids.iter().copied().collect();
     let found = conn
         .select_all(&POSITIONS, &rows, |_, row| {
             let key: [String; 4] = [
@@ -344,7 +344,7 @@ async fn delete_positions(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
         })
         .await
         .step(Prune::STEP)?;
-    let mut rows = Rows::with_capacity(6, found.len());
+    let mut rows = ValueRows::with_capacity(6, found.len());
     for ([entity_id, entity_type, source, scope], version, seq) in &found {
         rows.push([
             Value::Text(entity_id),
@@ -388,7 +388,7 @@ async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     if ids.is_empty() || !MayRecordPruning.run(conn).await? {
         return Ok(());
     }
-    let rows: Rows<'_> = ids.iter().copied().collect();
+    let rows: ValueRows<'_> = ids.iter().copied().collect();
     let found = conn.select_all(&ARRIVALS, &rows, |_, row| {
         Ok((row.get("source")?, row.get("received_at")?))
     });
@@ -397,7 +397,7 @@ async fn remember_pruned(conn: &mut Conn<'_>, ids: &[i64]) -> Result<()> {
     // The last arrival of each source is the one that stays in the map.
     for (source, at) in BTreeMap::from_iter(arrivals) {
         sekali_status::findings::unhandled::forget_handled(conn, &source).await?;
-        let mut rows = Rows::with_capacity(2, 1);
+        let mut rows = ValueRows::with_capacity(2, 1);
         rows.push([Value::Text(&source), Value::Text("")]);
         conn.change(BulkWrite::insert(&NEW_SOURCE, rows))
             .await

@@ -7,10 +7,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{
-    Check, Checked, Columns, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, Store, TableColumn,
-    TableCopy, Transaction, Write, WriteKind, WritePolicy,
+    Check, Conn, CopyRows, ForeignKey, ReadTable, RowFinder, SchemaCheckTarget, Store, TableColumn,
+    TableCopy, TableWriter, Transaction, WriteKind, WritePolicy, WrittenColumns,
 };
-use sekali_engine::apply::side_paths::stored::{Owners, may_write};
+use sekali_engine::apply::side_paths::stored::{OwnerCache, may_write};
 use sekali_engine::sources::effect::{
     Effect, OrderedTable, RowEffect, WrittenTable, check_name, table_identity,
 };
@@ -32,9 +32,9 @@ mod values;
 mod write;
 
 use build::Build;
-use index::Index;
-pub use report::{Report, Tally};
-pub use scope::Scope;
+use index::EventIndexByRow;
+pub use report::{RebuildReport, RowTally};
+pub use scope::RebuildScope;
 use store::NextEntities;
 pub use store::{CheckSwap, SwapTables};
 pub use unknown_rows::{UnknownRows, sample_unknown_rows};
@@ -47,24 +47,24 @@ const MARGIN_MS: i64 = 120_000;
 /// Rebuilds a table from stored events.
 #[derive(Clone)]
 pub struct Rebuild {
-    job: Job,
+    job: RebuildJob,
     /// What the passes so far have found. Clones share it.
-    progress: Arc<Mutex<Progress>>,
+    progress: Arc<Mutex<RebuildProgress>>,
 }
 
 #[derive(Default)]
-struct Progress {
-    index: Arc<Index>,
-    report: Report,
+struct RebuildProgress {
+    index: Arc<EventIndexByRow>,
+    report: RebuildReport,
     copied_rows: u64,
 }
 
 /// What to rebuild, and how.
 #[derive(Clone)]
-struct Job {
+struct RebuildJob {
     store: Store,
     sources: Sources,
-    owners: Owners,
+    owners: OwnerCache,
     /// The table as the effects name it.
     table: String,
     /// The sources whose events concern it.
@@ -78,8 +78,8 @@ struct Job {
     parents: Vec<(ForeignKey, RowFinder)>,
     /// Set when rebuilding into another table. Copies the values that no event provides from the old one.
     copy: Option<Arc<TableCopy>>,
-    mode: Mode,
-    scope: Scope,
+    mode: RebuildMode,
+    scope: RebuildScope,
     /// Whether the values that cannot be computed again hold older events back.
     keeps_newer: bool,
     /// If set, events after this time do not count. It is in nanoseconds UTC.
@@ -87,7 +87,7 @@ struct Job {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
+enum RebuildMode {
     /// It writes the table itself, and stores the new origins.
     InPlace,
     Into,
@@ -98,12 +98,12 @@ enum Mode {
 #[derive(Clone)]
 struct EffectWrites {
     /// An upsert with its key and the columns of all effects. It has no version guard.
-    upsert: Write,
-    delete: Write,
+    upsert: TableWriter,
+    delete: TableWriter,
     /// The columns that are read after a write: those of `upsert` that can change.
-    compared: Write,
+    compared: TableWriter,
     /// The columns that are read before it: those of `compared` that the original table has. `None` if that lacks the key.
-    original: Option<Write>,
+    original: Option<TableWriter>,
 }
 
 /// The result of a pass.
@@ -121,23 +121,23 @@ pub struct Rebuilt {
 impl Rebuild {
     /// Finds the effects that write a table, and checks that they can write `into` another one.
     pub async fn new(store: &Store, sources: &Sources, table: &str, into: &str) -> Result<Self> {
-        Self::of(store, sources, table, into, Scope::Rows).await
+        Self::of(store, sources, table, into, RebuildScope::Rows).await
     }
 
-    /// Like [`Self::new`], but writes only what `scope` says. Only [`Scope::Rows`] can write into another table.
+    /// Like [`Self::new`], but writes only what `scope` says. Only [`RebuildScope::Rows`] can write into another table.
     #[doc(hidden)]
     pub async fn of(
         store: &Store,
         sources: &Sources,
         table: &str,
         into: &str,
-        scope: Scope,
+        scope: RebuildScope,
     ) -> Result<Self> {
         check_name(into).map_err(|problem| Error::config("into", problem))?;
         let mode = if into == table {
-            Mode::InPlace
+            RebuildMode::InPlace
         } else {
-            Mode::Into
+            RebuildMode::Into
         };
         let effects: Vec<&Effect> = sources
             .iter()
@@ -148,7 +148,7 @@ impl Rebuild {
         let written = sources
             .tables()
             .get(&table_identity(table))
-            .filter(|written| scope == Scope::Order || written.rows().next().is_some());
+            .filter(|written| scope == RebuildScope::Order || written.rows().next().is_some());
         let written = written.ok_or_else(|| {
             Error::config(
                 "table",
@@ -162,7 +162,7 @@ impl Rebuild {
             .filter(|state| table_identity(state.table()) == table_identity(table))
             .map(|state| state.column().to_owned())
             .collect();
-        if mode == Mode::Into && !state_columns.is_empty() {
+        if mode == RebuildMode::Into && !state_columns.is_empty() {
             let problem =
                 format!("{into} would lack the states that a state machine keeps in {table}");
             return Err(Error::config("into", problem));
@@ -184,10 +184,10 @@ impl Rebuild {
         let concerns = |effect: &Effect| {
             may_write(effect, table) || (!written.lists.is_empty() && effect.key().is_some())
         };
-        let job = Job {
+        let job = RebuildJob {
             store: store.clone(),
             sources: sources.clone(),
-            owners: Owners::default(),
+            owners: OwnerCache::default(),
             table: table.to_owned(),
             readers: sources
                 .iter()
@@ -217,14 +217,14 @@ impl Rebuild {
     /// Leaves out the rows and values of the old table that no stored event has.
     #[must_use]
     pub fn events_only(mut self) -> Self {
-        (self.job.copy, self.job.keeps_newer) = (None, self.job.mode == Mode::InPlace);
+        (self.job.copy, self.job.keeps_newer) = (None, self.job.mode == RebuildMode::InPlace);
         self
     }
 
     /// Uses only the events up to a time, in milliseconds UTC. It has no effect on a rebuild in place.
     #[must_use]
     pub fn until(mut self, time_ms: i64) -> Self {
-        if self.job.mode != Mode::InPlace {
+        if self.job.mode != RebuildMode::InPlace {
             (self.job.until, self.job.keeps_newer) = (
                 Some(time_ms.saturating_mul(1_000_000).saturating_add(999_999)),
                 false,
@@ -237,7 +237,7 @@ impl Rebuild {
     #[doc(hidden)]
     #[must_use]
     pub fn dry_run(mut self) -> Self {
-        (self.job.mode, self.job.copy) = (Mode::DryRun, None);
+        (self.job.mode, self.job.copy) = (RebuildMode::DryRun, None);
         self
     }
 
@@ -249,7 +249,7 @@ impl Rebuild {
         self
     }
 
-    fn progress(&self) -> MutexGuard<'_, Progress> {
+    fn progress(&self) -> MutexGuard<'_, RebuildProgress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -260,7 +260,7 @@ impl Rebuild {
 
     /// Returns what the last pass has found.
     #[doc(hidden)]
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> RebuildReport {
         self.progress().report.clone()
     }
 
@@ -280,7 +280,7 @@ impl Rebuild {
     /// Names the effects whose statements write mapped columns of unknown rows. They hold back all older events.
     #[doc(hidden)]
     pub fn effects_of_unknown_rows(&self) -> Vec<String> {
-        if self.job.scope == Scope::Order {
+        if self.job.scope == RebuildScope::Order {
             return Vec::new();
         }
         let progress = self.progress();
@@ -352,14 +352,14 @@ impl Rebuild {
 
     async fn write_entities(
         &self,
-        job: &Arc<Job>,
+        job: &Arc<RebuildJob>,
         since_ms: Option<i64>,
         adds_rows: bool,
         progress: &mut impl FnMut(u64),
     ) -> Result<Rebuilt> {
         let (mut all, mut report, index) = (
             Rebuilt::default(),
-            Report::default(),
+            RebuildReport::default(),
             self.progress().index.clone(),
         );
         for source in job.readers.iter().filter(|source| job.has_rows_in(source)) {
@@ -405,7 +405,7 @@ async fn check_target(
     let mut copy = None;
     for (index, effect) in effects.into_iter().enumerate() {
         let write = store.read(ChooseWrite(effect.clone())).await?.to(into);
-        let checked = Checked::Write(Box::new(write.clone()), Vec::new());
+        let checked = SchemaCheckTarget::Write(Box::new(write.clone()), Vec::new());
         store.write(Check::new("into".to_owned(), checked)).await?;
         if index == 0 && into != table {
             let old = table.to_owned();
@@ -415,7 +415,7 @@ async fn check_target(
     Ok(copy.map(Arc::new))
 }
 
-impl Job {
+impl RebuildJob {
     fn written(&self) -> &WrittenTable {
         static NONE: WrittenTable = WrittenTable::NONE;
         self.sources
@@ -437,7 +437,8 @@ impl Job {
 
     /// Returns whether a source's entities lead to rows of the table: by writing them, or by deleting their parent.
     fn has_rows_in(&self, source: &Source) -> bool {
-        let names_rows = |effect: &Effect| effect.any_row().is_some() || self.scope == Scope::Order;
+        let names_rows =
+            |effect: &Effect| effect.any_row().is_some() || self.scope == RebuildScope::Order;
         !self.written().lists.is_empty()
             || source
                 .effects
@@ -489,7 +490,7 @@ impl Job {
 
 impl EffectWrites {
     /// Builds the writes of these columns. `table` is the original table, and `present` has its columns.
-    fn new(columns: Columns, table: &str, present: &[TableColumn]) -> Self {
+    fn new(columns: WrittenColumns, table: &str, present: &[TableColumn]) -> Self {
         let is_present = |name: &str| {
             present
                 .iter()
@@ -499,21 +500,21 @@ impl EffectWrites {
         retain_others(&mut compared, |name| {
             !columns.policy(name).only_fills_new_row()
         });
-        let mut original = Columns {
+        let mut original = WrittenColumns {
             table: table.to_owned(),
             ..compared.clone()
         };
         retain_others(&mut original, is_present);
         let has_key = original.keys.iter().all(|name| is_present(name));
-        let key = Columns {
+        let key = WrittenColumns {
             others: Vec::new(),
             ..columns.clone()
         };
         Self {
-            upsert: Write::new(WriteKind::Upsert, columns),
-            delete: Write::new(WriteKind::Delete, key),
-            compared: Write::new(WriteKind::Update, compared),
-            original: has_key.then(|| Write::new(WriteKind::Update, original)),
+            upsert: TableWriter::new(WriteKind::Upsert, columns),
+            delete: TableWriter::new(WriteKind::Delete, key),
+            compared: TableWriter::new(WriteKind::Update, compared),
+            original: has_key.then(|| TableWriter::new(WriteKind::Update, original)),
         }
     }
 }
@@ -524,8 +525,8 @@ fn all_columns(
     row: &RowEffect,
     state_columns: &[String],
     into: &str,
-) -> Columns {
-    let mut columns = Columns {
+) -> WrittenColumns {
+    let mut columns = WrittenColumns {
         table: into.to_owned(),
         version: None,
         ..table.widened(row).columns().clone()
@@ -550,7 +551,7 @@ fn all_columns(
 }
 
 /// Removes the columns besides the key for which `keep` returns `false`.
-fn retain_others(columns: &mut Columns, keep: impl Fn(&str) -> bool) {
+fn retain_others(columns: &mut WrittenColumns, keep: impl Fn(&str) -> bool) {
     let sources = columns.value_sources.split_off(columns.keys.len());
     for (name, source) in std::mem::take(&mut columns.others).into_iter().zip(sources) {
         if keep(&name) {
@@ -575,10 +576,10 @@ fn parent_finder(key: ForeignKey) -> RowFinder {
 struct ChooseWrite(Effect);
 
 impl Transaction for ChooseWrite {
-    type Output = Write;
+    type Output = TableWriter;
     const STEP: &'static str = "read a table's definition";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Write> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<TableWriter> {
         match self.0.list() {
             Some(list) => list.rows(conn).await.map(|rows| rows.upsert.write.clone()),
             None => self
@@ -605,7 +606,7 @@ impl Transaction for Now {
 
 struct CompareTables {
     old: String,
-    write: Write,
+    write: TableWriter,
 }
 
 impl Transaction for CompareTables {

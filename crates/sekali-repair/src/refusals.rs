@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use sekali_access::actor::Actor;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, from_row};
-use sekali_engine::admit::identify::{Arrival, Subject, identify, subjects};
+use sekali_engine::admit::identify::{Arrival, ClaimedSubject, identify, subjects};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::Admit;
 use sekali_model::event::{Delivery, InitialState, NewEvent};
@@ -130,7 +130,7 @@ pub async fn admit(
             only_if_known: None,
         }
     };
-    let change = AdmitKept {
+    let change = AdmitKeptRequest {
         id,
         admit: Admit {
             deliveries: events.into_iter().map(delivery).collect(),
@@ -189,7 +189,7 @@ fn with_request<T>(
 }
 
 /// Reads whom the events of a kept request concern. Returns `None` if its source's mapping cannot tell.
-pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<Subject>> {
+pub(crate) fn subjects_of(source: &Source, kept: &RejectedRow) -> Option<Vec<ClaimedSubject>> {
     with_request(source, kept, None, |request, arrival| {
         subjects(source, request.body, arrival)
     })
@@ -235,12 +235,12 @@ fn not_kept(id: i64) -> Error {
 }
 
 /// Replaces a kept request with its events.
-struct AdmitKept {
+struct AdmitKeptRequest {
     id: i64,
     admit: Admit,
 }
 
-impl Transaction for AdmitKept {
+impl Transaction for AdmitKeptRequest {
     type Output = Vec<i64>;
     const STEP: &'static str = "admit a kept request";
 

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction};
 use sekali_engine::store::attempts::insert_attempts;
 use sekali_engine::store::{FindRedrivable, Redrive, operator_attempt};
@@ -25,7 +25,7 @@ pub struct RetryEvents {
 }
 
 /// A message that is not delivered yet.
-struct Unsent {
+struct UnsentMessage {
     seq: i64,
     event_seq: i64,
     destination: String,
@@ -48,12 +48,12 @@ static UNSENT: Select = Select::new(
     &[Kind::Int],
 );
 
-async fn unsent(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<Unsent>> {
-    let rows: Rows<'_> = seqs.iter().copied().collect();
+async fn unsent(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<Vec<UnsentMessage>> {
+    let rows: ValueRows<'_> = seqs.iter().copied().collect();
     let found = conn.select_all(&UNSENT, &rows, |_, row| {
         let is_built = row.get::<Option<Reason>>("status_reason")? != Some(Reason::TransformFailed);
         let is_replaced: bool = row.get("is_replaced")?;
-        Ok(Unsent {
+        Ok(UnsentMessage {
             seq: row.get("seq")?,
             event_seq: row.get("inbox_seq")?,
             destination: row.get("destination")?,
@@ -123,7 +123,7 @@ impl RetryEvents {
     }
 }
 
-impl Unsent {
+impl UnsentMessage {
     fn why_not(&self) -> Error {
         let Self {
             seq,

@@ -66,7 +66,7 @@ enum Command {
         role: Role,
     },
     /// Run a demo with real events in a new folder (needs no config file)
-    Demo(demo::Demo),
+    Demo(demo::DemoArgs),
     /// Create a config file
     ///
     /// Without arguments, prompts for a provider, a database and a table. If there is no terminal, writes a file with
@@ -102,31 +102,31 @@ enum Command {
     ///
     /// Runs the real engine without a port or a secret, calls no application or broker, and leaves the database as it found it.
     /// Exit codes: 0 all is right, 1 a fault was found, 2 the test could not run.
-    Test(Box<test::Test>),
+    Test(Box<test::TestArgs>),
     /// Send duplicates, races, late events and forgeries to any local endpoint, and check its data
     ///
     /// Sends the events calmly first. Every other way of sending them must give --check the same result.
     /// Exit codes: 0 all is right, 1 a fault was found, 2 the storm could not run.
     Storm(Box<storm::Storm>),
     /// Sign and send events, as a provider would
-    Send(Box<send::Send>),
+    Send(Box<send::SendArgs>),
     /// Forward events from a running server to a local application
-    Listen(listen::Listen),
+    Listen(listen::ListenArgs),
     /// Verify the signature of a captured request and explain any failure
     ///
     /// Reads raw HTTP, `curl -v` output, a HAR file, or JSON with url, headers and body. With --rejected, uses a
     /// request that the source stored (`keep_rejected`). Never prints the correct signature.
-    Verify(Box<verify::Verify>),
+    Verify(Box<verify::VerifyArgs>),
     /// List refused requests, admit a kept one, and settle lost deliveries
     #[command(subcommand)]
-    Refusals(refusals::Refusals),
+    Refusals(refusals::RefusalsCommand),
     /// List the event types of sources, and dismiss problems of what they send
     #[command(subcommand)]
     Sources(sources::SourcesCommand),
     /// List handshakes, such as providers' URL verification requests
-    Handshakes(handshakes::Handshakes),
+    Handshakes(handshakes::HandshakesArgs),
     /// List supported providers, or show the details of one
-    Providers(providers::Providers),
+    Providers(providers::ProvidersArgs),
     /// Inspect, retry, replay and export events
     #[command(subcommand)]
     Events(events::EventsCommand),
@@ -141,18 +141,18 @@ enum Command {
     Import(Box<import::ImportArgs>),
     /// List, pause, resume and cancel replays
     #[command(subcommand)]
-    Replays(replays::Replays),
+    Replays(replays::ReplaysCommand),
     /// Rebuild a table from stored events
     Rebuild(rebuild::RebuildArgs),
     /// Inspect, reset and erase entities (the objects that events are about)
     #[command(subcommand)]
-    Entities(entities::Entities),
+    Entities(entities::EntitiesCommand),
     /// List, pause, resume and test destinations, and dismiss problems of their handlers
     #[command(subcommand)]
-    Destinations(destinations::Destinations),
+    Destinations(destinations::DestinationsCommand),
     /// List, retry and discard undelivered messages to destinations
     #[command(subcommand)]
-    Messages(messages::Messages),
+    Messages(messages::MessagesCommand),
     /// Manage access tokens for the console and the API
     #[command(subcommand)]
     Token(token::TokenCommand),
@@ -166,7 +166,7 @@ enum Command {
     ///
     /// If there is a config file, bash, zsh and fish also complete its source and destination ids. Regenerate the
     /// completions when those change. Elvish and PowerShell complete only commands and options.
-    Completions(completions::Completions),
+    Completions(completions::CompletionsArgs),
 }
 
 /// Parses the command line and runs the command.

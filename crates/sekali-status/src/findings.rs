@@ -13,7 +13,7 @@ pub mod unhandled;
 
 /// Something that asks a source's provider. Each has a row in `webhook_reconciliations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
+pub enum ProviderJob {
     /// An import of all objects.
     Import,
     /// An import of the objects of unfinished rows.
@@ -24,7 +24,7 @@ pub enum Job {
     Endpoint,
 }
 
-impl Job {
+impl ProviderJob {
     /// Lists the jobs that a server runs for a source, each with the time between two runs. Any schedule also checks the endpoint.
     pub fn scheduled_by(source: &SourceDefinition) -> Vec<(Self, Duration)> {
         let import = source.import.as_ref();
@@ -63,7 +63,7 @@ impl Job {
 /// The result of a job's last run. The serialized names are stored.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Findings {
+pub struct JobFindings {
     /// When it ended, in milliseconds UTC.
     pub at: i64,
     /// Each thing that is wrong, with how often.
@@ -82,10 +82,10 @@ pub struct Findings {
 pub struct ReadFindings(pub Arc<str>);
 
 impl Transaction for ReadFindings {
-    type Output = Findings;
+    type Output = JobFindings;
     const STEP: &'static str = "read what the provider was last asked";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Findings> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<JobFindings> {
         const READ: &str = "select findings from webhook_reconciliations where source = ?";
         let json = conn
             .query_value::<Option<String>>(READ, &[Value::Text(&self.0)])
@@ -99,7 +99,7 @@ impl Transaction for ReadFindings {
 }
 
 /// Replaces the findings of a job whose row exists.
-pub struct SaveFindings(pub Arc<str>, pub Findings);
+pub struct SaveFindings(pub Arc<str>, pub JobFindings);
 
 impl Transaction for SaveFindings {
     type Output = u64;
@@ -115,7 +115,7 @@ impl Transaction for SaveFindings {
             .keys()
             .map(|cause| (cause.clone(), last.since.get(cause).copied().unwrap_or(at)))
             .collect();
-        let json = serde_json::json!(Findings {
+        let json = serde_json::json!(JobFindings {
             at,
             since,
             ..self.1.clone()

@@ -12,13 +12,13 @@ use sekali_db::error::{Result, if_granted};
 use sekali_engine::sources::app::FORWARD;
 use sekali_engine::sources::source::Source;
 use sekali_model::clock::Clock;
-use sekali_model::handled::{Handled, HandlerReport, Registration};
+use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
 
 mod memory;
 mod overview;
 mod store;
 
-pub(crate) use memory::Memory;
+pub(crate) use memory::ApplicationRecord;
 pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 pub use store::DismissHandlers;
 pub(crate) use store::ReadMemories;
@@ -61,14 +61,14 @@ impl std::fmt::Display for ApplicationId {
 
 /// An application in the configuration.
 #[derive(Clone, Debug)]
-pub struct Application {
+pub struct ConfiguredApplication {
     /// How its events reach it.
     pub id: ApplicationId,
     /// The sources that send it events.
     pub sources: Vec<String>,
 }
 
-impl Application {
+impl ConfiguredApplication {
     /// Returns whether a source sends it events.
     pub fn gets(&self, source: &str) -> bool {
         self.sources.iter().any(|id| id == source)
@@ -81,7 +81,7 @@ pub async fn record_listing(
     id: &ApplicationId,
     report: &HandlerReport,
 ) -> Result<()> {
-    let mut memory = Memory::default();
+    let mut memory = ApplicationRecord::default();
     memory.observe_listing(report, Clock::System.now_ms());
     let record = store::RecordMemories(BTreeMap::from([(id.clone(), memory)]));
     if_granted(store.write(record).await).map(drop)
@@ -110,11 +110,11 @@ pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String
 
 /// The answers that the database does not know yet.
 #[derive(Default)]
-pub struct HandlerLog(Mutex<BTreeMap<ApplicationId, Memory>>);
+pub struct HandlerLog(Mutex<BTreeMap<ApplicationId, ApplicationRecord>>);
 
 impl HandlerLog {
     /// Adds an answer.
-    pub fn observe(&self, handled: Handled<'_>) {
+    pub fn observe(&self, handled: HandlerResults<'_>) {
         let id = match handled.destination {
             Some(id) => ApplicationId::of_destination(id),
             None => ApplicationId::of_forward(handled.source),
@@ -141,7 +141,7 @@ impl HandlerLog {
         written.map(drop)
     }
 
-    fn memories(&self) -> MutexGuard<'_, BTreeMap<ApplicationId, Memory>> {
+    fn memories(&self) -> MutexGuard<'_, BTreeMap<ApplicationId, ApplicationRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,7 +3,7 @@
 //! Everything comes from the database, so each node gives the same answer.
 //!
 //! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order` and `provider` has
-//! a detector for some of them, in two halves: `read` asks the database if [`Facts`] lacks something, and `detect` is a pure
+//! a detector for some of them, in two halves: `read` asks the database if [`HealthFacts`] lacks something, and `detect` is a pure
 //! function from those facts to findings. `CONTRIBUTING.md` has the steps to add a problem.
 
 use std::collections::BTreeMap;
@@ -17,8 +17,8 @@ use sekali_db::error::Result;
 use sekali_engine::sources::source::{Source, SourceDefinition};
 use tokio::sync::watch;
 
-use crate::findings::Job;
-use crate::handlers::Application;
+use crate::findings::ProviderJob;
+use crate::handlers::ConfiguredApplication;
 use crate::nodes::NodeReport;
 
 mod cause;
@@ -36,11 +36,11 @@ mod rules;
 mod single_events;
 mod sources;
 
-pub use cause::Cause;
-pub use facts::Facts;
-pub use kinds::{Dismiss, HiddenBy, Level, ProblemKind, ProblemSpec, Subject};
+pub use cause::FailureCause;
+pub use facts::HealthFacts;
+pub use kinds::{DismissalRule, DoctorLevel, HiddenBy, ProblemKind, ProblemSpec, ProblemSubject};
 pub use order::{LostOrder, WatchedOrder};
-use problem::Finding;
+use problem::DetectedProblem;
 pub use problem::{HealthProblem, Verdict};
 pub use rules::unreachable_since;
 
@@ -59,7 +59,7 @@ pub struct HealthSettings {
     /// The ids of the sources and destinations whose pending work is given up.
     pub retired: Vec<String>,
     /// The destinations and forwards that call handlers.
-    pub applications: Vec<Application>,
+    pub applications: Vec<ConfiguredApplication>,
     /// How long an event or message may wait.
     pub backlog: Duration,
     /// How long before its expiry a secret is a problem.
@@ -92,7 +92,7 @@ pub struct WatchedSource {
     /// Whether it can be compared with its provider's log.
     has_log: bool,
     /// What asks its provider on a schedule.
-    jobs: Vec<Job>,
+    jobs: Vec<ProviderJob>,
     /// Whether its sender does not retry.
     loses_refused: bool,
     /// The expiry of each secret that has one, in milliseconds UTC.
@@ -109,7 +109,7 @@ impl From<&SourceDefinition> for WatchedSource {
             has_log: built
                 .as_ref()
                 .map_or(source.api.is_some(), |built| built.has_log()),
-            jobs: Job::scheduled_by(source)
+            jobs: ProviderJob::scheduled_by(source)
                 .into_iter()
                 .map(|(job, _)| job)
                 .collect(),
@@ -136,9 +136,9 @@ pub struct Health {
     /// Those of the notes that can be dismissed like a problem.
     pub dismissable_notes: Vec<HealthProblem>,
     /// Why each destination has failed since it last took a message, if that is known.
-    pub causes: BTreeMap<String, Cause>,
+    pub causes: BTreeMap<String, FailureCause>,
     /// What the database showed.
-    pub facts: Facts,
+    pub facts: HealthFacts,
 }
 
 impl Health {
@@ -158,7 +158,7 @@ impl Health {
         settings: &HealthSettings,
         is_alerted: IsAlerted<'_>,
     ) -> Result<Self> {
-        let facts = Facts::read(store, settings).await?;
+        let facts = HealthFacts::read(store, settings).await?;
         let receiver = receiver::read(store, &facts).await;
         let sources = sources::read(store, &facts).await?;
         let queues = queues::read(store, &facts, settings).await?;
@@ -180,9 +180,9 @@ impl Health {
     }
 
     fn new(
-        facts: Facts,
-        causes: BTreeMap<String, Cause>,
-        findings: impl Iterator<Item = Finding>,
+        facts: HealthFacts,
+        causes: BTreeMap<String, FailureCause>,
+        findings: impl Iterator<Item = DetectedProblem>,
     ) -> Self {
         let mut health = Self {
             problems: Vec::new(),
@@ -193,17 +193,17 @@ impl Health {
         };
         for finding in findings {
             match finding {
-                Finding::Problem(problem) => {
+                DetectedProblem::Problem(problem) => {
                     debug_assert_eq!(
-                        problem.kind.spec().dismissal == Dismiss::Causes,
+                        problem.kind.spec().dismissal == DismissalRule::Causes,
                         !problem.to_dismiss.is_empty(),
-                        "{} needs both `Dismiss::Causes` and `with_dismissal`, or neither",
+                        "{} needs both `DismissalRule::Causes` and `with_dismissal`, or neither",
                         problem.kind
                     );
                     health.problems.push(problem);
                 }
-                Finding::Note(note) => health.notes.push(note),
-                Finding::DismissableNote(note) => {
+                DetectedProblem::Note(note) => health.notes.push(note),
+                DetectedProblem::DismissableNote(note) => {
                     health.notes.push(note.text.clone());
                     health.dismissable_notes.push(note);
                 }

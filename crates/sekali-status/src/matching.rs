@@ -20,12 +20,12 @@ const HTML_APOSTROPHES: [&str; 4] = ["&#39;", "&#039;", "&#x27;", "&apos;"];
 
 /// The addresses, ids and words in which a text was found, in lower case.
 #[derive(Clone, Debug, Default)]
-pub struct Hits {
+pub struct SearchHits {
     whole: BTreeSet<String>,
     partial: BTreeSet<String>,
 }
 
-impl Hits {
+impl SearchHits {
     /// Searches content for a text.
     pub fn find(content: &[u8], text: &str) -> Self {
         let text = text.to_lowercase();
@@ -95,16 +95,16 @@ impl Hits {
 
 /// Which hits of a search are erased.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Matching {
+pub enum MatchMode {
     /// Only whole addresses, ids and words.
     Whole,
     /// Also those that only contain the text.
     Partial,
 }
 
-impl Matching {
+impl MatchMode {
     /// Returns whether something with these hits is erased.
-    pub fn takes(self, hits: &Hits) -> bool {
+    pub fn takes(self, hits: &SearchHits) -> bool {
         match self {
             Self::Whole => !hits.whole.is_empty(),
             Self::Partial => !hits.is_empty(),
@@ -269,11 +269,11 @@ mod tests {
             ),
         ] {
             assert!(
-                Matching::Whole.takes(&Hits::find(content.as_bytes(), "zoë+x@example.test")),
+                MatchMode::Whole.takes(&SearchHits::find(content.as_bytes(), "zoë+x@example.test")),
                 "{content}"
             );
             assert!(
-                Hits::find(content.as_bytes(), "zoe+x@example.test").is_empty(),
+                SearchHits::find(content.as_bytes(), "zoe+x@example.test").is_empty(),
                 "{content}"
             );
         }
@@ -297,7 +297,7 @@ mod tests {
             ("+4912345", "tel:+4912345"),
         ] {
             assert!(
-                Matching::Whole.takes(&Hits::find(content.as_bytes(), text)),
+                MatchMode::Whole.takes(&SearchHits::find(content.as_bytes(), text)),
                 "{content}"
             );
         }
@@ -335,7 +335,7 @@ mod tests {
                 STANDARD_NO_PAD.encode(&json),
                 json,
             ] {
-                let hits = Hits::find(content.as_bytes(), text);
+                let hits = SearchHits::find(content.as_bytes(), text);
                 assert!(hits.is_partial(), "{text} in {content}");
                 assert_eq!(Vec::from_iter(hits.words()), [longer], "{content}");
             }

@@ -293,7 +293,7 @@ async fn last_delivery_at(conn: &mut Conn<'_>) -> Result<Option<i64>> {
 pub async fn send_heartbeat(store: &Store, report: &NodeReport, request: i64) -> Result<i64> {
     // Admission's connections are the ones that have to work.
     if store
-        .report_autocommit(Renew(report.clone(), request))
+        .report_autocommit(RenewNode(report.clone(), request))
         .await?
     {
         return Ok(request);
@@ -307,9 +307,9 @@ fn to_json(report: &NodeReport) -> String {
 }
 
 /// Renews the row, unless it is missing or has another reload request.
-struct Renew(NodeReport, i64);
+struct RenewNode(NodeReport, i64);
 
-impl Transaction for Renew {
+impl Transaction for RenewNode {
     type Output = bool;
     const STEP: &'static str = "write to the database";
 
@@ -342,7 +342,7 @@ struct Join(NodeReport);
 
 impl Transaction for Join {
     type Output = i64;
-    const STEP: &'static str = Renew::STEP;
+    const STEP: &'static str = RenewNode::STEP;
 
     fn within(&self) -> Duration {
         REPORT_TIMEOUT
@@ -489,16 +489,16 @@ pub async fn probe_store(store: &Store, node_id: &str) -> Result<()> {
         .take(PROBE_BYTES)
         .collect();
     for bytes in [Some(bytes), None] {
-        store.report(Probe(node_id.to_owned(), bytes)).await?;
+        store.report(ProbeStore(node_id.to_owned(), bytes)).await?;
     }
     Ok(())
 }
 
-struct Probe(String, Option<Vec<u8>>);
+struct ProbeStore(String, Option<Vec<u8>>);
 
-impl Transaction for Probe {
+impl Transaction for ProbeStore {
     type Output = u64;
-    const STEP: &'static str = Renew::STEP;
+    const STEP: &'static str = RenewNode::STEP;
 
     fn within(&self) -> Duration {
         REPORT_TIMEOUT

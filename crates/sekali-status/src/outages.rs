@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
 /// How long an outage that needs no settling is kept.
@@ -78,7 +78,7 @@ impl Outage {
         const STEP: &str = RecordOutage::STEP;
         const FORGET: &str =
             "delete from webhook_outages where kind <> 'deliveries_lost' and last_at < ?";
-        let mut row = Rows::with_capacity(7, 1);
+        let mut row = ValueRows::with_capacity(7, 1);
         row.push([
             self.kind.code().into(),
             Value::Text(&self.subject),

@@ -29,15 +29,15 @@ pub use database_warnings::{DatabaseWarning, ReadDatabaseWarnings};
 pub use depth::{Depth, QueueDepth, ReadClock, ReadDepth};
 pub use destination::{DestinationAttempts, PageMessages, ReadDestinationAttempts};
 pub use failing::AwaitsRetry;
-pub(crate) use failing::{Failing, LastFailure, LastFailures, ReadFailing, ReadLastFailures};
+pub(crate) use failing::{FailingItems, LastFailure, LastFailures, ReadFailing, ReadLastFailures};
 pub use handshakes::{HandshakeRow, ListHandshakes};
 pub use history::{
     AttemptRow, CountRetryable, CountStatuses, DeliveryRow, EntityHistory, EntityPage, EntityRow,
-    EntityTypes, EventHistory, EventPage, EventRow, FailedEvent, FailedPart, FailureGroup,
-    FindEntity, FindEvents, GapRow, GroupFailures, IdMatches, Latest, ListEntities, ListEvents,
-    ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, ReadEntityPage, ReadEvents,
-    ReadLatest, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts,
-    StoredEvent, WaitingEntity,
+    EntityTypes, EventHistory, EventPage, EventRow, EventWithBody, FailedEvent, FailedPart,
+    FailureGroup, FindEntity, FindEvents, GapRow, GroupFailures, IdMatches, Latest, ListEntities,
+    ListEvents, ListGaps, ListGapsAfter, ListVariants, NextRetryable, OpenVariant, ReadEntityPage,
+    ReadEvents, ReadLatest, RetryBounds, Retryable, SearchIds, ShowEntity, ShowEvent, StatusCounts,
+    WaitingEntity,
 };
 pub(crate) use history::{ReadOrigins, events_by_seq};
 pub use latency::{AnswerLatency, ReadLatency};

@@ -4,14 +4,14 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, header};
-use sekali_engine::sources::app::Reply;
+use sekali_engine::sources::app::AppReply;
 use sekali_engine::sources::outbox::{Answer, Destination, Handlers, Message};
 use sekali_model::clock::Clock;
 use sekali_model::handled::{HandlerReport, Registration};
 use serde::{Deserialize, Serialize};
 
-use crate::handlers::Application;
-use crate::health::{ALERTS, Cause};
+use crate::handlers::ConfiguredApplication;
+use crate::health::{ALERTS, FailureCause};
 
 const EVENT_TYPE: &str = "sekali.test";
 /// The source of the message that only asks for the list of handlers. Unlike the source of alerts, it has no handlers.
@@ -34,7 +34,7 @@ pub struct TestDelivery {
     #[serde(skip)]
     pub report: Option<HandlerReport>,
     #[serde(skip)]
-    cause: Option<Cause>,
+    cause: Option<FailureCause>,
 }
 
 /// The destination has no publisher to test.
@@ -64,7 +64,7 @@ impl TestDelivery {
             cause: answer
                 .failure
                 .as_ref()
-                .and_then(|failure| Cause::of(failure.reason, &failure.message)),
+                .and_then(|failure| FailureCause::of(failure.reason, &failure.message)),
             problem: answer.failure.map(|failure| failure.message),
             took_ms: u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX),
             report,
@@ -97,7 +97,7 @@ impl TestDelivery {
 /// An application, and what a command needs to call it.
 pub struct AppClient {
     /// The application.
-    pub application: Application,
+    pub application: ConfiguredApplication,
     /// Sends the requests.
     pub handlers: Handlers,
     /// Its destination, unless it is a forward.
@@ -119,7 +119,7 @@ impl AppClient {
     }
 
     /// Asks the application for its handlers, and runs none of them.
-    pub async fn probe(&self) -> Reply {
+    pub async fn probe(&self) -> AppReply {
         self.handlers.test(message(PROBE_SOURCE)).await
     }
 }

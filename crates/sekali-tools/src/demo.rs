@@ -39,7 +39,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The arguments of `sekali demo`.
 #[derive(Debug, Args)]
-pub struct Demo {
+pub struct DemoArgs {
     /// Keep the server running afterwards, and print commands to explore the result
     #[arg(long)]
     keep: bool,
@@ -61,7 +61,7 @@ struct DemoServer {
     task: tokio::task::JoinHandle<anyhow::Result<()>>,
 }
 
-impl Demo {
+impl DemoArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let folder = self.folder()?;

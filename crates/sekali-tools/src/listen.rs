@@ -37,7 +37,7 @@ const MAX_EXCERPT_BYTES: usize = 500;
 
 /// The arguments of `sekali listen`.
 #[derive(Debug, Args)]
-pub struct Listen {
+pub struct ListenArgs {
     /// URL of a pull destination: http://SERVER:8687/pull/DESTINATION
     #[arg(value_name = "URL")]
     from: String,
@@ -84,14 +84,14 @@ struct FetchedMessage {
 }
 
 struct ListenSession {
-    options: Listen,
+    options: ListenArgs,
     secret: HeaderValue,
     signer: Option<Verifier>,
     filter: Option<Filter>,
     client: Applications,
 }
 
-impl Listen {
+impl ListenArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(mut self) -> anyhow::Result<u8> {
         (self.from, self.to) = (
@@ -196,7 +196,7 @@ impl ListenSession {
     }
 
     fn matches_filters(&self, message: &FetchedMessage, body: &[u8]) -> bool {
-        let Listen { source, types, .. } = &self.options;
+        let ListenArgs { source, types, .. } = &self.options;
         let mut patterns = types.iter();
         source
             .as_ref()

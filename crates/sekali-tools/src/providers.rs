@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use clap::Args;
 use sekali_db::error::Error;
-use sekali_engine::sources::objects::{Fetch, ObjectApi};
+use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use sekali_verify::api::Api;
@@ -15,7 +15,7 @@ use super::samples::scenarios;
 
 /// The arguments of `sekali providers`.
 #[derive(Debug, Args)]
-pub struct Providers {
+pub struct ProvidersArgs {
     /// Provider to show in detail
     name: Option<String>,
     /// Print JSON
@@ -26,7 +26,7 @@ pub struct Providers {
     markdown: bool,
 }
 
-impl Providers {
+impl ProvidersArgs {
     /// Runs the command, and returns its exit code.
     pub fn run(self) -> anyhow::Result<u8> {
         let presets = match &self.name {
@@ -491,9 +491,9 @@ fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
         Vec::from_iter(objects.map(|object| format!("`{}`", object.name))).join(", ")
     };
     let fetch = match api.fetch {
-        Some(Fetch::Thin(_)) => "gives thin events their objects",
-        Some(Fetch::Bare(_)) => "makes events of the object that a notice names",
-        Some(Fetch::Confirm(_)) => "holds each notification until the API confirms it",
+        Some(FetchRules::Thin(_)) => "gives thin events their objects",
+        Some(FetchRules::Bare(_)) => "makes events of the object that a notice names",
+        Some(FetchRules::Confirm(_)) => "holds each notification until the API confirms it",
         None => "",
     };
     let lines = [

@@ -49,7 +49,7 @@ pub(crate) struct Sample {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     /// Only a scenario knows it.
-    pub(crate) ending: Option<scenarios::Ending>,
+    pub(crate) ending: Option<scenarios::FinalState>,
 }
 
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
@@ -263,7 +263,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
 
 /// A request with its headers, as `send --print` and `events export` write it.
 #[derive(serde::Deserialize)]
-struct Envelope {
+struct SampleEnvelope {
     headers: std::collections::BTreeMap<String, String>,
     body: Option<Box<serde_json::value::RawValue>>,
     body_base64: Option<String>,
@@ -278,7 +278,7 @@ pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
         matches!(Json::parse(&text), Ok(Json::Object(members))
             if members.iter().all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key))))
     };
-    let envelope = serde_json::from_slice::<Envelope>(&text).ok();
+    let envelope = serde_json::from_slice::<SampleEnvelope>(&text).ok();
     let Some(envelope) =
         envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
     else {

@@ -25,11 +25,11 @@ use super::samples::ids::IdLocation;
 use super::samples::input::EventInput;
 use super::traffic::{SendRate, SendStats, SendTarget, SignedRequest, progress, send};
 
-mod doubts;
+mod warnings;
 
 /// The arguments of `sekali send`.
 #[derive(Debug, Args)]
-pub struct Send {
+pub struct SendArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// File with a single event, or one event per line (.jsonl). `-` streams lines from standard input
@@ -101,9 +101,9 @@ pub fn parse_setting(text: &str) -> Result<(String, String), String> {
 }
 
 /// Unsigned requests in sending order, read lazily.
-type Requests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
+type UnsignedRequests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
 
-struct Signer {
+struct RequestSigner {
     verifier: Verifier,
     ids: IdLocation,
     preset: Option<&'static Preset>,
@@ -113,13 +113,13 @@ struct Signer {
     url: String,
 }
 
-impl Send {
+impl SendArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer()?;
         let (requests, len) = self.requests(&signer)?;
-        let mut doubts = doubts::Doubts::new(signer.source.clone());
-        let requests: Requests = Box::new(requests.inspect(move |request| {
+        let mut doubts = warnings::SendWarnings::new(signer.source.clone());
+        let requests: UnsignedRequests = Box::new(requests.inspect(move |request| {
             if let Ok(request) = request {
                 doubts.check(&request.headers, &request.body);
             }
@@ -161,7 +161,7 @@ impl Send {
         Ok(if all_accepted { DONE } else { FAILED })
     }
 
-    fn signer(&self) -> anyhow::Result<(SendTarget, Signer)> {
+    fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
         let Some(id) = &self.source else {
             let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
             let secret = self.secret.as_deref().unwrap_or_default();
@@ -194,7 +194,7 @@ impl Send {
             let preset = self.preset.as_deref().and_then(Preset::find);
             return Ok((
                 target,
-                Signer {
+                RequestSigner {
                     verifier,
                     ids,
                     preset,
@@ -220,7 +220,7 @@ impl Send {
         };
         let address = format!("{scheme}://{}/hooks/{}", config.listen()?, source.path);
         let target = SendTarget::parse(&address)?;
-        let signer = Signer {
+        let signer = RequestSigner {
             verifier: verifier.clone(),
             ids: IdLocation::from_sources(source.mapping.all_id_places()),
             preset: source.preset,
@@ -231,7 +231,10 @@ impl Send {
     }
 
     /// Opens the input. Returns its requests, and their number if that is known in advance.
-    fn requests(&self, signer: &Signer) -> anyhow::Result<(Requests, Option<usize>)> {
+    fn requests(
+        &self,
+        signer: &RequestSigner,
+    ) -> anyhow::Result<(UnsignedRequests, Option<usize>)> {
         let ids = signer
             .ids
             .with_overrides(self.id_header.as_deref(), self.id.as_ref())?;
@@ -277,10 +280,10 @@ impl Send {
     /// Returns the requests of a scenario, or of a file that `--set` edits. Editing needs all events at once.
     fn edited_requests(
         &self,
-        signer: &Signer,
+        signer: &RequestSigner,
         ids: &IdLocation,
         copies: usize,
-    ) -> anyhow::Result<(Requests, Option<usize>)> {
+    ) -> anyhow::Result<(UnsignedRequests, Option<usize>)> {
         let files = Vec::from_iter(self.samples.scenario.is_none().then(|| self.file.clone()));
         let samples = self.samples.load(&files, signer.preset, ids)?.into_iter();
         let requests =
@@ -364,7 +367,7 @@ pub(crate) fn standard_verifier(secret: &str) -> anyhow::Result<Verifier> {
 }
 
 /// Signs a request with the current time.
-fn sign_now(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
+fn sign_now(signer: &RequestSigner, path: &str, request: &Request) -> SignedRequest {
     // Signing is expected to succeed, because `run` tried it on the first request.
     let signed = signer
         .verifier
@@ -380,7 +383,7 @@ fn sign_now(signer: &Signer, path: &str, request: &Request) -> SignedRequest {
     }
 }
 
-fn print_requests(signer: &Signer, requests: Requests) -> anyhow::Result<u8> {
+fn print_requests(signer: &RequestSigner, requests: UnsignedRequests) -> anyhow::Result<u8> {
     for request in requests {
         let signed = signer
             .verifier

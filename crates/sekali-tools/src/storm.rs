@@ -19,7 +19,9 @@ use serde_json::json;
 
 use super::samples::{Sample, SampleArgs, describe};
 use super::send::{parse_setting, read_secret};
-use super::trial::{Case, CaseResult, Progress, Report, ReportArgs, unless_interrupted};
+use super::trial::{
+    CaseResult, ReportArgs, TrialCase, TrialProgress, TrialReport, unless_interrupted,
+};
 
 mod attacks;
 mod calm;
@@ -128,7 +130,7 @@ pub struct Storm {
 impl Storm {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
-        let (began, mut report, mut failed) = (Instant::now(), Report::default(), Vec::new());
+        let (began, mut report, mut failed) = (Instant::now(), TrialReport::default(), Vec::new());
         let mut ended = unless_interrupted(self.storm(&mut report, &mut failed)).await;
         if let Some(path) = &self.html {
             let error = ended.as_ref().err().map(|error| format!("{error:#}"));
@@ -141,7 +143,11 @@ impl Storm {
 
     /// Runs the cases. `failed` gets the round of each case that the report lists as a fault. A fault of
     /// the handlers has no round, and is the last case.
-    async fn storm(&self, report: &mut Report, failed: &mut Vec<Played>) -> anyhow::Result<()> {
+    async fn storm(
+        &self,
+        report: &mut TrialReport,
+        failed: &mut Vec<Played>,
+    ) -> anyhow::Result<()> {
         let within: Span = self
             .within
             .parse()
@@ -219,10 +225,10 @@ impl Storm {
         &self,
         player: &mut Player<'_>,
         cases: &[StormCase],
-        report: &mut Report,
+        report: &mut TrialReport,
         failed: &mut Vec<Played>,
     ) -> anyhow::Result<()> {
-        let mut progress = Progress::new(cases.len() * usize::from(self.times) + 1);
+        let mut progress = TrialProgress::new(cases.len() * usize::from(self.times) + 1);
         progress.step("calm");
         let baseline = self.play_calm(player, report, failed).await;
         // A failing handler may be why the calm rounds failed.
@@ -239,7 +245,8 @@ impl Storm {
         let (mut faulty, mut load) = (Vec::new(), load::Load::default());
         for of_kind in cases.chunk_by(|one, other| one.kind == other.kind) {
             let kind = of_kind[0].kind;
-            let mut result = Case::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
+            let mut result =
+                TrialCase::new(kind.name(), CaseResult::Ok, kind.passed(of_kind.len()));
             for case in of_kind
                 .iter()
                 .flat_map(|case| std::iter::repeat_n(case, usize::from(self.times)))
@@ -266,13 +273,13 @@ impl Storm {
                         }
                     }
                     Verdict::Skipped(reason) => {
-                        result = Case::new(kind.name(), CaseResult::Skipped, reason);
+                        result = TrialCase::new(kind.name(), CaseResult::Skipped, reason);
                         break;
                     }
                     Verdict::Fault(fault) => {
                         let (fault, played) = *fault;
                         let repeat = Some(repeat::command(self, &player.probe, Some(case)));
-                        result = Case { repeat, ..fault };
+                        result = TrialCase { repeat, ..fault };
                         faulty.push(kind);
                         failed.push(played);
                         break;
@@ -317,7 +324,7 @@ impl Storm {
     async fn play_calm(
         &self,
         player: &mut Player<'_>,
-        report: &mut Report,
+        report: &mut TrialReport,
         failed: &mut Vec<Played>,
     ) -> anyhow::Result<Option<Baseline>> {
         let (fault, played) = match calm::play(player, &mut report.notes).await? {
@@ -330,7 +337,7 @@ impl Storm {
             Calm::Late(played, names) => (verdict::late(&played, names), played),
         };
         let repeat = Some(repeat::command(self, &player.probe, None));
-        report.cases.push(Case { repeat, ..fault });
+        report.cases.push(TrialCase { repeat, ..fault });
         failed.push(played);
         Ok(None)
     }

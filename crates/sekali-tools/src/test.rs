@@ -16,7 +16,7 @@ use sekali_node::config::parse_database;
 use sekali_node::files;
 
 use super::samples::SampleArgs;
-use super::trial::{Case, CaseResult, Report, ReportArgs, orders, unless_interrupted};
+use super::trial::{CaseResult, ReportArgs, TrialCase, TrialReport, orders, unless_interrupted};
 
 mod diff;
 mod ending;
@@ -33,15 +33,15 @@ mod unused;
 
 pub(crate) use preview::preview;
 use runner::Runner;
-use search::Search;
-use subject::Subject;
+use search::OrderSearch;
+use subject::TestSubject;
 
 /// How many random orders are run if there are too many events for all orders.
 const SHUFFLES: usize = 200;
 
 /// The arguments of `sekali test`.
 #[derive(Debug, Args)]
-pub struct Test {
+pub struct TestArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Files with one event, or one per line, in the order in which they happened. `-` is standard input
@@ -77,16 +77,16 @@ pub struct Test {
     report: ReportArgs,
 }
 
-impl Test {
+impl TestArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
-        let (began, mut report) = (Instant::now(), Report::default());
+        let (began, mut report) = (Instant::now(), TrialReport::default());
         let ended = self.prepare_and_test(&mut report).await;
         self.report.finish("test", &report, ended, began.elapsed())
     }
 
-    async fn prepare_and_test(&self, report: &mut Report) -> anyhow::Result<()> {
-        let subject = Subject::read(self)?;
+    async fn prepare_and_test(&self, report: &mut TrialReport) -> anyhow::Result<()> {
+        let subject = TestSubject::read(self)?;
         let expected = self.expect.as_deref().filter(|_| !self.update);
         let expected = expected.map(expect::read).transpose()?;
         let database = parse_database("--database", &self.database)?;
@@ -105,10 +105,10 @@ impl Test {
 
     async fn test(
         &self,
-        subject: &Subject,
+        subject: &TestSubject,
         sandbox: &Sandbox,
-        expected: Option<rows::Tables>,
-        report: &mut Report,
+        expected: Option<rows::TableContents>,
+        report: &mut TrialReport,
     ) -> anyhow::Result<()> {
         let len = subject.events.len();
         let orders = match self.shuffles {
@@ -116,7 +116,7 @@ impl Test {
             count => orders::sample(len, self.seed, count.map_or(SHUFFLES, usize::from)),
         };
         let runner = Runner::start(subject, sandbox, &self.ignore).await?;
-        let found = Search::run(runner, &orders).await?;
+        let found = OrderSearch::run(runner, &orders).await?;
         explain::report(subject, &found, report);
         report.cases.extend(ending::passed(subject, &found));
         unused::report(subject, &found, report);
@@ -127,7 +127,7 @@ impl Test {
         report.cases.extend(
             guesses
                 .into_iter()
-                .map(|guess| Case::new("guess", CaseResult::Fault, guess.message)),
+                .map(|guess| TrialCase::new("guess", CaseResult::Fault, guess.message)),
         );
         // They join the report last, because they must not keep `--update` from writing the file that accepts them.
         let mut wrong_endings = ending::faults(subject, &found);

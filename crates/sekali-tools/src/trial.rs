@@ -35,8 +35,8 @@ pub(crate) struct ReportArgs {
 
 /// What a run has found so far.
 #[derive(Debug, Default, Serialize)]
-pub(crate) struct Report {
-    pub(crate) cases: Vec<Case>,
+pub(crate) struct TrialReport {
+    pub(crate) cases: Vec<TrialCase>,
     /// What is worth knowing, but is no fault.
     pub(crate) notes: Vec<String>,
     /// What is wrong unless the user means it.
@@ -53,7 +53,7 @@ pub(crate) struct Report {
 
 /// One question that a run asked.
 #[derive(Debug, Serialize)]
-pub(crate) struct Case {
+pub(crate) struct TrialCase {
     pub(crate) name: String,
     pub(crate) result: CaseResult,
     /// The answer in one line.
@@ -76,7 +76,7 @@ pub(crate) enum CaseResult {
     Fault,
 }
 
-impl Case {
+impl TrialCase {
     pub(crate) fn new(name: &str, result: CaseResult, verdict: impl Into<String>) -> Self {
         Self {
             name: name.to_owned(),
@@ -110,7 +110,7 @@ impl CaseResult {
     }
 }
 
-impl Report {
+impl TrialReport {
     pub(crate) fn count(&self, result: CaseResult) -> usize {
         self.cases
             .iter()
@@ -158,7 +158,7 @@ impl ReportArgs {
     pub(crate) fn finish(
         &self,
         command: &str,
-        report: &Report,
+        report: &TrialReport,
         ended: anyhow::Result<()>,
         took: Duration,
     ) -> anyhow::Result<u8> {
@@ -197,12 +197,12 @@ pub(crate) async fn unless_interrupted<T>(
 }
 
 /// Shows how far a run is: as a bar on a terminal, and otherwise as a line now and then.
-pub(crate) struct Progress {
+pub(crate) struct TrialProgress {
     bar: ProgressBar,
     shown_at: Instant,
 }
 
-impl Progress {
+impl TrialProgress {
     pub(crate) fn new(len: usize) -> Self {
         Self {
             bar: traffic::progress(Some(len)),
@@ -223,7 +223,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for TrialProgress {
     fn drop(&mut self) {
         self.bar.finish_and_clear();
     }

@@ -11,12 +11,12 @@ use subtle::ConstantTimeEq as _;
 
 use crate::json::{Json, Pointer};
 use crate::problem::SignatureProblem;
-use crate::request::{LazyRequest, Pairs, Repeated, scalar, split_authority, unique_value};
+use crate::request::{LazyRequest, Pairs, RepeatedName, scalar, split_authority, unique_value};
 use crate::scheme::{Condition, HeaderList, Part, Predicate, RequestField};
 use crate::settings::Settings;
 
-impl From<Repeated> for SignatureProblem {
-    fn from(_: Repeated) -> Self {
+impl From<RepeatedName> for SignatureProblem {
+    fn from(_: RepeatedName) -> Self {
         Self::Malformed
     }
 }
@@ -95,14 +95,18 @@ impl<'o> VerificationContext<'o, '_> {
         }
     }
 
-    fn named_value(&self, pairs: &'o Pairs<'_>, name: &str) -> Result<Option<&'o str>, Repeated> {
+    fn named_value(
+        &self,
+        pairs: &'o Pairs<'_>,
+        name: &str,
+    ) -> Result<Option<&'o str>, RepeatedName> {
         match self.settings.expand(name) {
             Some(name) => unique_value(pairs, &name),
             None => Ok(None),
         }
     }
 
-    fn json(&self, pointer: &Pointer) -> Result<Option<&'o str>, Repeated> {
+    fn json(&self, pointer: &Pointer) -> Result<Option<&'o str>, RepeatedName> {
         match self.element {
             Some(element) => scalar(element, pointer),
             None => self.lazy.scalar(pointer),
@@ -110,11 +114,11 @@ impl<'o> VerificationContext<'o, '_> {
     }
 
     /// Returns whether the pointer finds a value other than null.
-    fn is_non_null(&self, pointer: &Pointer) -> Result<bool, Repeated> {
+    fn is_non_null(&self, pointer: &Pointer) -> Result<bool, RepeatedName> {
         let Some(document) = self.element.or_else(|| self.lazy.json()) else {
             return Ok(false);
         };
-        let found = document.get(pointer).map_err(|_| Repeated)?;
+        let found = document.get(pointer).map_err(|_| RepeatedName)?;
         Ok(!matches!(found, None | Some(Json::Null)))
     }
 

@@ -80,7 +80,7 @@ pub fn diagnose(
     now_ms: i64,
     documents: &dyn KeyDocuments,
 ) -> Diagnosis {
-    let case = Case {
+    let case = DiagnosisInput {
         suspect,
         request: *request,
         now_ms,
@@ -114,14 +114,14 @@ pub fn diagnose(
     }
 }
 
-struct Case<'a> {
+struct DiagnosisInput<'a> {
     suspect: &'a Suspect<'a>,
     request: Request<'a>,
     now_ms: i64,
     documents: &'a dyn KeyDocuments,
 }
 
-impl Case<'_> {
+impl DiagnosisInput<'_> {
     fn findings(&self) -> Vec<Finding> {
         let mut all = self.missing_headers();
         all.extend(self.bodies());

@@ -12,7 +12,7 @@ use subtle::ConstantTimeEq as _;
 use bytes::Bytes;
 
 use crate::json::{Json, Pointer};
-use crate::key::Key;
+use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::request::scalar;
 use crate::scheme::{Algorithm, JwtRules};
@@ -27,7 +27,7 @@ pub(crate) struct Jwt {
 }
 
 /// The fields of a token's header that verification needs.
-pub(crate) struct Header {
+pub(crate) struct JwtHeader {
     pub(crate) algorithm: String,
     pub(crate) kid: String,
 }
@@ -46,10 +46,10 @@ impl Jwt {
         })
     }
 
-    pub(crate) fn header(&self) -> Option<Header> {
+    pub(crate) fn header(&self) -> Option<JwtHeader> {
         let json = Json::parse(&self.header).ok()?;
         let text = |name: &str| member(&json, name).map(str::to_owned);
-        Some(Header {
+        Some(JwtHeader {
             algorithm: text("alg")?,
             kid: text("kid").unwrap_or_default(),
         })
@@ -76,7 +76,7 @@ impl Jwt {
     }
 
     /// Verifies the signature with a key set. Returns `None` if the set lacks the key.
-    pub(crate) fn verify_with_key_set(&self, header: &Header, set: &[u8]) -> Option<bool> {
+    pub(crate) fn verify_with_key_set(&self, header: &JwtHeader, set: &[u8]) -> Option<bool> {
         let json = Json::parse(set).ok()?;
         let key = find_key(&json, &header.kid)?;
         let part = |name: &str| BASE64_URL_SAFE_NO_PAD.decode(member(key, name)?).ok();
@@ -107,7 +107,7 @@ impl Jwt {
 
     /// Verifies the signature with a shared secret.
     pub(crate) fn verify_with_secret(&self, secret: &Bytes) -> bool {
-        let Some(key) = Key::hmac_sha256(secret) else {
+        let Some(key) = VerifyingKey::hmac_sha256(secret) else {
             return false;
         };
         let text = [Bytes::copy_from_slice(&self.signed)];

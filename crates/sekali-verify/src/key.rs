@@ -21,7 +21,7 @@ use crate::secret::Secret;
 
 /// A key that verifies signatures.
 #[derive(Clone)]
-pub(crate) enum Key {
+pub(crate) enum VerifyingKey {
     // These states are already keyed. Hashing the key for each request would cost more than hashing a small body.
     HmacMd5(Hmac<Md5>),
     HmacSha1(Hmac<Sha1>),
@@ -34,7 +34,7 @@ pub(crate) enum Key {
     Jwks(Bytes),
 }
 
-impl Key {
+impl VerifyingKey {
     /// Derives the key from a secret. Returns `None` if the scheme cannot use the secret.
     pub(crate) fn new(scheme: &Scheme, secret: &Secret) -> Option<Self> {
         let text = secret.bytes();

@@ -150,7 +150,7 @@ impl<'a> LazyRequest<'a> {
     }
 
     /// Returns a string, number or boolean from the JSON body, as text.
-    pub(crate) fn scalar(&self, pointer: &Pointer) -> Result<Option<&str>, Repeated> {
+    pub(crate) fn scalar(&self, pointer: &Pointer) -> Result<Option<&str>, RepeatedName> {
         let Some(json) = self.json() else {
             return Ok(None);
         };
@@ -162,8 +162,8 @@ impl<'a> LazyRequest<'a> {
 pub(crate) fn scalar<'j>(
     json: &'j Json<'_>,
     pointer: &Pointer,
-) -> Result<Option<&'j str>, Repeated> {
-    Ok(match json.get(pointer).map_err(|_| Repeated)? {
+) -> Result<Option<&'j str>, RepeatedName> {
+    Ok(match json.get(pointer).map_err(|_| RepeatedName)? {
         Some(Json::Number(number)) => Some(number),
         Some(Json::Bool(true)) => Some("true"),
         Some(Json::Bool(false)) => Some("false"),
@@ -176,17 +176,17 @@ pub(crate) fn scalar<'j>(
 pub(crate) fn unique_value<'p>(
     pairs: &'p Pairs<'_>,
     name: &str,
-) -> Result<Option<&'p str>, Repeated> {
+) -> Result<Option<&'p str>, RepeatedName> {
     let mut values = pairs.iter().filter(|(key, _)| key == name);
     match (values.next(), values.next()) {
-        (_, Some(_)) => Err(Repeated),
+        (_, Some(_)) => Err(RepeatedName),
         (first, None) => Ok(first.map(|(_, value)| value.as_ref())),
     }
 }
 
 /// A name that must be unique occurs more than once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Repeated;
+pub(crate) struct RepeatedName;
 
 #[cfg(test)]
 mod tests {
@@ -244,7 +244,7 @@ mod tests {
             ..Request::post(&headers, &body)
         };
         let lazy = LazyRequest::new(request);
-        assert_eq!(unique_value(lazy.query(), "a"), Err(Repeated));
+        assert_eq!(unique_value(lazy.query(), "a"), Err(RepeatedName));
         assert_eq!(unique_value(lazy.query(), "c"), Ok(Some(" x")));
         assert_eq!(unique_value(lazy.query(), "d"), Ok(None));
     }

@@ -22,7 +22,7 @@ mod draft;
 mod message;
 mod token;
 
-use draft::Draft;
+use draft::DraftRequest;
 
 /// A request that is about to be sent.
 #[derive(Clone, Debug)]
@@ -120,7 +120,7 @@ impl Verifier {
             .time
             .as_ref()
             .map(|time| format_time(time.unit, at_ms));
-        let mut draft = Draft {
+        let mut draft = DraftRequest {
             request,
             scheme,
             settings: &self.settings,

@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use crate::context::VerificationContext;
 use crate::documents::KeyDocuments;
-use crate::key::Key;
+use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::request::{LazyRequest, Request};
@@ -58,7 +58,7 @@ fn looks_like_public_key(secret: &Secret) -> bool {
 pub(crate) struct KeyedScheme {
     pub(crate) scheme: Scheme,
     pub(crate) label: String,
-    pub(crate) keys: Vec<(Secret, Key)>,
+    pub(crate) keys: Vec<(Secret, VerifyingKey)>,
 }
 
 // Keys are never printed.
@@ -90,7 +90,8 @@ impl Verifier {
                 && looks_like_public_key(secret)
         };
         let key = |scheme: &Scheme, secret: &Secret| {
-            Key::new(scheme, secret).filter(|_| scheme.is_asymmetric() || !is_public(secret))
+            VerifyingKey::new(scheme, secret)
+                .filter(|_| scheme.is_asymmetric() || !is_public(secret))
         };
         let keyed = |scheme: &Scheme| {
             let keys = secrets

@@ -1,7 +1,7 @@
 //! The order of an entity's events, and the one comparison that every gate uses. Pure.
 
 pub use sekali_model::order::{EffectOrder, EqualVersion, Position, Tie, TieRule};
-pub use sekali_order::{RULES, Rule, Standing, compare, is_regressed, is_tied};
+pub use sekali_order::{Freshness as Standing, RULES, Rule, compare, is_regressed, is_tied};
 
 /// The former name of [`compare`].
 #[deprecated(note = "use `compare`")]

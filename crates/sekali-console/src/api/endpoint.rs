@@ -19,10 +19,10 @@ use serde_json::{Map, Value};
 use sha2::{Digest as _, Sha256};
 
 use super::openapi::OpenApi;
-use super::output::{ENVELOPE, Output};
+use super::output::{ENVELOPE, EndpointOutput};
 use crate::input::{fields, read, read_body, read_json};
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// The largest request.
 const MAX_BODY_BYTES: usize = 64 << 10;
@@ -37,7 +37,7 @@ pub(super) struct Changed {
 
 /// An authenticated, parsed request.
 pub(super) struct ApiCall<Q> {
-    pub(super) admin: Arc<Admin>,
+    pub(super) admin: Arc<ConsoleState>,
     pub(super) actor: Actor,
     pub(super) input: Q,
 }
@@ -47,12 +47,12 @@ pub(super) trait EndpointInput: DeserializeOwned + JsonSchema + Send + 'static {
 impl<T: DeserializeOwned + JsonSchema + Send + 'static> EndpointInput for T {}
 
 /// A builder for the router and the OpenAPI document.
-pub(super) struct Endpoints {
-    router: Router<Arc<Admin>>,
+pub(super) struct ApiBuilder {
+    router: Router<Arc<ConsoleState>>,
     document: OpenApi,
 }
 
-impl Endpoints {
+impl ApiBuilder {
     pub(super) fn new() -> Self {
         Self {
             router: Router::new(),
@@ -70,7 +70,7 @@ impl Endpoints {
     ) -> Self
     where
         Q: EndpointInput,
-        A: Output,
+        A: EndpointOutput,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         self.add(Method::GET, path, id, summary, answer)
@@ -86,7 +86,7 @@ impl Endpoints {
     ) -> Self
     where
         Q: EndpointInput,
-        A: Output,
+        A: EndpointOutput,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         self.add(Method::POST, path, id, summary, answer)
@@ -102,11 +102,11 @@ impl Endpoints {
     ) -> Self
     where
         Q: EndpointInput,
-        A: Output,
+        A: EndpointOutput,
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         self.document.add::<Q, A>(&method, path, id, summary);
-        let handle = async move |State(admin): State<Arc<Admin>>, request: Request| {
+        let handle = async move |State(admin): State<Arc<ConsoleState>>, request: Request| {
             let uri = request.uri().clone();
             let answered = match parse_call(admin, request, A::IS_LIST).await {
                 Ok(call) => answer(call).await,
@@ -128,7 +128,7 @@ impl Endpoints {
     }
 
     /// Returns the router, which also serves the OpenAPI document.
-    pub(super) fn routes(self) -> Router<Arc<Admin>> {
+    pub(super) fn routes(self) -> Router<Arc<ConsoleState>> {
         let document = axum::body::Bytes::from(self.document.finish().to_string());
         let show = async move || {
             (
@@ -145,7 +145,7 @@ impl Endpoints {
 
 /// Authenticates a request, checks the caller's role and parses the input.
 async fn parse_call<Q: EndpointInput>(
-    admin: Arc<Admin>,
+    admin: Arc<ConsoleState>,
     request: Request,
     is_list: bool,
 ) -> Result<ApiCall<Q>, Problem> {

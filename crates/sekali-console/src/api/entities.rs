@@ -5,7 +5,7 @@ use sekali_status::customers::{Matches, Timeline};
 use sekali_status::reports::{EntityRow, ListGapsAfter, WaitingEntity};
 use serde::Deserialize;
 
-use super::endpoint::{ApiCall, ApiResult, Endpoints};
+use super::endpoint::{ApiBuilder, ApiCall, ApiResult};
 use super::output::Page;
 use super::parse_cursor;
 use crate::customers::{CustomerQuery, CustomerSearch};
@@ -13,7 +13,7 @@ use crate::input::rows;
 use crate::queries::{EntitiesQuery, Entity, EntityQuery};
 
 /// Registers the entity endpoints.
-pub(super) fn add(api: Endpoints) -> Endpoints {
+pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
     api.get(
         "/entities",
         "listEntities",

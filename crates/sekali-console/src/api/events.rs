@@ -5,14 +5,14 @@ use sekali_repair::bulk::overtaken_note;
 use sekali_status::reports::{EventHistory, EventRow};
 use serde::{Deserialize, Serialize};
 
-use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
-use super::output::{List, Page};
+use super::endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
+use super::output::{BareList, Page};
 use crate::input::EventQuery;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// Registers the event endpoints.
-pub(super) fn add(api: Endpoints) -> Endpoints {
+pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
     const ACCEPT: &str = "/events/{id}/variants/{variant}/accept";
     const DISMISS: &str = "/events/{id}/variants/{variant}/dismiss";
     api.get("/events", "listEvents", "List events, newest first", events)
@@ -60,7 +60,7 @@ struct Events {
     damaged: Vec<i64>,
 }
 
-impl List for Events {
+impl BareList for Events {
     type Item = EventRow;
 
     fn items(&self) -> &[EventRow] {
@@ -223,7 +223,7 @@ struct VariantAction {
 }
 
 impl VariantAction {
-    async fn event_history(&self, admin: &Admin) -> ApiResult<(EventHistory, i64)> {
+    async fn event_history(&self, admin: &ConsoleState) -> ApiResult<(EventHistory, i64)> {
         let number = self
             .variant
             .parse()

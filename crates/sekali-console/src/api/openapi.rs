@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use super::examples;
 use super::numbers::describe_twins;
-use super::output::{ENVELOPE, Output};
+use super::output::{ENVELOPE, EndpointOutput};
 
 /// A builder for the OpenAPI document.
 pub(super) struct OpenApi {
@@ -28,7 +28,7 @@ impl OpenApi {
     }
 
     /// Adds an operation with the input `Q` and the output `A`.
-    pub(super) fn add<Q: JsonSchema, A: Output>(
+    pub(super) fn add<Q: JsonSchema, A: EndpointOutput>(
         &mut self,
         method: &Method,
         path: &str,
@@ -54,7 +54,7 @@ impl OpenApi {
         methods[method.as_str().to_ascii_lowercase()] = operation;
     }
 
-    fn success<A: Output>(&mut self, example: &Value) -> Value {
+    fn success<A: EndpointOutput>(&mut self, example: &Value) -> Value {
         let mut response = json!({ "description": "Success" });
         let mut examples = json!({ "default": { "value": example } });
         if A::IS_LIST {

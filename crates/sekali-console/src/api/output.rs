@@ -14,7 +14,7 @@ use crate::problem::Problem;
 pub(super) const ENVELOPE: &str = "envelope";
 
 /// An endpoint's result.
-pub(super) trait Output: 'static {
+pub(super) trait EndpointOutput: 'static {
     const IS_LIST: bool = false;
 
     /// Returns the schema of the response body.
@@ -24,7 +24,7 @@ pub(super) trait Output: 'static {
     fn respond(self, uri: &Uri) -> Result<Response, Problem>;
 }
 
-impl<T: Serialize + JsonSchema + 'static> Output for T {
+impl<T: Serialize + JsonSchema + 'static> EndpointOutput for T {
     fn schema(schemas: &mut SchemaGenerator) -> Value {
         schemas.subschema_for::<T>().to_value()
     }
@@ -35,13 +35,13 @@ impl<T: Serialize + JsonSchema + 'static> Output for T {
 }
 
 /// The body of a list without an envelope.
-pub(super) trait List: Serialize + JsonSchema + 'static {
+pub(super) trait BareList: Serialize + JsonSchema + 'static {
     type Item: Serialize + JsonSchema;
 
     fn items(&self) -> &[Self::Item];
 }
 
-impl<T: Serialize + JsonSchema + 'static> List for Vec<T> {
+impl<T: Serialize + JsonSchema + 'static> BareList for Vec<T> {
     type Item = T;
 
     fn items(&self) -> &[T] {
@@ -68,7 +68,7 @@ impl<T> Page<Vec<T>> {
     }
 }
 
-impl<L: List> Output for Page<L> {
+impl<L: BareList> EndpointOutput for Page<L> {
     const IS_LIST: bool = true;
 
     fn schema(schemas: &mut SchemaGenerator) -> Value {

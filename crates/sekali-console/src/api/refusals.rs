@@ -6,13 +6,13 @@ use sekali_repair::refusals::{ListRefused, RefusedRow};
 use sekali_status::reports::{ListRejected, RejectedRow};
 use serde::Deserialize;
 
-use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use super::endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
 use super::output::Page;
 use crate::input::rows;
 use crate::problem::Problem;
 
 /// Registers the endpoints.
-pub(super) fn add(api: Endpoints) -> Endpoints {
+pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
     api.get(
         "/refusals",
         "listRefusals",

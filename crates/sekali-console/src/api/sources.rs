@@ -6,11 +6,11 @@ use sekali_status::health::ProblemKind;
 use sekali_status::watch::event_types::{SourceTypes, read_event_types};
 use serde::Deserialize;
 
-use super::endpoint::{ApiCall, ApiResult, Changed, Endpoints};
+use super::endpoint::{ApiBuilder, ApiCall, ApiResult, Changed};
 use crate::problem::Problem;
 
 /// Registers the endpoints.
-pub(super) fn add(api: Endpoints) -> Endpoints {
+pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
     api.get(
         "/sources/{id}/types",
         "getSourceTypes",

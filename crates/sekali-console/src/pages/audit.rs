@@ -19,7 +19,7 @@ use serde_json::Value;
 use super::components::{at, table, text, url};
 use super::handler::{PageError, query, render_page};
 use crate::input::read;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 const PAGE_LEN: usize = 100;
 /// The entries in one read.
@@ -110,7 +110,7 @@ impl AuditQuery {
     }
 }
 
-pub(super) async fn audit(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn audit(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Audit log", async |_| {
         let fields = query(&request);
         let which: AuditQuery = read(fields.clone())?;

@@ -15,14 +15,14 @@ const HEIGHT: i64 = 100;
 /// The time that a chart covers.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Period {
+pub(super) enum ChartPeriod {
     Hour,
     #[default]
     Day,
     Week,
 }
 
-impl Period {
+impl ChartPeriod {
     /// Returns the time that one bar covers.
     pub(super) fn bar_ms(self) -> i64 {
         if self == Self::Hour {
@@ -54,19 +54,19 @@ impl Period {
 
 /// Counts over a period that ends now, in stacked layers.
 pub(super) struct Chart {
-    period: Period,
+    period: ChartPeriod,
     start_ms: i64,
-    layers: Vec<Layer>,
+    layers: Vec<ChartLayer>,
 }
 
-struct Layer {
+struct ChartLayer {
     name: &'static str,
     class: &'static str,
     counts: Vec<i64>,
 }
 
 impl Chart {
-    pub(super) fn new(period: Period, now_ms: i64) -> Self {
+    pub(super) fn new(period: ChartPeriod, now_ms: i64) -> Self {
         let start_ms = (now_ms / period.bar_ms() + 1 - period.bars() as i64) * period.bar_ms();
         Self {
             period,
@@ -92,7 +92,7 @@ impl Chart {
                 *count += bucket.count;
             }
         }
-        self.layers.push(Layer {
+        self.layers.push(ChartLayer {
             name,
             class,
             counts,
@@ -122,7 +122,7 @@ impl Chart {
         link: impl Fn(&str, &str) -> Option<String>,
     ) -> Markup {
         let (top, bars) = (round_up(self.highest()), self.period.bars());
-        let format = if self.period == Period::Week {
+        let format = if self.period == ChartPeriod::Week {
             "%a %H:%M"
         } else {
             "%H:%M"
@@ -146,7 +146,7 @@ impl Chart {
                 }
                 div.times {
                     @for bar in (0..bars).step_by(bars / 4) {
-                        time.clock.weekday[self.period == Period::Week] datetime=(time(self.start_of(bar))) title=(time(self.start_of(bar))) { (clock(bar)) " UTC" }
+                        time.clock.weekday[self.period == ChartPeriod::Week] datetime=(time(self.start_of(bar))) title=(time(self.start_of(bar))) { (clock(bar)) " UTC" }
                     }
                 }
                 figcaption { (caption) @for layer in &self.layers { span class={ "key " (layer.class) } { (layer.name) } } }

@@ -16,7 +16,7 @@ use super::handler::{query, render_page};
 use crate::customers::CustomerQuery;
 use crate::input::read;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 const HEAD: [&str; 6] = [
     "Result",
@@ -27,7 +27,7 @@ const HEAD: [&str; 6] = [
     "Received",
 ];
 
-pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Customer", async |visitor| {
         let query: CustomerQuery = read(query(&request))?;
         let timeline = admin.customer(&visitor.actor(), &query).await?;
@@ -60,7 +60,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
 
 /// Renders the customers that a search has found, each with the newest events.
 pub(super) async fn matches(
-    admin: &Admin,
+    admin: &ConsoleState,
     wanted: &str,
     matches: &Matches,
 ) -> Result<Markup, Problem> {

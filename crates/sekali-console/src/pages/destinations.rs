@@ -18,7 +18,7 @@ use sekali_status::reports::{
 use sekali_status::watch::traffic::Series;
 use serde::Deserialize;
 
-use super::chart::{Chart, Period};
+use super::chart::{Chart, ChartPeriod};
 use super::components::{at, at_or_dash, button, facts, status, table, text};
 use super::handler::{
     PageResult, query, render_with_health, submit_and_redirect, submit_and_render,
@@ -27,7 +27,7 @@ use super::retry::outcome_page;
 use crate::auth::Visitor;
 use crate::input::read;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 mod handlers;
 mod messages;
@@ -35,7 +35,7 @@ mod messages;
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct DestinationQuery {
-    period: Period,
+    period: ChartPeriod,
     status: Option<Status>,
     cursor: Option<i64>,
 }
@@ -52,7 +52,7 @@ struct DestinationSummary<'s> {
 }
 
 impl<'s> DestinationSummary<'s> {
-    async fn read(admin: &Admin, health: &'s Health, id: &'s str) -> Result<Self, Problem> {
+    async fn read(admin: &ConsoleState, health: &'s Health, id: &'s str) -> Result<Self, Problem> {
         let mut attempts = admin.store.read(ReadDestinationAttempts::new(id)).await?;
         let errors = vec![(attempts.error_event_seq, &mut attempts.error)];
         redact_errors(errors, &admin.store, &admin.settings.private).await?;
@@ -109,7 +109,7 @@ impl<'s> DestinationSummary<'s> {
         }
     }
 
-    fn backlog(&self, period: Period) -> Chart {
+    fn backlog(&self, period: ChartPeriod) -> Chart {
         let traffic = &self.health.facts.traffic;
         Chart::new(period, traffic.now_ms).layer(
             "waiting",
@@ -138,7 +138,7 @@ impl<'s> DestinationSummary<'s> {
         vec![
             self.state(),
             html! { a href=(page(self.id)) { strong { (self.id) } } },
-            html! { span.nowrap { (self.backlog(Period::Day).small("Backlog in the last day")) (self.depth.pending) } },
+            html! { span.nowrap { (self.backlog(ChartPeriod::Day).small("Backlog in the last day")) (self.depth.pending) } },
             html! { @if dead > 0 { a.problem href={ (page(self.id)) "?status=dead_letter" } { strong { (dead) } } } @else { "0" } },
             self.last_error(),
             self.next_try(),
@@ -152,7 +152,7 @@ fn page(id: &str) -> String {
 }
 
 /// Renders the configured destinations, and those that are gone but still have messages.
-pub(super) async fn list(admin: &Admin, visitor: &Visitor, health: &Health) -> PageResult {
+pub(super) async fn list(admin: &ConsoleState, visitor: &Visitor, health: &Health) -> PageResult {
     let configured = admin
         .destinations
         .iter()
@@ -179,7 +179,10 @@ pub(super) async fn list(admin: &Admin, visitor: &Visitor, health: &Health) -> P
     Ok(table("Destinations", &head, &rows))
 }
 
-pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn destinations(
+    State(admin): State<Arc<ConsoleState>>,
+    request: Parts,
+) -> Response {
     render_with_health(&admin, &request, "Destinations", async |visitor, health| {
         let list = list(&admin, visitor, health).await?;
         Ok(html! {
@@ -192,7 +195,7 @@ pub(super) async fn destinations(State(admin): State<Arc<Admin>>, request: Parts
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Parts,
 ) -> Response {
@@ -232,7 +235,7 @@ pub(super) async fn show(
 }
 
 pub(super) async fn test_destination(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Request,
 ) -> Response {
@@ -250,7 +253,7 @@ pub(super) async fn test_destination(
 }
 
 pub(super) async fn change_destination(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path((id, act)): Path<(String, String)>,
     request: Request,
 ) -> Response {

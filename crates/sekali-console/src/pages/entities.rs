@@ -13,7 +13,7 @@ use super::components::{at, at_or_dash, entity_page, status, table, text, url};
 use super::handler::{query, render_page};
 use crate::input::read;
 use crate::queries::EntitiesQuery;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 mod entity;
 mod states;
@@ -23,7 +23,7 @@ pub(super) use entity::show;
 /// The most waiting entities that are listed.
 const MAX_GAPS: i64 = 50;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Entities", async |_| {
         let fields = query(&request);
         let is_chosen = fields.iter().any(|(name, value)| name == "source" && !value.is_empty());

@@ -21,7 +21,7 @@ use super::event_rows::result_badge;
 use super::handler::{query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 mod timeline;
 
@@ -32,7 +32,7 @@ const MAX_DIFFERENCES: usize = 200;
 
 /// Redrives, replays or dismisses an event, or accepts or dismisses one of its variants.
 pub(super) async fn act(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path((seq, act)): Path<(i64, String)>,
     request: Request,
 ) -> Response {
@@ -57,7 +57,7 @@ pub(super) async fn act(
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(seq): Path<String>,
     request: Parts,
 ) -> Response {
@@ -150,7 +150,7 @@ fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
 }
 
 /// Renders the body if the user asked for it, and a link to it otherwise.
-fn body_section(admin: &Admin, history: &EventHistory, is_open: bool) -> Markup {
+fn body_section(admin: &ConsoleState, history: &EventHistory, is_open: bool) -> Markup {
     html! {
         h2 { "Body" }
         @match (&history.body, is_open) {
@@ -163,7 +163,12 @@ fn body_section(admin: &Admin, history: &EventHistory, is_open: bool) -> Markup 
 }
 
 /// Lists the event's variants, and how each differs from the event.
-fn variants(admin: &Admin, visitor: &Visitor, history: &EventHistory, is_open: bool) -> Markup {
+fn variants(
+    admin: &ConsoleState,
+    visitor: &Visitor,
+    history: &EventHistory,
+    is_open: bool,
+) -> Markup {
     let differences = |variant: &VariantRow| {
         let (Some(one), Some(other)) = (&history.body, &variant.body) else {
             return Vec::new();

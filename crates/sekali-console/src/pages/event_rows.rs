@@ -7,7 +7,7 @@ use sekali_status::reports::{EventResult, EventRow, ResultKind};
 
 use super::components::{at, entity_page, name};
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 pub(super) const EVENT_HEAD: [&str; 6] = [
     "Result",
@@ -62,7 +62,7 @@ pub(super) fn what_happened(result: &EventResult) -> Markup {
 
 /// Renders events, without the private values in their errors.
 pub(super) async fn event_rows<'e>(
-    admin: &Admin,
+    admin: &ConsoleState,
     events: impl IntoIterator<Item = &'e EventRow>,
 ) -> Result<Vec<Vec<Markup>>, Problem> {
     let mut events: Vec<EventRow> = events.into_iter().cloned().collect();

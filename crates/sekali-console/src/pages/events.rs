@@ -16,9 +16,9 @@ use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};
 use super::retry;
 use crate::input::{EventQuery, read};
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Events", async |visitor| {
         let fields = query(&request);
         let mut which: EventQuery = read(fields.clone())?;
@@ -59,7 +59,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
     .await
 }
 
-fn filters(admin: &Admin, which: &EventQuery) -> Markup {
+fn filters(admin: &ConsoleState, which: &EventQuery) -> Markup {
     let fields = [
         ("id", "Id starts with", &which.id),
         ("entity", "Entity", &which.entity),

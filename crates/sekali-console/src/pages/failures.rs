@@ -11,20 +11,20 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, url_encode};
 use sekali_repair::bulk::overtaken_note;
 use sekali_status::display::redact::redact_errors;
-use sekali_status::health::Cause;
+use sekali_status::health::FailureCause;
 use sekali_status::reports::results::{REFUSALS_AMONG, ReadResults};
 use sekali_status::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
 use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
 use serde::Deserialize;
 
-use super::chart::{Chart, Period};
+use super::chart::{Chart, ChartPeriod};
 use super::components::{at, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge};
 use super::handler::{PageResult, query, render_with_health};
 use super::retry::form_for_listed;
 use crate::auth::Visitor;
 use crate::input::read;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// The most groups of one result that the page shows.
 const MAX_GROUPS: usize = 50;
@@ -56,7 +56,7 @@ impl FailuresQuery {
     }
 }
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Failures", async |visitor, health| {
         let which: FailuresQuery = read(query(&request))?;
         let now_ms = health.facts.traffic.now_ms;
@@ -84,7 +84,7 @@ pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Res
 
 /// Renders the groups of one result, or nothing if there are none.
 async fn section(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     which: &FailuresQuery,
     result: ResultKind,
@@ -147,7 +147,7 @@ fn cause(group: &FailureGroup, result: ResultKind) -> String {
     let reason = Reason::from_code(&group.reason);
     let known = reason
         .zip(group.sample.as_deref())
-        .and_then(|(reason, error)| Cause::of(reason, error));
+        .and_then(|(reason, error)| FailureCause::of(reason, error));
     match (known, group.detail, reason) {
         (Some(cause), ..) => format!("{cause}; {}.", cause.advice()),
         (None, Some(detail), _) => detail.sentence().to_owned(),
@@ -161,7 +161,7 @@ fn cause(group: &FailureGroup, result: ResultKind) -> String {
 }
 
 fn card(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     group: &FailureGroup,
     which: &FailuresQuery,
@@ -174,9 +174,9 @@ fn card(
         times().max().unwrap_or(now_ms),
     );
     let (period, label) = match now_ms - first_at {
-        age if age < 59 * MINUTE_MS => (Period::Hour, "last hour"),
-        age if age < 23 * HOUR_MS => (Period::Day, "last day"),
-        _ => (Period::Week, "last week"),
+        age if age < 59 * MINUTE_MS => (ChartPeriod::Hour, "last hour"),
+        age if age < 23 * HOUR_MS => (ChartPeriod::Day, "last day"),
+        _ => (ChartPeriod::Week, "last week"),
     };
     let chart = Chart::new(period, now_ms).layer(
         "failed",
@@ -238,7 +238,7 @@ fn group_page(group: &FailureGroup, which: &FailuresQuery, before: &str) -> Stri
 }
 
 /// Renders a page of a group's events.
-async fn events(admin: &Admin, group: &FailureGroup, which: &FailuresQuery) -> PageResult {
+async fn events(admin: &ConsoleState, group: &FailureGroup, which: &FailuresQuery) -> PageResult {
     let before = which.before.unwrap_or(i64::MAX);
     let all = event_seqs(std::slice::from_ref(group));
     let older: Vec<i64> = all.range(..before).rev().copied().collect();

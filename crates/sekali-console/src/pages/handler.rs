@@ -20,7 +20,7 @@ use super::layout::{bare_page, console_page};
 use crate::auth::Visitor;
 use crate::input::{expect_text, fields, read_body};
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// The largest form.
 const MAX_FORM_BYTES: usize = 64 << 10;
@@ -91,7 +91,7 @@ fn escape_text(page: &Markup) -> String {
 
 /// Renders a page if the request has a session.
 pub(super) async fn render_page(
-    admin: &Admin,
+    admin: &ConsoleState,
     request: &Parts,
     title: &str,
     render: impl AsyncFnOnce(&Visitor) -> PageResult,
@@ -106,7 +106,7 @@ pub(super) async fn render_page(
 
 /// Like [`render_page`], for a page that shows the facts behind the verdict.
 pub(super) async fn render_with_health(
-    admin: &Admin,
+    admin: &ConsoleState,
     request: &Parts,
     title: &str,
     render: impl AsyncFnOnce(&Visitor, &Health) -> PageResult,
@@ -127,7 +127,7 @@ pub(super) async fn render_with_health(
 }
 
 /// Returns the user, or else a redirect to a login that leads back to this page.
-async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
+async fn visitor(admin: &ConsoleState, request: &Parts) -> Result<Visitor, Response> {
     let found = admin.visitor(&request.headers).await;
     found
         .map_err(|problem| PageError::from(problem).into_response())?
@@ -141,7 +141,7 @@ async fn visitor(admin: &Admin, request: &Parts) -> Result<Visitor, Response> {
         })
 }
 
-async fn health(admin: &Admin) -> Option<Health> {
+async fn health(admin: &ConsoleState) -> Option<Health> {
     tokio::time::timeout(
         HEALTH_TIMEOUT,
         Health::read_all(&admin.store, &admin.settings.health),
@@ -171,14 +171,14 @@ pub(super) fn query(request: &Parts) -> Vec<(String, String)> {
 }
 
 /// A form that an operator sent.
-pub(super) struct Form {
+pub(super) struct SubmittedForm {
     visitor: Visitor,
     pub(super) fields: HashMap<String, String>,
     /// The form's idempotency key, which makes a double click harmless.
     request: Option<RequestKey>,
 }
 
-impl Form {
+impl SubmittedForm {
     /// Returns a field's trimmed value, unless it is blank.
     pub(super) fn get(&self, name: &str) -> Option<String> {
         let value = self.fields.get(name).map(|value| value.trim());
@@ -195,9 +195,9 @@ impl Form {
 
 /// Runs a form's action, and redirects to the path that it returns.
 pub(super) async fn submit_and_redirect(
-    admin: &Admin,
+    admin: &ConsoleState,
     request: Request,
-    act: impl AsyncFnOnce(&Form) -> Result<String, Problem>,
+    act: impl AsyncFnOnce(&SubmittedForm) -> Result<String, Problem>,
 ) -> Response {
     match form(admin, request).await {
         Ok(form) => match act(&form).await {
@@ -215,10 +215,10 @@ pub(super) async fn submit_and_redirect(
 
 /// Runs a form's action, and renders its result.
 pub(super) async fn submit_and_render(
-    admin: &Admin,
+    admin: &ConsoleState,
     request: Request,
     title: &str,
-    act: impl AsyncFnOnce(&Form) -> PageResult,
+    act: impl AsyncFnOnce(&SubmittedForm) -> PageResult,
 ) -> Response {
     match form(admin, request).await {
         Ok(form) => {
@@ -229,7 +229,7 @@ pub(super) async fn submit_and_render(
     }
 }
 
-async fn form(admin: &Admin, request: Request) -> Result<Form, PageError> {
+async fn form(admin: &ConsoleState, request: Request) -> Result<SubmittedForm, PageError> {
     let visitor = admin
         .visitor(request.headers())
         .await?
@@ -250,7 +250,7 @@ async fn form(admin: &Admin, request: Request) -> Result<Form, PageError> {
         key: format!("form {once}"),
         request_hash: hash(&path, &fields),
     });
-    Ok(Form {
+    Ok(SubmittedForm {
         visitor,
         fields,
         request,

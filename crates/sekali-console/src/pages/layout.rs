@@ -5,7 +5,7 @@ use sekali_model::clock::Clock;
 use sekali_model::text::time;
 use sekali_status::health::Health;
 
-use super::remedies::Remedy;
+use super::remedies::RemedyLink;
 use crate::auth::Visitor;
 
 /// The tabs, each with the paths and titles of its pages. A tab opens its first page.
@@ -107,7 +107,7 @@ fn verdict(health: Option<&Health>) -> Markup {
                 @if let Some((verdict, health)) = verdict.as_ref().zip(health) {
                     strong { (verdict.headline()) }
                     @for (index, problem) in verdict.problems.iter().take(MAX_NAMED).enumerate() {
-                        (if index == 0 { ": " } else { "; " }) a href=(Remedy::of(problem, health).page) { (problem.text) }
+                        (if index == 0 { ": " } else { "; " }) a href=(RemedyLink::of(problem, health).page) { (problem.text) }
                     }
                     @if verdict.problems.len() > MAX_NAMED {
                         "; " a href="/#problems" { (verdict.problems.len() - MAX_NAMED) " more" }

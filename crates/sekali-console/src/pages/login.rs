@@ -14,7 +14,7 @@ use super::layout::bare_page;
 use crate::auth::login_key;
 use crate::input::fields;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// Reads the form of a login or logout, unless a browser sent it from another origin. Scripts send no `Origin` and need no key.
 ///
@@ -50,7 +50,7 @@ async fn same_origin_form(
 }
 
 pub(super) async fn ask_for_token(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, PageError> {
@@ -92,7 +92,7 @@ fn login_page(key: Option<&str>, next: Option<&str>, problem: Option<&str>) -> M
     )
 }
 
-pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+pub(super) async fn log_in(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
     let key = login_key(request.headers()).map(str::to_owned);
     let next = next_page(request.uri());
     let logged_in = async {
@@ -125,7 +125,7 @@ pub(super) async fn log_in(State(admin): State<Arc<Admin>>, request: Request) ->
         .into_response()
 }
 
-pub(super) async fn log_out(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+pub(super) async fn log_out(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
     let logged_out = async {
         let visitor = admin.visitor(request.headers()).await?;
         match visitor {

@@ -13,24 +13,24 @@ use sekali_status::reports::{AnswerLatency, ReadLatency};
 use sekali_status::watch::traffic::Series;
 use serde::Deserialize;
 
-use super::chart::{Chart, Period};
+use super::chart::{Chart, ChartPeriod};
 use super::components::{advice, at, status, table, text, url};
 use super::destinations;
 use super::handler::{query, render_page, render_with_health};
-use super::remedies::Remedy;
+use super::remedies::RemedyLink;
 use crate::auth::Visitor;
 use crate::input::read;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct ChartQuery {
     /// Empty for all sources.
     source: String,
-    period: Period,
+    period: ChartPeriod,
 }
 
-pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Overview", async |visitor, health| {
         let chosen: ChartQuery = read(query(&request))?;
         let latency = admin.store.read(ReadLatency).await?;
@@ -59,7 +59,7 @@ pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Res
 }
 
 /// A page with nothing but the verdict. The script polls it on pages that do not refresh themselves.
-pub(super) async fn verdict(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn verdict(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Verdict", async |_| Ok(html! {})).await
 }
 
@@ -72,7 +72,7 @@ fn problems(visitor: &Visitor, health: &Health) -> Markup {
                 ul {
                     @for problem in &verdict.problems {
                         li {
-                            @let remedy = Remedy::of(problem, health);
+                            @let remedy = RemedyLink::of(problem, health);
                             a href=(remedy.page) { (problem.text) }
                             @if let Some(detail) = &problem.detail { span.about { " – " (advice(detail)) } }
                             @if let (Some(button), true) = (remedy.button, visitor.is_operator()) {
@@ -139,14 +139,14 @@ fn nodes(health: &Health) -> Markup {
 
 fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &str) -> Vec<Markup> {
     let traffic = &health.facts.traffic;
-    let chart = |period: Period, series| {
+    let chart = |period: ChartPeriod, series| {
         Chart::new(period, traffic.now_ms).layer(
             "",
             "accent",
             traffic.buckets(series, id, period.bar_ms()),
         )
     };
-    let day = chart(Period::Day, Series::New);
+    let day = chart(ChartPeriod::Day, Series::New);
     let depth = health
         .facts
         .depth
@@ -176,9 +176,9 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
         last_at.map_or_else(|| text("never"), at),
         text(format!(
             "{:.1} / min",
-            chart(Period::Hour, Series::New).total() as f64 / 60.0
+            chart(ChartPeriod::Hour, Series::New).total() as f64 / 60.0
         )),
-        text(chart(Period::Day, Series::Refused).total()),
+        text(chart(ChartPeriod::Day, Series::Refused).total()),
         text(depth.pending),
         html! { @if depth.dead_letters > 0 { a.problem href=(page("/failures")) { strong { (depth.dead_letters) } } } @else { "0" } },
         latency.get(id).map_or_else(
@@ -200,7 +200,7 @@ fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup 
         .layer("new", "accent", buckets(Series::New))
         .layer("duplicate", "quiet", buckets(Series::Duplicate))
         .layer("refused", "bad", buckets(Series::Refused));
-    let caption = if *period == Period::Hour {
+    let caption = if *period == ChartPeriod::Hour {
         "Deliveries per minute"
     } else {
         "Deliveries per hour"

@@ -17,20 +17,20 @@ use super::components::{advice, at, button, form_key, reason, status, table, tex
 use super::handler::{query, render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::read;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 const PAGE_LEN: i64 = 50;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct RefusalsQuery {
+struct RefusalsPageQuery {
     source: Option<String>,
     before: Option<i64>,
 }
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Refused", async |visitor, health| {
-        let RefusalsQuery { source, before } = read(query(&request))?;
+        let RefusalsPageQuery { source, before } = read(query(&request))?;
         let kept = admin.store.read(ListRejected { source: source.clone(), limit: PAGE_LEN }).await?;
         let (refused, next) = admin.store.read(ListRefused { source: source.clone(), before, limit: PAGE_LEN }).await?;
         let kept: Vec<_> = kept.iter().map(|row| kept_row(visitor, row)).collect();
@@ -99,7 +99,7 @@ fn refused_row(row: &RefusedRow) -> Vec<Markup> {
 }
 
 pub(super) async fn admit(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(id): Path<i64>,
     request: Request,
 ) -> Response {
@@ -112,7 +112,7 @@ pub(super) async fn admit(
     .await
 }
 
-pub(super) async fn settle(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+pub(super) async fn settle(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
     submit_and_redirect(&admin, request, async |form| {
         let source = form.get("source").unwrap_or_default();
         actions::settle_lost(&admin.store, &form.actor(), &source).await?;

@@ -4,13 +4,13 @@ use sekali_model::text::url_encode;
 use sekali_status::health::{Health, HealthProblem, ProblemKind};
 
 /// The place to deal with a problem.
-pub(super) struct Remedy {
+pub(super) struct RemedyLink {
     pub(super) page: String,
     /// What the button on that page does, if there is one.
     pub(super) button: Option<&'static str>,
 }
 
-impl Remedy {
+impl RemedyLink {
     pub(super) fn of(problem: &HealthProblem, health: &Health) -> Self {
         let spec = problem.kind.spec();
         let can_resume =

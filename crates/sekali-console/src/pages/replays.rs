@@ -22,7 +22,7 @@ use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::problem::Problem;
 use crate::replays::{ReplayTarget, replay_step};
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// The rate of a replay started from the console, in events per second.
 const PER_SECOND: i64 = 200;
@@ -60,7 +60,7 @@ fn page(id: &str) -> String {
     format!("/replays/{}", url_encode(id))
 }
 
-pub(super) async fn replays(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn replays(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Replays", async |visitor| {
         let which: ReplayFields = read(query(&request))?;
         let top = html! { h1 { "Replays" } @if visitor.is_operator() { (filter_form(&admin, &which)) } };
@@ -107,7 +107,7 @@ fn action(replay: &ReplayRow) -> Markup {
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Parts,
 ) -> Response {
@@ -148,7 +148,7 @@ pub(super) async fn show(
 }
 
 /// Renders the form that selects the events and the action, both of which the count depends on.
-fn filter_form(admin: &Admin, which: &ReplayFields) -> Markup {
+fn filter_form(admin: &ConsoleState, which: &ReplayFields) -> Markup {
     html! {
         form.filters.card method="get" action="/replays" {
             h2 { "New replay" }
@@ -180,7 +180,7 @@ fn filter_form(admin: &Admin, which: &ReplayFields) -> Markup {
 
 /// Counts the events, and renders the form that replays them.
 async fn start_form(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     which: &ReplayFields,
 ) -> Result<Markup, Problem> {
@@ -228,7 +228,10 @@ async fn start_form(
     })
 }
 
-pub(super) async fn start_replay(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+pub(super) async fn start_replay(
+    State(admin): State<Arc<ConsoleState>>,
+    request: Request,
+) -> Response {
     submit_and_redirect(&admin, request, async |form| {
         let which: ReplayFields = read(form.fields.clone())?;
         let target = ReplayTarget {
@@ -253,7 +256,7 @@ pub(super) async fn start_replay(State(admin): State<Arc<Admin>>, request: Reque
 }
 
 pub(super) async fn change_replay(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path((id, step)): Path<(String, String)>,
     request: Request,
 ) -> Response {

@@ -21,14 +21,14 @@ use super::handler::{query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// Reading an outcome costs more for a larger action. So its page waits a second longer for each this many events.
 const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;
 
 /// Renders the form that retries all events of a list, if the visitor may and the events can be retried.
 pub(super) async fn form_for_list(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     which: &EventQuery,
     listed: &[EventRow],
@@ -78,7 +78,7 @@ pub(super) async fn form_for_list(
 
 /// Renders the form that retries the events on one page of a list by result.
 async fn form_for_page(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     which: &EventQuery,
     listed: &[EventRow],
@@ -144,7 +144,7 @@ pub(super) fn bounds_fields(bounds: RetryBounds) -> Markup {
     }
 }
 
-pub(super) async fn redrive(State(admin): State<Arc<Admin>>, request: Request) -> Response {
+pub(super) async fn redrive(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
     submit_and_redirect(&admin, request, async |form| {
         let receipt = if let Some(listed) = form.fields.get("seqs") {
             let seqs: Vec<i64> = listed
@@ -194,7 +194,7 @@ pub(super) fn outcome_page(receipt: &RetryReceipt) -> String {
     )
 }
 
-pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Retry", async |_| {
         let mut receipt: RetryReceipt = read(query(&request))?;
         receipt.is_by_result = true;

@@ -15,14 +15,14 @@ use super::event_rows::{EVENT_HEAD, event_rows};
 use super::handler::{PageError, query, render_page};
 use crate::customers::CustomerSearch;
 use crate::input::{EventQuery, read};
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// No id is longer.
 const MAX_CHARS: usize = 255;
 /// The most events that are shown for the key of a row.
 const MAX_BY_KEY: i64 = 10;
 
-pub(super) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Search", async |visitor| {
         let fields = query(&request);
         let wanted = fields.iter().find(|(name, _)| name == "q").map_or("", |(_, value)| value.trim());
@@ -76,7 +76,7 @@ fn hint() -> Markup {
 }
 
 fn results(
-    admin: &Admin,
+    admin: &ConsoleState,
     wanted: &str,
     found: &IdMatches,
     events: &[Vec<Markup>],
@@ -118,7 +118,7 @@ fn results(
     }
 }
 
-fn other_rows(admin: &Admin, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>> {
+fn other_rows(admin: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>> {
     let part = wanted.to_lowercase();
     let row = |name: &str, page: String, kind: &str| {
         vec![html! { a.id href=(page) { (name) } }, text(kind)]

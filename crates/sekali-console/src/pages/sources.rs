@@ -16,9 +16,9 @@ use super::event_rows::result_badge;
 use super::handler::{render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_with_health(&admin, &request, "Sources", async |visitor, health| {
         let ids: Vec<_> = admin.settings.sources.iter().map(|source| source.id.clone()).collect();
         let accounts = read_event_types(&admin.store, &ids).await?;
@@ -121,7 +121,7 @@ fn dismiss_form(visitor: &Visitor, id: &str, problem: ProblemKind) -> Markup {
 }
 
 pub(super) async fn dismiss(
-    State(admin): State<Arc<Admin>>,
+    State(admin): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Request,
 ) -> Response {

@@ -10,11 +10,11 @@ use sekali_status::reports::ListVariants;
 
 use super::components::{at, table, text};
 use super::handler::render_page;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 const PAGE_LEN: i64 = 100;
 
-pub(super) async fn list(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
     render_page(&admin, &request, "Variants", async |_| {
         let list = ListVariants {
             before: None,

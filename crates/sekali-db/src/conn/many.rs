@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 
 use super::{Conn, NamedRow, ResultNames, Row, Value, mysql, postgres};
 use crate::error::DbError;
-use crate::rows::{BulkWrite, Insert, Native, Rows, Select};
+use crate::rows::{BulkWrite, Insert, NativeStatement, Select, ValueRows};
 
 impl Conn<'_> {
     /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
@@ -18,7 +18,7 @@ impl Conn<'_> {
         &mut self,
         insert: &Insert,
         key: usize,
-        rows: &Rows<'_>,
+        rows: &ValueRows<'_>,
     ) -> Result<Vec<Option<i64>>, DbError> {
         if rows.is_empty() {
             return Ok(Vec::new());
@@ -44,7 +44,7 @@ impl Conn<'_> {
         &mut self,
         changes: &[BulkWrite<'_>],
         insert: &'static Insert,
-        row: Rows<'_>,
+        row: ValueRows<'_>,
     ) -> Result<(Vec<u64>, Option<i64>), DbError> {
         let new = BulkWrite::insert(insert, row);
         let all: Vec<_> = non_empty(changes).chain([&new]).collect();
@@ -122,8 +122,8 @@ impl Conn<'_> {
     #[doc(hidden)]
     pub async fn run_native<T: Send>(
         &mut self,
-        native: &Native,
-        rows: &Rows<'_>,
+        native: &NativeStatement,
+        rows: &ValueRows<'_>,
         mut map: impl FnMut(&NamedRow<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
         match self {
@@ -146,7 +146,7 @@ impl Conn<'_> {
     pub async fn select_all<T: Send>(
         &mut self,
         select: &Select,
-        rows: &Rows<'_>,
+        rows: &ValueRows<'_>,
         mut map: impl FnMut(usize, &NamedRow<'_>) -> Result<T, DbError> + Send,
     ) -> Result<Vec<T>, DbError> {
         let texts = select.texts();
@@ -226,7 +226,7 @@ fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
 pub(super) fn inserted_ids<'r>(
     new: impl ExactSizeIterator<Item = Row<'r>>,
     key: usize,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let mut ids_by_key: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
     for row in new {
@@ -248,7 +248,7 @@ pub(super) fn inserted_ids<'r>(
 fn execute_per_row(
     db: &mut rusqlite::Connection,
     sql: &str,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<u64, DbError> {
     let mut statement = db.prepare_cached(sql)?;
     let mut changed = 0;

@@ -19,7 +19,7 @@ use crate::error::DbError;
 use crate::network::CommitMode;
 
 use crate::network::mysql::{closing, opening};
-use crate::rows::{BulkWrite, Insert, Kind, Rows, fill_placeholders};
+use crate::rows::{BulkWrite, Insert, Kind, ValueRows, fill_placeholders};
 
 pub(crate) mod block;
 mod literal;
@@ -43,12 +43,12 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> MySqlQuery<'q> {
     })
 }
 
-fn bound_all<'q>(sql: &str, rows: &Rows<'_>) -> MySqlQuery<'q> {
+fn bound_all<'q>(sql: &str, rows: &ValueRows<'_>) -> MySqlQuery<'q> {
     sqlx::query(AssertSqlSafe(sql.to_owned())).bind(json(rows))
 }
 
 /// Encodes rows as a JSON array of arrays. Bytes become base64. Integers become strings, so that no digit is lost.
-fn json(rows: &Rows<'_>) -> String {
+fn json(rows: &ValueRows<'_>) -> String {
     let mut out = String::with_capacity(rows.len() * 256);
     out.push('[');
     for (index, row) in rows.iter().enumerate() {
@@ -106,7 +106,7 @@ pub(super) async fn fetch(
 pub(super) async fn execute_all(
     db: &mut MySqlConnection,
     sql: &str,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<u64, DbError> {
     let done = bound_all(sql, rows).execute(db).await?;
     Ok(done.rows_affected())
@@ -115,7 +115,7 @@ pub(super) async fn execute_all(
 pub(super) async fn fetch_all(
     db: &mut MySqlConnection,
     sql: &str,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<MySqlRow>, DbError> {
     Ok(bound_all(sql, rows).fetch_all(db).await?)
 }
@@ -173,7 +173,7 @@ pub(super) fn literal_change(change: &BulkWrite<'_>) -> String {
 pub(super) async fn fetch_each(
     db: &mut MySqlConnection,
     sql: &str,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<MySqlRow>, DbError> {
     let each = rows.iter().enumerate().map(|(index, row)| {
         let literal = |column: usize| literal::rendered("?", &row[column..=column]);
@@ -192,7 +192,7 @@ pub(super) async fn insert_new(
     db: &mut MySqlConnection,
     insert: &Insert,
     key: usize,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let inserting = insert
         .texts()
@@ -340,7 +340,7 @@ mod tests {
 
     #[test]
     fn rows_are_one_document() {
-        let mut rows = Rows::with_capacity(4, 2);
+        let mut rows = ValueRows::with_capacity(4, 2);
         rows.push([
             i64::MAX.into(),
             "a\"\u{0}ü".into(),

@@ -8,7 +8,7 @@
 
 use std::cell::Cell;
 
-use sekali_model::facts::{AllowedEffects, EventOrigin, KeyForm};
+use sekali_model::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use sekali_model::reason::{Detail, Outcome, Reason, Status};
 use sqlx::error::UnexpectedNullError;
 use sqlx::{Column as _, Row as _};
@@ -185,5 +185,5 @@ codes!(
     Detail::from_code,
     EventOrigin::from_column,
     AllowedEffects::from_column,
-    KeyForm::from_column
+    IdempotencyKeyForm::from_column
 );

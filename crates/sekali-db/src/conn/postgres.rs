@@ -11,7 +11,7 @@ use super::many::inserted_ids;
 use super::{NamedRow, Row, Value};
 use crate::error::DbError;
 use crate::quoted;
-use crate::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, Rows, combine_writes};
+use crate::rows::{Binding, BulkWrite, Insert, Kind, PostgresText, ValueRows, combine_writes};
 use crate::tables::epoch;
 
 /// Selects the server's time in milliseconds UTC.
@@ -61,7 +61,7 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> PostgresQuery<'q> {
 fn bound_all<'q>(
     sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
-    rows: &Rows<'q>,
+    rows: &ValueRows<'q>,
 ) -> PostgresQuery<'q> {
     let binding = Binding::for_len(rows.len());
     with_rows(
@@ -76,7 +76,7 @@ fn bound_all<'q>(
 fn with_rows<'q>(
     query: PostgresQuery<'q>,
     kinds: impl Iterator<Item = Kind>,
-    rows: &Rows<'q>,
+    rows: &ValueRows<'q>,
     binding: Binding,
 ) -> PostgresQuery<'q> {
     kinds.enumerate().fold(query, |query, (index, kind)| {
@@ -138,7 +138,7 @@ pub(super) async fn execute_all(
     db: &mut PgConnection,
     sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<u64, DbError> {
     let bound = bound_all(sql, kinds, rows);
     Ok(bound.execute(db).await?.rows_affected())
@@ -148,7 +148,7 @@ pub(super) async fn fetch_all(
     db: &mut PgConnection,
     sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<PgRow>, DbError> {
     Ok(bound_all(sql, kinds, rows).fetch_all(db).await?)
 }
@@ -196,7 +196,7 @@ pub(super) async fn insert_new(
     db: &mut PgConnection,
     insert: &Insert,
     key: usize,
-    rows: &Rows<'_>,
+    rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let sql = &insert.texts().postgres;
     let answer = fetch_all(db, sql, insert.kinds(), rows).await?;

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use sekali_model::clock::Clock;
 
 use crate::error::DbError;
-use crate::network::driver::Session;
+use crate::network::driver::SessionSettings;
 use crate::statement_batch::SessionFunctions;
 
 /// The clock, statement deadline and session functions of a server connection.
@@ -24,7 +24,7 @@ pub struct ConnectionState<'c> {
     /// The epoch of table definitions in which the statements of a pooled connection were prepared.
     pub(crate) prepared_in: Option<&'c AtomicU64>,
     /// The settings of a pooled connection.
-    pub(super) session: Option<&'c Session>,
+    pub(super) session: Option<&'c SessionSettings>,
 }
 
 impl<'c> ConnectionState<'c> {
@@ -39,7 +39,7 @@ impl<'c> ConnectionState<'c> {
         }
     }
 
-    pub(crate) fn pooled(self, session: &'c Session, epoch: &'c AtomicU64) -> Self {
+    pub(crate) fn pooled(self, session: &'c SessionSettings, epoch: &'c AtomicU64) -> Self {
         Self {
             prepared_in: Some(epoch),
             session: Some(session),

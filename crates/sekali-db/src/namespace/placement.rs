@@ -3,7 +3,7 @@
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _};
 
 use super::survey::Namespace;
-use super::{KEY, PLACED, SearchPath, Survey, identifier, literal, qualified};
+use super::{KEY, NamespaceSurvey, PLACED, SearchPath, identifier, literal, qualified};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::network::migrate;
 use crate::{OtherTables, Schema, StoreSettings, migrations};
@@ -18,7 +18,7 @@ pub(crate) async fn prepare(
     settings: &StoreSettings,
 ) -> Result<Option<SearchPath>> {
     let key = settings.postgres_schema.as_deref();
-    let survey = Survey::read(db).await?;
+    let survey = NamespaceSurvey::read(db).await?;
     survey.check(settings)?;
     if let OtherTables::MoveFrom(from) = &settings.other_tables {
         move_set(db, &survey, from, key).await?;
@@ -29,7 +29,11 @@ pub(crate) async fn prepare(
 }
 
 /// Begins a set in a namespace, unless it has one.
-pub(crate) async fn create(db: &mut PgConnection, survey: &Survey, name: &str) -> Result<()> {
+pub(crate) async fn create(
+    db: &mut PgConnection,
+    survey: &NamespaceSurvey,
+    name: &str,
+) -> Result<()> {
     if survey.set_for(Some(name)).is_some() {
         return Ok(());
     }
@@ -44,7 +48,7 @@ pub(crate) async fn create(db: &mut PgConnection, survey: &Survey, name: &str) -
 }
 
 /// Returns the statement that creates a namespace, or nothing if it exists. `if not exists` would need the privilege even then.
-fn create_namespace(survey: &Survey, name: &str) -> Result<String> {
+fn create_namespace(survey: &NamespaceSurvey, name: &str) -> Result<String> {
     if survey.find(name).is_some() {
         return Ok(String::new());
     }
@@ -63,7 +67,7 @@ fn create_namespace(survey: &Survey, name: &str) -> Result<String> {
 /// Moves a set in one transaction. That only changes the catalogue, so the size of the tables does not matter.
 async fn move_set(
     db: &mut PgConnection,
-    survey: &Survey,
+    survey: &NamespaceSurvey,
     from: &str,
     key: Option<&str>,
 ) -> Result<()> {

@@ -12,7 +12,7 @@ use crate::{OtherTables, StoreSettings, migrations};
 
 /// The namespaces of a database, as one role sees them.
 #[derive(Debug)]
-pub struct Survey {
+pub struct NamespaceSurvey {
     /// Those on the search path come first, in its order.
     namespaces: Vec<Namespace>,
     search_path: String,
@@ -51,7 +51,7 @@ impl Namespace {
     }
 }
 
-impl Survey {
+impl NamespaceSurvey {
     /// Reads the catalogue, which needs no privilege. Leaves nothing in the session.
     pub(crate) async fn read(db: &mut PgConnection) -> Result<Self> {
         let survey = Self::query(db).await.map_err(DbError::from);

@@ -14,11 +14,11 @@ use crate::statement_batch::SessionFunctions;
 use crate::{StatementBatch, StoreSettings};
 
 /// The options with which a driver connects.
-pub(crate) type Options<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
+pub(crate) type DriverOptions<DB> = <<DB as sqlx::Database>::Connection as Connection>::Options;
 
 /// The settings that are applied to each new connection.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
+pub(crate) struct SessionSettings {
     /// How long a statement waits for a lock.
     pub(crate) lock_wait: Duration,
     /// How long a transaction may idle before the database ends it. A frozen node keeps its locks until then.
@@ -46,7 +46,7 @@ pub(crate) struct ServerTraits {
 
 /// What a server says as a transaction begins.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Begun {
+pub(crate) struct BeginReply {
     /// Its time, in milliseconds UTC. It is not read for [`CommitMode::Autocommit`].
     pub(crate) now_ms: Option<i64>,
     /// Its id for the session, if a pooler may choose another session for each transaction.
@@ -59,17 +59,20 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     type Shared: Default + Send + Sync + 'static;
 
     /// Parses a database URL.
-    fn read_url(url: &str) -> sqlx::Result<Options<Self>>;
+    fn read_url(url: &str) -> sqlx::Result<DriverOptions<Self>>;
 
     /// Returns the options for a second try, if the database's own client would make one after this error.
-    fn tls_fallback(_options: Options<Self>, _error: &sqlx::Error) -> Option<Options<Self>> {
+    fn tls_fallback(
+        _options: DriverOptions<Self>,
+        _error: &sqlx::Error,
+    ) -> Option<DriverOptions<Self>> {
         None
     }
 
     /// Returns whether a connection leads through a transaction pooler. Leaves nothing in the session.
     fn is_pooled(
         _db: &mut Self::Connection,
-        _options: &Options<Self>,
+        _options: &DriverOptions<Self>,
     ) -> impl Future<Output = Result<bool, DbError>> + Send {
         std::future::ready(Ok(false))
     }
@@ -77,7 +80,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// Prepares a connection and reads its server's settings.
     fn begin_session(
         db: &mut Self::Connection,
-        session: &Session,
+        session: &SessionSettings,
     ) -> impl Future<Output = sqlx::Result<ServerSettings>> + Send;
 
     /// Returns the server's id for the session.
@@ -95,22 +98,22 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// Begins a transaction in one round trip.
     fn begin(
         db: &mut Self::Connection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
         statement_timeout: Duration,
-    ) -> impl Future<Output = sqlx::Result<Begun>> + Send;
+    ) -> impl Future<Output = sqlx::Result<BeginReply>> + Send;
 
     /// Commits the transaction that [`Self::begin`] started. Fails if the server has replaced it with another.
     fn commit(
         db: &mut Self::Connection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
     ) -> impl Future<Output = std::result::Result<(), DbError>> + Send;
 
     /// Rolls back the open transaction.
     fn roll_back(
         db: &mut Self::Connection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
     ) -> impl Future<Output = sqlx::Result<()>> + Send;
 
@@ -130,7 +133,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// Finds Sekali's tables, or fails if the settings miss them. Leaves nothing in the session.
     fn locate_tables(
         _db: &mut Self::Connection,
-        _session: &Session,
+        _session: &SessionSettings,
         _settings: &StoreSettings,
     ) -> impl Future<Output = Result<Location>> + Send {
         std::future::ready(Ok(Location::default()))

@@ -10,7 +10,7 @@ use std::time::Duration;
 use sqlx::mysql::MySqlConnectOptions;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Executor as _, MySql, MySqlConnection, Row as _};
 
-use super::driver::{Begun, Driver, Session, whole_seconds};
+use super::driver::{BeginReply, Driver, SessionSettings, whole_seconds};
 use super::durability::{self, ServerSettings};
 use super::{CommitMode, migrate};
 use crate::StoreSettings;
@@ -23,7 +23,7 @@ const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
 ///
 /// MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would close
 /// the connection in every pause between deliveries.
-pub(crate) fn opening(session: &Session, mode: CommitMode) -> String {
+pub(crate) fn opening(session: &SessionSettings, mode: CommitMode) -> String {
     let idle = whole_seconds(session.idle);
     match mode {
         CommitMode::Plain if session.server.is_mariadb => "start transaction".to_owned(),
@@ -38,7 +38,7 @@ pub(crate) fn opening(session: &Session, mode: CommitMode) -> String {
 }
 
 /// Returns the statements that end a transaction with `end`, and undo the settings of [`opening`].
-pub(crate) fn closing(session: &Session, mode: CommitMode, end: &str) -> String {
+pub(crate) fn closing(session: &SessionSettings, mode: CommitMode, end: &str) -> String {
     match mode {
         CommitMode::Plain if session.server.is_mariadb => end.to_owned(),
         CommitMode::Plain => format!("{end}; set wait_timeout = default"),
@@ -65,7 +65,7 @@ impl Driver for MySql {
 
     async fn begin_session(
         db: &mut MySqlConnection,
-        session: &Session,
+        session: &SessionSettings,
     ) -> sqlx::Result<ServerSettings> {
         // Only MariaDB runs what is written in `/*M! … */`.
         let sql = format!(
@@ -98,13 +98,13 @@ impl Driver for MySql {
 
     async fn begin(
         db: &mut MySqlConnection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
         _: Duration,
-    ) -> sqlx::Result<Begun> {
+    ) -> sqlx::Result<BeginReply> {
         let sql = format!("{}; {NOW}", opening(session, mode));
         let begun = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
-        Ok(Begun {
+        Ok(BeginReply {
             now_ms: begun.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?,
             backend: None,
         })
@@ -112,7 +112,7 @@ impl Driver for MySql {
 
     async fn commit(
         db: &mut MySqlConnection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
     ) -> Result<(), DbError> {
         let commit = match mode {
@@ -129,7 +129,7 @@ impl Driver for MySql {
 
     async fn roll_back(
         db: &mut MySqlConnection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
     ) -> sqlx::Result<()> {
         let sql = AssertSqlSafe(closing(session, mode, "rollback"));

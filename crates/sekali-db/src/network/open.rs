@@ -9,10 +9,10 @@ use std::time::Duration;
 use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection as _;
 
-use super::driver::{Driver, ServerTraits, Session};
+use super::driver::{Driver, ServerTraits, SessionSettings};
 use super::durability::Durability;
 use super::pool::ConnectionPool;
-use super::reach::{Connected, reach};
+use super::reach::{CheckedConnection, reach};
 use super::{NetworkStore, migrate, pooler};
 use crate::Migration;
 use crate::error::{DbError, Error, Result, StepContext as _};
@@ -33,7 +33,7 @@ const STEP: &str = "begin a session";
 
 impl<DB: Driver> NetworkStore<DB> {
     pub(crate) async fn open(url: &str, settings: &StoreSettings) -> Result<Self> {
-        let Connected {
+        let CheckedConnection {
             mut db,
             options,
             mut warnings,
@@ -53,7 +53,7 @@ impl<DB: Driver> NetworkStore<DB> {
             );
             warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
         }
-        let mut admission = Session {
+        let mut admission = SessionSettings {
             lock_wait: ADMISSION_TIMEOUT,
             idle: ADMISSION_TIMEOUT,
             is_admission: true,
@@ -62,7 +62,7 @@ impl<DB: Driver> NetworkStore<DB> {
             server: ServerTraits::default(),
             search_path: None,
         };
-        let mut normal = Session {
+        let mut normal = SessionSettings {
             // One session of a frozen node may be waiting for another of its sessions. It must give up before the
             // database ends that one. Otherwise it would get the locks and hold them for a second idle timeout.
             lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
@@ -140,7 +140,7 @@ impl<DB: Driver> NetworkStore<DB> {
     /// Returns the risks of that URL.
     async fn migrate(
         db: &mut DB::Connection,
-        session: &Session,
+        session: &SessionSettings,
         settings: &StoreSettings,
     ) -> Result<Vec<Warning>> {
         let refuse = |problem: &str| Err(Error::config("store.direct_url", problem));
@@ -178,7 +178,7 @@ impl<DB: Driver> NetworkStore<DB> {
                 pooler::FOUND
             ));
         }
-        let session = Session {
+        let session = SessionSettings {
             is_pooled: false,
             ..session.clone()
         };

@@ -12,7 +12,7 @@ use sqlx::Connection;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
-use super::driver::{Driver, Options, ServerTraits, Session};
+use super::driver::{Driver, DriverOptions, ServerTraits, SessionSettings};
 use super::reach::connect;
 use crate::error::DbError;
 use crate::statement_batch::SessionFunctions;
@@ -29,8 +29,8 @@ const PING_AFTER: Duration = Duration::from_millis(10);
 
 /// A bounded pool of connections with the same settings. Clones share it.
 pub(super) struct ConnectionPool<DB: Driver> {
-    connect: Options<DB>,
-    session: Session,
+    connect: DriverOptions<DB>,
+    session: SessionSettings,
     free: Arc<Mutex<Vec<OpenConnection<DB>>>>,
     slots: Arc<Semaphore>,
 }
@@ -71,7 +71,7 @@ pub(super) struct PooledConnection<DB: Driver> {
 }
 
 impl<DB: Driver> ConnectionPool<DB> {
-    pub(super) fn new(connect: &Options<DB>, size: usize, session: Session) -> Self {
+    pub(super) fn new(connect: &DriverOptions<DB>, size: usize, session: SessionSettings) -> Self {
         Self {
             connect: connect.clone(),
             session,
@@ -81,11 +81,11 @@ impl<DB: Driver> ConnectionPool<DB> {
     }
 
     /// Returns the options for connecting to the same server.
-    pub(super) fn options(&self) -> &Options<DB> {
+    pub(super) fn options(&self) -> &DriverOptions<DB> {
         &self.connect
     }
 
-    pub(super) fn session(&self) -> &Session {
+    pub(super) fn session(&self) -> &SessionSettings {
         &self.session
     }
 

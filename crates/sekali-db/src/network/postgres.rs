@@ -5,12 +5,12 @@ use std::time::Duration;
 use sqlx::postgres::{PgConnectOptions, PgRow, PgSslMode};
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, Postgres, Row as _};
 
-use super::driver::{Begun, Driver, Session};
+use super::driver::{BeginReply, Driver, SessionSettings};
 use super::durability::{self, ServerSettings};
 use super::{CommitMode, migrate, pooler, tls};
 use crate::conn::{ColumnTypes, Conn, ConnectionState};
 use crate::error::{DbError, Result};
-use crate::namespace::{Location, Survey};
+use crate::namespace::{Location, NamespaceSurvey};
 use crate::statement_batch::SessionFunctions;
 use crate::{StatementBatch, StoreSettings};
 
@@ -62,7 +62,7 @@ impl Driver for Postgres {
 
     async fn begin_session(
         db: &mut PgConnection,
-        session: &Session,
+        session: &SessionSettings,
     ) -> sqlx::Result<ServerSettings> {
         if !session.is_pooled {
             // Use statements, because poolers refuse these settings as start-up parameters.
@@ -94,10 +94,10 @@ impl Driver for Postgres {
 
     async fn begin(
         db: &mut PgConnection,
-        session: &Session,
+        session: &SessionSettings,
         mode: CommitMode,
         statement_timeout: Duration,
-    ) -> sqlx::Result<Begun> {
+    ) -> sqlx::Result<BeginReply> {
         let begin = if session.is_pooled {
             format!(
                 "begin isolation level read committed; {}; set local statement_timeout = {}; {WATCH_CLIENT}",
@@ -116,18 +116,20 @@ impl Driver for Postgres {
                 let begun =
                     set_up(db, session, format!("{begin}; {TRANSACTION_ID_AND_TIME}")).await?;
                 let row = begun.last().ok_or(sqlx::Error::RowNotFound)?;
-                Ok(Begun {
+                Ok(BeginReply {
                     now_ms: row.try_get("now_ms")?,
                     backend: row.try_get("backend")?,
                 })
             }
-            CommitMode::Autocommit => set_up(db, session, begin).await.map(|_| Begun::default()),
+            CommitMode::Autocommit => set_up(db, session, begin)
+                .await
+                .map(|_| BeginReply::default()),
         }
     }
 
     async fn commit(
         db: &mut PgConnection,
-        session: &Session,
+        session: &SessionSettings,
         _: CommitMode,
     ) -> Result<(), DbError> {
         Ok(end(db, session, "COMMIT").await?)
@@ -135,7 +137,7 @@ impl Driver for Postgres {
 
     async fn roll_back(
         db: &mut PgConnection,
-        session: &Session,
+        session: &SessionSettings,
         _: CommitMode,
     ) -> sqlx::Result<()> {
         end(db, session, "rollback").await
@@ -156,10 +158,10 @@ impl Driver for Postgres {
 
     async fn locate_tables(
         db: &mut PgConnection,
-        session: &Session,
+        session: &SessionSettings,
         settings: &StoreSettings,
     ) -> Result<Location> {
-        let survey = Survey::read(db).await?;
+        let survey = NamespaceSurvey::read(db).await?;
         survey.check(settings)?;
         let key = settings.postgres_schema.as_deref();
         Ok(survey.locate(key, session.is_pooled))
@@ -188,7 +190,11 @@ impl Driver for Postgres {
 }
 
 /// Runs the statements that begin a session or a transaction, which also look for namesakes of Sekali's tables.
-async fn set_up(db: &mut PgConnection, session: &Session, sql: String) -> sqlx::Result<Vec<PgRow>> {
+async fn set_up(
+    db: &mut PgConnection,
+    session: &SessionSettings,
+    sql: String,
+) -> sqlx::Result<Vec<PgRow>> {
     let rows = db.fetch_all(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
     if let Some(path) = &session.search_path {
         path.warn_if_hidden(&rows);
@@ -197,7 +203,7 @@ async fn set_up(db: &mut PgConnection, session: &Session, sql: String) -> sqlx::
 }
 
 /// Returns the statements that apply Sekali's settings. Behind a transaction pooler they only last for the transaction.
-fn settings(session: &Session) -> String {
+fn settings(session: &SessionSettings) -> String {
     let is_local = session.is_pooled;
     let set = if is_local { "set local" } else { "set" };
     let plans = if session.is_admission {
@@ -234,7 +240,7 @@ fn settings(session: &Session) -> String {
 /// them. The price is that each transaction prepares its statements again, one round trip each.
 async fn end(
     db: &mut PgConnection,
-    session: &Session,
+    session: &SessionSettings,
     statement: &'static str,
 ) -> sqlx::Result<()> {
     if session.is_pooled {

@@ -7,7 +7,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use sqlx::Connection;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::driver::{Driver, Options};
+use super::driver::{Driver, DriverOptions};
 use super::tls;
 use crate::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
@@ -19,9 +19,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(250);
 const PLUGIN_NOT_LOADED: u16 = 1524;
 
 /// A connection, the options that it was made from, and the risks that were found.
-pub(crate) struct Connected<DB: Driver> {
+pub(crate) struct CheckedConnection<DB: Driver> {
     pub(crate) db: DB::Connection,
-    pub(super) options: Options<DB>,
+    pub(super) options: DriverOptions<DB>,
     pub(super) warnings: Vec<Warning>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) async fn reach<DB: Driver>(
     parse_step: &'static str,
     database: &Database,
     within: Duration,
-) -> Result<Connected<DB>> {
+) -> Result<CheckedConnection<DB>> {
     let (url, warnings) = tls::normalize(url, database)
         .map_err(|problem| sqlx::Error::Configuration(problem.into()).into())
         .step(parse_step)?;
@@ -99,12 +99,12 @@ pub(crate) async fn reach<DB: Driver>(
 
 /// Connects once, and once more with or without TLS if the mode leaves that choice to the client.
 pub(super) async fn connect<DB: Driver>(
-    options: Options<DB>,
+    options: DriverOptions<DB>,
     mut warnings: Vec<Warning>,
-) -> sqlx::Result<Connected<DB>> {
+) -> sqlx::Result<CheckedConnection<DB>> {
     let error = match DB::Connection::connect_with(&options).await {
         Ok(db) => {
-            return Ok(Connected {
+            return Ok(CheckedConnection {
                 db,
                 options,
                 warnings,
@@ -124,7 +124,7 @@ pub(super) async fn connect<DB: Driver>(
                 );
                 warnings.push(Warning::new(WarningCode::DatabaseTls, message));
             }
-            Ok(Connected {
+            Ok(CheckedConnection {
                 db,
                 options,
                 warnings,

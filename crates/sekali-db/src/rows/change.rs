@@ -1,6 +1,6 @@
 //! Changes to several tables that go to the database together.
 
-use super::Rows;
+use super::ValueRows;
 use super::dialect::{Binding, renumbered};
 use super::statement::{Delete, DialectTexts, Insert, Update};
 use crate::{Kind, Value};
@@ -8,7 +8,7 @@ use crate::{Kind, Value};
 /// A statement that writes, with its rows.
 pub struct BulkWrite<'v> {
     statement: BulkStatement,
-    pub(crate) rows: Rows<'v>,
+    pub(crate) rows: ValueRows<'v>,
 }
 
 enum BulkStatement {
@@ -19,19 +19,19 @@ enum BulkStatement {
 
 impl<'v> BulkWrite<'v> {
     /// Inserts the rows.
-    pub fn insert(insert: &'static Insert, rows: Rows<'v>) -> Self {
+    pub fn insert(insert: &'static Insert, rows: ValueRows<'v>) -> Self {
         let statement = BulkStatement::Insert(insert);
         Self { statement, rows }
     }
 
     /// Runs the update for each row.
-    pub fn update(update: &'static Update, rows: Rows<'v>) -> Self {
+    pub fn update(update: &'static Update, rows: ValueRows<'v>) -> Self {
         let statement = BulkStatement::Update(update);
         Self { statement, rows }
     }
 
     /// Runs the delete for each row.
-    pub fn delete(delete: &'static Delete, rows: Rows<'v>) -> Self {
+    pub fn delete(delete: &'static Delete, rows: ValueRows<'v>) -> Self {
         let statement = BulkStatement::Delete(delete);
         Self { statement, rows }
     }

@@ -6,14 +6,14 @@ use super::Kind;
 use super::dialect::{Binding, PostgresText};
 
 /// A statement that reads its input rows from the table `v`. The column `n` numbers them.
-pub struct Native {
+pub struct NativeStatement {
     columns: &'static [(&'static str, Kind)],
     /// The SQL after the definition of `v`: further `with` queries, then the main query.
     rest: &'static str,
     text: OnceLock<PostgresText>,
 }
 
-impl Native {
+impl NativeStatement {
     /// Declares a statement. Its SQL is built on first use.
     pub const fn new(columns: &'static [(&'static str, Kind)], rest: &'static str) -> Self {
         Self {

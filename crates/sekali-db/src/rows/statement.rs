@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 
 use super::dialect::{PostgresText, fill_placeholders, json_table, mysql, postgres, sqlite};
-use super::{Kind, Rows};
+use super::{Kind, ValueRows};
 use crate::Value;
 
 /// A statement's SQL for each database.
@@ -187,7 +187,7 @@ impl Update {
     /// Renders the MySQL statement with `in (…)`, if the rows differ only in an integer key in their first column.
     pub(crate) fn simple_mysql_sql(
         &self,
-        rows: &Rows<'_>,
+        rows: &ValueRows<'_>,
         literal: impl Fn(&Value<'_>) -> String,
     ) -> Option<String> {
         let (column, rest) = self.matching.split_once(" = {0}")?;
@@ -272,7 +272,7 @@ impl Delete {
     /// Renders the MySQL statement without a table function, if it deletes one row by primary key.
     pub(crate) fn single_row_mysql_sql(
         &self,
-        rows: &Rows<'_>,
+        rows: &ValueRows<'_>,
         literal: impl Fn(&Value<'_>) -> String,
     ) -> Option<String> {
         let row = rows

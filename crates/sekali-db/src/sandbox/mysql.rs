@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Brackets, server, tables};
+use super::{BoundaryStatements, server, tables};
 use crate::direct::DriverConnection;
 use crate::error::{DbError, Result, StepContext as _};
 use crate::network::migrate;
@@ -19,19 +19,19 @@ macro_rules! next_step {
 
 pub(super) const MARK: &str = concat!("savepoint sekali_mark; ", next_step!());
 pub(super) const REWIND: &str = concat!("rollback to savepoint sekali_mark; ", next_step!());
-pub(super) const BRACKETS: Brackets<'static> = Brackets {
+pub(super) const BRACKETS: BoundaryStatements<'static> = BoundaryStatements {
     begin: None,
     commit: next_step!(),
     roll_back: concat!("rollback to savepoint sekali_step; ", savepoint!()),
 };
 
 /// The kind and name of each table, view, sequence, routine and event, with its auto-increment counter if it has one.
-type Objects = BTreeMap<(String, String), Option<String>>;
+type SchemaObjects = BTreeMap<(String, String), Option<String>>;
 
-pub(super) struct Outer {
+pub(super) struct MySqlOuterTransaction {
     pub(super) backend: i64,
     /// What the database had at the start.
-    found: Objects,
+    found: SchemaObjects,
     /// The sequences that had never given a value. Others may be in use, and must not go back.
     unused: Vec<String>,
     /// The set-up statements that were run. `None` until the tables are being created.
@@ -39,7 +39,7 @@ pub(super) struct Outer {
     has_transaction: bool,
 }
 
-impl Outer {
+impl MySqlOuterTransaction {
     pub(super) async fn open(db: &mut DirectConnection) -> Result<Self> {
         const STEP: &str = "list the tables";
         let backend = server::lock(db).await?;
@@ -185,7 +185,7 @@ async fn is_unused(db: &mut DirectConnection, sequence: &str) -> Result<bool, Db
     Ok(!db.rows(&sql).await?.rows.is_empty())
 }
 
-async fn objects(db: &mut DirectConnection) -> Result<Objects, DbError> {
+async fn objects(db: &mut DirectConnection) -> Result<SchemaObjects, DbError> {
     // MySQL caches counters for a day.
     const FRESH: &str = "set @sekali = 0 /*!80003 , information_schema_stats_expiry = 0 */";
     const ALL: &str = "select case table_type when 'VIEW' then 'view' when 'SEQUENCE' then 'sequence' else 'table' end, table_name, auto_increment

@@ -2,10 +2,10 @@
 
 use sqlx::{Connection as _, PgConnection};
 
-use super::{Brackets, server, tables};
+use super::{BoundaryStatements, server, tables};
 use crate::direct::DriverConnection;
 use crate::error::{DbError, Result, StepContext as _};
-use crate::namespace::{self, SearchPath, Survey};
+use crate::namespace::{self, NamespaceSurvey, SearchPath};
 use crate::network::migrate;
 use crate::{DirectConnection, Setup, Transaction as _};
 
@@ -14,7 +14,7 @@ pub(super) const REWIND: &str = "rollback to savepoint sekali_mark; savepoint se
 const RELEASE: &str = "release savepoint sekali_step; savepoint sekali_step";
 const SET_PATH: &str = "set the search path";
 
-pub(super) struct Outer {
+pub(super) struct PostgresOuterTransaction {
     pub(super) backend: i64,
     /// The statements that take the place of a commit.
     commit: String,
@@ -22,7 +22,7 @@ pub(super) struct Outer {
     search_path: Option<SearchPath>,
 }
 
-impl Outer {
+impl PostgresOuterTransaction {
     pub(super) async fn open(db: &mut DirectConnection, key: Option<&str>) -> Result<Self> {
         key.map(namespace::check_name).transpose()?;
         let mut search_path = None;
@@ -40,8 +40,8 @@ impl Outer {
         })
     }
 
-    pub(super) fn brackets(&self) -> Brackets<'_> {
-        Brackets {
+    pub(super) fn brackets(&self) -> BoundaryStatements<'_> {
+        BoundaryStatements {
             begin: None,
             commit: &self.commit,
             roll_back: "rollback to savepoint sekali_step",
@@ -70,7 +70,7 @@ impl Outer {
 
     async fn migrate(&self, db: &mut PgConnection) -> Result<()> {
         if let Some(path) = &self.search_path {
-            let survey = Survey::read(db).await?;
+            let survey = NamespaceSurvey::read(db).await?;
             namespace::create(db, &survey, path.namespace()).await?;
             migrate::script(db, path.own_only()).await.step(SET_PATH)?;
         }

@@ -6,7 +6,7 @@ use sqlx::{MySql, Postgres};
 
 use crate::direct::DriverConnection;
 use crate::error::{DbError, Error, Result, StepContext as _};
-use crate::network::driver::{Driver, ServerTraits, Session};
+use crate::network::driver::{Driver, ServerTraits, SessionSettings};
 use crate::network::durability::Durability;
 use crate::{Database, DirectConnection, StoreSettings};
 
@@ -20,7 +20,7 @@ const STEP: &str = "begin a session";
 pub(super) async fn connect(database: &Database) -> Result<DirectConnection> {
     let mut settings = StoreSettings::beside(database.clone());
     settings.allow_unsafe_durability = true;
-    let session = Session {
+    let session = SessionSettings {
         lock_wait: LOCK_WAIT,
         idle: IDLE,
         is_admission: false,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rusqlite::Connection;
 use rusqlite::backup::{Backup, StepResult};
 
-use super::Brackets;
+use super::BoundaryStatements;
 use crate::direct::{DriverConnection, open_file};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::guard::StatementGuard;
@@ -14,18 +14,18 @@ use crate::{DirectConnection, Setup, Transaction as _, sqlite};
 
 const STEP: &str = "copy the test database";
 
-pub(super) const BRACKETS: Brackets<'static> = Brackets {
+pub(super) const BRACKETS: BoundaryStatements<'static> = BoundaryStatements {
     begin: Some("begin"),
     commit: "commit",
     roll_back: "rollback",
 };
 
-pub(super) struct Copies {
+pub(super) struct DatabaseCopies {
     path: PathBuf,
     marked: Option<Connection>,
 }
 
-impl Copies {
+impl DatabaseCopies {
     /// Returns a connection to the file itself, so that a large database that is refused is never copied.
     pub(super) fn open(path: &Path) -> Result<(DirectConnection, Self)> {
         let driver = DriverConnection::Sqlite(original(path)?, Arc::default());

@@ -8,8 +8,8 @@ use sqlparser::ast::{
     TableFactor, TableObject, TableWithJoins, Update, Value,
 };
 
-use super::reading::Reading;
-use super::walk::{Node, count, walk};
+use super::reading::ParsedStatement;
+use super::walk::{SqlNode, count, walk};
 
 /// What a statement does to one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -82,11 +82,11 @@ impl TableChange {
 
 /// Lists the changes of a statement and of its `with` clause. Returns `None` if they cannot be known,
 /// as for a `call`.
-pub(super) fn changes(reading: &Reading) -> Option<Vec<TableChange>> {
+pub(super) fn changes(reading: &ParsedStatement) -> Option<Vec<TableChange>> {
     let mut all = Vec::new();
     let mut is_known = true;
     walk(reading.tree.as_ref()?, |node| {
-        let Node::Statement(statement) = node else {
+        let SqlNode::Statement(statement) = node else {
             return;
         };
         match of_statement(statement) {
@@ -115,8 +115,8 @@ pub(super) fn of_statement(statement: &Statement) -> Option<Vec<TableChange>> {
 }
 
 /// Returns whether a statement or its `with` clause is a merge that adds to a column.
-pub(super) fn has_adding_merge(reading: &Reading) -> bool {
-    let adds = |node: Node<'_>| matches!(node, Node::Statement(Statement::Merge(merge)) if merge_adds(merge));
+pub(super) fn has_adding_merge(reading: &ParsedStatement) -> bool {
+    let adds = |node: SqlNode<'_>| matches!(node, SqlNode::Statement(Statement::Merge(merge)) if merge_adds(merge));
     reading.tree.iter().any(|tree| count(tree, adds) > 0)
 }
 
@@ -305,7 +305,7 @@ pub(super) fn reads(expression: &Expr, column: &str) -> bool {
 fn any_part(expression: &Expr, test: impl Fn(&Expr) -> bool) -> bool {
     count(
         expression,
-        |node| matches!(node, Node::Expression(part) if test(part)),
+        |node| matches!(node, SqlNode::Expression(part) if test(part)),
     ) > 0
 }
 

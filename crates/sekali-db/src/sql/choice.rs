@@ -12,11 +12,11 @@ use sqlparser::ast::{
 };
 
 use super::changes::{merge_adds, of_statement, parts, reads, targets};
-use super::reading::Reading;
-use super::walk::{Node, walk};
+use super::reading::ParsedStatement;
+use super::walk::{SqlNode, walk};
 
 /// The numbers of placeholders, or the indexes of parameters.
-type Numbers = BTreeSet<usize>;
+type PlaceholderNumbers = BTreeSet<usize>;
 
 /// How a statement chooses the rows of one table that it overwrites or deletes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,20 +24,20 @@ pub struct RowChoice {
     /// The table's name, as the statement has it.
     pub table: String,
     /// The parameters that every such row matches. For `a = :a and (b = :b or c = :c)`, that is `:a`.
-    pub always: Numbers,
+    pub always: PlaceholderNumbers,
     /// The parameters that any such row matches. Above, that is all three.
-    pub sometimes: Numbers,
+    pub sometimes: PlaceholderNumbers,
 }
 
 /// The placeholders that a condition compares for equality. See [`RowChoice`].
 #[derive(Default)]
-struct Matched {
-    always: Numbers,
-    sometimes: Numbers,
+struct MatchedPlaceholders {
+    always: PlaceholderNumbers,
+    sometimes: PlaceholderNumbers,
 }
 
-impl Matched {
-    fn all(numbers: Numbers) -> Self {
+impl MatchedPlaceholders {
+    fn all(numbers: PlaceholderNumbers) -> Self {
         Self {
             always: numbers.clone(),
             sometimes: numbers,
@@ -90,24 +90,24 @@ impl Matched {
 ///
 /// It leaves out what gives the same rows in any order of events: a sum, an insert that overwrites nothing, and a clean-up such as
 /// `delete from log where at < :at`.
-pub(super) fn row_choices(reading: &Reading) -> Vec<RowChoice> {
+pub(super) fn row_choices(reading: &ParsedStatement) -> Vec<RowChoice> {
     let Some(tree) = &reading.tree else {
         return Vec::new();
     };
-    let parameters = |numbers: &Numbers| -> Numbers {
+    let parameters = |numbers: &PlaceholderNumbers| -> PlaceholderNumbers {
         let uses = numbers.iter().filter_map(|at| reading.uses.get(*at));
         uses.map(|(_, parameter)| *parameter).collect()
     };
     let mut choices = Vec::new();
     walk(tree, |node| {
-        let Node::Statement(statement) = node else {
+        let SqlNode::Statement(statement) = node else {
             return;
         };
         let Some(matched) = matched_by(statement) else {
             return;
         };
         let around = &placeholders(tree) - &placeholders(statement);
-        let matched = matched.and(&Matched::all(around));
+        let matched = matched.and(&MatchedPlaceholders::all(around));
         // An update without a key, such as that of a table with one row, still overwrites what another event wrote.
         let sets_parameter = matches!(statement, Statement::Update(update) if !placeholders(&update.assignments).is_empty());
         if matched.sometimes.is_empty() && !sets_parameter {
@@ -126,20 +126,26 @@ pub(super) fn row_choices(reading: &Reading) -> Vec<RowChoice> {
 }
 
 /// Returns `None` if the statement overwrites and deletes nothing.
-fn matched_by(statement: &Statement) -> Option<Matched> {
+fn matched_by(statement: &Statement) -> Option<MatchedPlaceholders> {
     match statement {
         Statement::Update(update) => {
             let joined = &placeholders(&update.table) | &placeholders(&update.from);
-            Some(Matched::by_any(update.selection.as_ref()).and(&Matched::all(joined)))
+            Some(
+                MatchedPlaceholders::by_any(update.selection.as_ref())
+                    .and(&MatchedPlaceholders::all(joined)),
+            )
         }
         Statement::Delete(delete) => {
             let joined = &placeholders(&delete.from) | &placeholders(&delete.using);
-            Some(Matched::by_any(delete.selection.as_ref()).and(&Matched::all(joined)))
+            Some(
+                MatchedPlaceholders::by_any(delete.selection.as_ref())
+                    .and(&MatchedPlaceholders::all(joined)),
+            )
         }
-        Statement::Insert(insert) => conflicting(insert).map(Matched::all),
-        Statement::Merge(merge) if overwrites(merge) && !merge_adds(merge) => {
-            Some(Matched::by(&merge.on).and(&Matched::all(joined_source(merge))))
-        }
+        Statement::Insert(insert) => conflicting(insert).map(MatchedPlaceholders::all),
+        Statement::Merge(merge) if overwrites(merge) && !merge_adds(merge) => Some(
+            MatchedPlaceholders::by(&merge.on).and(&MatchedPlaceholders::all(joined_source(merge))),
+        ),
         _ => None,
     }
 }
@@ -150,7 +156,7 @@ fn overwrites(merge: &Merge) -> bool {
 }
 
 /// Returns the placeholders that may decide which row an insert overwrites. Returns `None` if it overwrites none.
-fn conflicting(insert: &Insert) -> Option<Numbers> {
+fn conflicting(insert: &Insert) -> Option<PlaceholderNumbers> {
     let (key, updates): (Option<&[Ident]>, &[Assignment]) = match &insert.on {
         Some(OnInsert::DuplicateKeyUpdate(updates)) => (None, updates),
         Some(OnInsert::OnConflict(conflict)) => {
@@ -182,7 +188,7 @@ fn conflicting(insert: &Insert) -> Option<Numbers> {
         names.zip(row.iter())
     });
     let assigned = targets(&insert.assignments);
-    let mut unrelated = Numbers::new();
+    let mut unrelated = PlaceholderNumbers::new();
     for (name, value) in given.chain(assigned) {
         if !name.last().is_some_and(|name| is_key(name)) {
             unrelated.extend(placeholders(value));
@@ -195,7 +201,7 @@ fn conflicting(insert: &Insert) -> Option<Numbers> {
 }
 
 /// Returns the placeholders in the source of a merge, without those of the columns that its `on` does not read.
-fn joined_source(merge: &Merge) -> Numbers {
+fn joined_source(merge: &Merge) -> PlaceholderNumbers {
     let all = placeholders(&merge.source);
     let TableFactor::Derived {
         subquery, alias, ..
@@ -242,10 +248,10 @@ fn is_same(one: &Ident, other: &Ident) -> bool {
     one.value.eq_ignore_ascii_case(&other.value)
 }
 
-fn placeholders(tree: &impl Visit) -> Numbers {
-    let mut numbers = Numbers::new();
+fn placeholders(tree: &impl Visit) -> PlaceholderNumbers {
+    let mut numbers = PlaceholderNumbers::new();
     walk(tree, |node| {
-        if let Node::Expression(Expr::Value(value)) = node
+        if let SqlNode::Expression(Expr::Value(value)) = node
             && let Value::Placeholder(number) = &value.value
         {
             numbers.extend(number.parse::<usize>());

@@ -13,7 +13,7 @@ use sekali_model::warning::{Warning, WarningCode};
 use sqlparser::ast::{BinaryOperator, Expr, Ident, InTarget, ObjectName, Statement, Value};
 
 use super::changes::{column_name, is_called, named, parts};
-use super::walk::{Node, walk};
+use super::walk::{SqlNode, walk};
 use crate::error::DbError;
 use crate::exact::is_rounded;
 use crate::tables::read_columns;
@@ -24,7 +24,7 @@ const EXACT_FLOATS: f64 = 1e15;
 
 /// A number parameter that is compared with a column.
 #[derive(Clone, Debug)]
-pub(super) struct Comparison {
+pub(super) struct ParameterComparison {
     parameter: String,
     column: String,
     /// The names that may be the column's table, the most likely first.
@@ -38,11 +38,11 @@ pub(super) struct Comparison {
     is_in_list: bool,
 }
 
-impl Comparison {
+impl ParameterComparison {
     /// Lists the comparisons of a statement, in the order of its placeholders. `numbers` has an entry for each placeholder: the
     /// parameter's name and its place in the SQL for MySQL, or `None` if it is no number.
     pub(super) fn all(tree: &Statement, numbers: &[Option<(&str, Range<usize>)>]) -> Vec<Self> {
-        let mut search = Search {
+        let mut search = ComparisonSearch {
             numbers,
             tables: Vec::new(),
             found: Vec::new(),
@@ -95,21 +95,21 @@ impl Comparison {
 }
 
 /// A walk through a statement.
-struct Search<'s> {
+struct ComparisonSearch<'s> {
     numbers: &'s [Option<(&'s str, Range<usize>)>],
     /// The tables so far, with their aliases.
     tables: Vec<(ObjectName, Option<Ident>)>,
-    found: Vec<Comparison>,
+    found: Vec<ParameterComparison>,
 }
 
-impl Search<'_> {
-    fn visit(&mut self, node: Node<'_>) {
+impl ComparisonSearch<'_> {
+    fn visit(&mut self, node: SqlNode<'_>) {
         use BinaryOperator::{Eq, NotEq, Spaceship};
         match node {
-            Node::Table(table) => self
+            SqlNode::Table(table) => self
                 .tables
                 .extend(named(table).map(|(name, alias)| (name.clone(), alias.cloned()))),
-            Node::Expression(Expr::BinaryOp {
+            SqlNode::Expression(Expr::BinaryOp {
                 left,
                 op: Eq | NotEq | Spaceship,
                 right,
@@ -117,7 +117,7 @@ impl Search<'_> {
                 self.compare(left, right, false);
                 self.compare(right, left, false);
             }
-            Node::Expression(Expr::In {
+            SqlNode::Expression(Expr::In {
                 expr,
                 target: InTarget::List(list),
                 ..
@@ -141,7 +141,7 @@ impl Search<'_> {
         }
     }
 
-    fn of(&self, column: &Expr, value: &Expr, is_in_list: bool) -> Option<Comparison> {
+    fn of(&self, column: &Expr, value: &Expr, is_in_list: bool) -> Option<ParameterComparison> {
         let Expr::Value(value) = value else {
             return None;
         };
@@ -159,7 +159,7 @@ impl Search<'_> {
             let parts: Vec<_> = parts(table).iter().map(|part| &*part.value).collect();
             parts.join(".")
         };
-        Some(Comparison {
+        Some(ParameterComparison {
             parameter: parameter.to_owned(),
             column: column.value.clone(),
             tables: tables.map(|(table, _)| dotted(table)).collect(),

@@ -11,7 +11,7 @@ use sqlparser::dialect::{Dialect, MySqlDialect, PostgreSqlDialect, SQLiteDialect
 use sqlparser::parser::Parser;
 
 use super::changes::{named, parts};
-use super::walk::{Node, count};
+use super::walk::{SqlNode, count};
 use crate::error::DbError;
 use crate::{Conn, DirectConnection, read_referrers};
 
@@ -23,7 +23,7 @@ const MAX_UPDATED: usize = 1000;
 
 /// Why statements may not be run without asking.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Loss {
+pub enum DataLossRisk {
     /// This statement would delete or overwrite rows that exist.
     Rows(String),
     /// It is not known what this statement does.
@@ -31,7 +31,7 @@ pub enum Loss {
 }
 
 /// The rows that a statement would delete or overwrite.
-enum Touched<'s> {
+enum AffectedRows<'s> {
     Nothing,
     /// An insert adds rows to a table, and may overwrite any.
     Added {
@@ -55,7 +55,7 @@ enum Touched<'s> {
 
 impl DirectConnection {
     /// Finds the first statement that may destroy data.
-    pub async fn find_loss(&mut self, sql: &str) -> Option<Loss> {
+    pub async fn find_loss(&mut self, sql: &str) -> Option<DataLossRisk> {
         let conn = &mut self.conn();
         let parse = |dialect: &dyn Dialect| Parser::parse_sql(dialect, sql);
         let statements = match conn {
@@ -65,14 +65,14 @@ impl DirectConnection {
         };
         // MariaDB runs what the parser takes for a comment.
         let (Ok(statements), false) = (statements, sql.contains("/*M!")) else {
-            return Some(Loss::Unknown(sql.trim().to_owned()));
+            return Some(DataLossRisk::Unknown(sql.trim().to_owned()));
         };
         let mut has_added = false;
         for statement in statements {
             match loses_rows(conn, touched(&statement, has_added)).await {
                 Some(false) => {}
-                Some(true) => return Some(Loss::Rows(statement.to_string())),
-                None => return Some(Loss::Unknown(statement.to_string())),
+                Some(true) => return Some(DataLossRisk::Rows(statement.to_string())),
+                None => return Some(DataLossRisk::Unknown(statement.to_string())),
             }
             has_added |= matches!(statement, Statement::Insert(_) | Statement::CreateTable(_));
         }
@@ -81,20 +81,22 @@ impl DirectConnection {
 }
 
 /// With `has_added`, earlier statements add rows, so a subquery will find more than it does now.
-fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
-    let statements = count(statement, |node| matches!(node, Node::Statement(_)));
-    let tables = count(statement, |node| matches!(node, Node::Relation));
+fn touched(statement: &Statement, has_added: bool) -> AffectedRows<'_> {
+    let statements = count(statement, |node| matches!(node, SqlNode::Statement(_)));
+    let tables = count(statement, |node| matches!(node, SqlNode::Relation));
     match statement {
-        _ if statements > 1 => Touched::Unknown,
+        _ if statements > 1 => AffectedRows::Unknown,
         Statement::CreateTable(table) if !table.or_replace && table.query.is_none() => {
-            Touched::Nothing
+            AffectedRows::Nothing
         }
-        _ if count(statement, is_unknown_call) > 0 => Touched::Unknown,
-        Statement::Delete(_) | Statement::Update(_) if has_added && tables > 1 => Touched::Unknown,
+        _ if count(statement, is_unknown_call) > 0 => AffectedRows::Unknown,
+        Statement::Delete(_) | Statement::Update(_) if has_added && tables > 1 => {
+            AffectedRows::Unknown
+        }
         Statement::Delete(delete) => of_delete(delete),
         Statement::Update(update) => of_update(update),
         Statement::Insert(insert) => of_insert(insert),
-        Statement::Truncate(truncate) => Touched::All {
+        Statement::Truncate(truncate) => AffectedRows::All {
             tables: Vec::from_iter(truncate.table_names.iter().map(|table| &table.name)),
             cascades: truncate.cascade.is_some(),
         },
@@ -103,32 +105,32 @@ fn touched(statement: &Statement, has_added: bool) -> Touched<'_> {
             names,
             cascade,
             ..
-        } => Touched::All {
+        } => AffectedRows::All {
             tables: names.iter().collect(),
             cascades: *cascade,
         },
         Statement::Set(_) | Statement::Pragma { .. }
             if statement.to_string().to_lowercase().contains("foreign_key") =>
         {
-            Touched::Nothing
+            AffectedRows::Nothing
         }
         Statement::CreateIndex(_)
         | Statement::StartTransaction { .. }
-        | Statement::Commit { .. } => Touched::Nothing,
-        _ => Touched::Unknown,
+        | Statement::Commit { .. } => AffectedRows::Nothing,
+        _ => AffectedRows::Unknown,
     }
 }
 
 /// Returns whether a node calls a function that may be the user's own.
-fn is_unknown_call(node: Node<'_>) -> bool {
+fn is_unknown_call(node: SqlNode<'_>) -> bool {
     match node {
-        Node::Expression(Expr::Function(function)) => {
+        SqlNode::Expression(Expr::Function(function)) => {
             let name = function.name.to_string();
             !HARMLESS
                 .split(' ')
                 .any(|known| name.eq_ignore_ascii_case(known))
         }
-        Node::Table(table) => !matches!(
+        SqlNode::Table(table) => !matches!(
             table,
             TableFactor::Table { args: None, .. } | TableFactor::Derived { .. }
         ),
@@ -136,60 +138,60 @@ fn is_unknown_call(node: Node<'_>) -> bool {
     }
 }
 
-fn of_delete(delete: &Delete) -> Touched<'_> {
+fn of_delete(delete: &Delete) -> AffectedRows<'_> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     match &from[..] {
-        [table] if table.joins.is_empty() && delete.using.is_none() => Touched::Found {
+        [table] if table.joins.is_empty() && delete.using.is_none() => AffectedRows::Found {
             table: &table.relation,
             condition: delete.selection.as_ref(),
             values: Vec::new(),
         },
-        _ => Touched::Unknown,
+        _ => AffectedRows::Unknown,
     }
 }
 
-fn of_update(update: &Update) -> Touched<'_> {
+fn of_update(update: &Update) -> AffectedRows<'_> {
     if !update.table.joins.is_empty() || update.from.is_some() {
-        return Touched::Unknown;
+        return AffectedRows::Unknown;
     }
     let mut values = Vec::new();
     for assignment in &update.assignments {
         let AssignmentTarget::ColumnName(column) = &assignment.target else {
-            return Touched::Unknown;
+            return AffectedRows::Unknown;
         };
         values.extend([column.to_string(), assignment.value.to_string()]);
     }
-    Touched::Found {
+    AffectedRows::Found {
         table: &update.table.relation,
         condition: update.selection.as_ref(),
         values,
     }
 }
 
-fn of_insert(insert: &Insert) -> Touched<'_> {
+fn of_insert(insert: &Insert) -> AffectedRows<'_> {
     let overwrites = match &insert.on {
         None => insert.replace_into || insert.or == Some(SqliteOnConflict::Replace),
         Some(OnInsert::OnConflict(conflict)) => conflict.action != OnConflictAction::DoNothing,
         Some(_) => true,
     };
     match &insert.table {
-        TableObject::TableName(table) => Touched::Added { table, overwrites },
-        _ => Touched::Unknown,
+        TableObject::TableName(table) => AffectedRows::Added { table, overwrites },
+        _ => AffectedRows::Unknown,
     }
 }
 
 /// Returns `None` if that is not known.
-async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
+async fn loses_rows(conn: &mut Conn<'_>, touched: AffectedRows<'_>) -> Option<bool> {
     let written = match &touched {
-        Touched::Nothing | Touched::Unknown => Vec::new(),
-        Touched::Added { table, .. } => vec![*table],
-        Touched::Found { table, .. } => vec![named(table)?.0],
-        Touched::All { tables, .. } => tables.clone(),
+        AffectedRows::Nothing | AffectedRows::Unknown => Vec::new(),
+        AffectedRows::Added { table, .. } => vec![*table],
+        AffectedRows::Found { table, .. } => vec![named(table)?.0],
+        AffectedRows::All { tables, .. } => tables.clone(),
     };
-    let firing = if let Touched::Added { .. } = touched {
-        Firing::Insert
+    let firing = if let AffectedRows::Added { .. } = touched {
+        TriggerEvent::Insert
     } else {
-        Firing::NoRow
+        TriggerEvent::NoRow
     };
     for table in &written {
         if runs_code(conn, table, firing).await? {
@@ -197,15 +199,17 @@ async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
         }
     }
     let (table, condition, values) = match touched {
-        Touched::Unknown => return None,
-        Touched::Nothing
-        | Touched::Added {
+        AffectedRows::Unknown => return None,
+        AffectedRows::Nothing
+        | AffectedRows::Added {
             overwrites: false, ..
         } => return Some(false),
-        Touched::Added { .. } => return any_filled(conn, &written, false).await,
-        Touched::All { cascades, .. } => return any_filled(conn, &written, cascades).await,
-        Touched::Found { .. } if !any_filled(conn, &written, false).await? => return Some(false),
-        Touched::Found {
+        AffectedRows::Added { .. } => return any_filled(conn, &written, false).await,
+        AffectedRows::All { cascades, .. } => return any_filled(conn, &written, cascades).await,
+        AffectedRows::Found { .. } if !any_filled(conn, &written, false).await? => {
+            return Some(false);
+        }
+        AffectedRows::Found {
             table,
             condition,
             values,
@@ -225,12 +229,12 @@ async fn loses_rows(conn: &mut Conn<'_>, touched: Touched<'_>) -> Option<bool> {
     if rows.len() > MAX_UPDATED || !rows.iter().all(is_kept) {
         return Some(true);
     }
-    (rows.is_empty() || !runs_code(conn, written[0], Firing::Any).await?).then_some(false)
+    (rows.is_empty() || !runs_code(conn, written[0], TriggerEvent::Any).await?).then_some(false)
 }
 
 /// What a trigger, a rule or a conflict clause has to react to.
 #[derive(Clone, Copy)]
-enum Firing {
+enum TriggerEvent {
     Any,
     Insert,
     /// A statement that finds no row.
@@ -238,7 +242,7 @@ enum Firing {
 }
 
 /// Returns whether a table of this name, in any schema, has such code.
-async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: Firing) -> Option<bool> {
+async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: TriggerEvent) -> Option<bool> {
     let (query, conditions) = match conn {
         Conn::Sqlite { .. } => (
             "select tbl_name from sqlite_schema where",

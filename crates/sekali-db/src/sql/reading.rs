@@ -14,14 +14,14 @@ use super::ParameterKind;
 use crate::convert::Vendor;
 
 /// A statement in one database's syntax.
-pub(super) struct Reading {
+pub(super) struct ParsedStatement {
     /// Each use of a parameter: its place in the text, and its index among the effect's parameters.
     pub(super) uses: Vec<(Range<usize>, usize)>,
     /// `None` if the parser does not know the syntax. A placeholder in it is named by its index in `uses`.
     pub(super) tree: Option<Statement>,
 }
 
-impl Reading {
+impl ParsedStatement {
     /// Reads a statement. The error is worded to follow the name of its configuration key.
     pub(super) fn of(
         text: &str,

@@ -9,7 +9,7 @@ use sqlparser::ast::{Expr, ObjectName, Statement, TableFactor, Visit, Visitor};
 
 /// A part of a statement.
 #[derive(Clone, Copy)]
-pub(super) enum Node<'t> {
+pub(super) enum SqlNode<'t> {
     Statement(&'t Statement),
     /// The name of a table, in any clause.
     Relation,
@@ -19,42 +19,42 @@ pub(super) enum Node<'t> {
 }
 
 /// Calls `visit` with each node of a tree, parents first.
-pub(super) fn walk(tree: &impl Visit, mut visit: impl FnMut(Node<'_>)) {
-    let ControlFlow::Continue(()) = tree.visit(&mut Walk(&mut visit));
+pub(super) fn walk(tree: &impl Visit, mut visit: impl FnMut(SqlNode<'_>)) {
+    let ControlFlow::Continue(()) = tree.visit(&mut SqlWalker(&mut visit));
 }
 
 /// Counts the nodes of a tree that pass a test.
-pub(super) fn count(tree: &impl Visit, test: impl Fn(Node<'_>) -> bool) -> usize {
+pub(super) fn count(tree: &impl Visit, test: impl Fn(SqlNode<'_>) -> bool) -> usize {
     let mut count = 0;
     walk(tree, |node| count += usize::from(test(node)));
     count
 }
 
-struct Walk<'v>(&'v mut dyn FnMut(Node<'_>));
+struct SqlWalker<'v>(&'v mut dyn FnMut(SqlNode<'_>));
 
-impl Walk<'_> {
-    fn enter(&mut self, node: Node<'_>) -> ControlFlow<Infallible> {
+impl SqlWalker<'_> {
+    fn enter(&mut self, node: SqlNode<'_>) -> ControlFlow<Infallible> {
         self.0(node);
         ControlFlow::Continue(())
     }
 }
 
-impl Visitor for Walk<'_> {
+impl Visitor for SqlWalker<'_> {
     type Break = Infallible;
 
     fn pre_visit_statement(&mut self, statement: &Statement) -> ControlFlow<Infallible> {
-        self.enter(Node::Statement(statement))
+        self.enter(SqlNode::Statement(statement))
     }
 
     fn pre_visit_relation(&mut self, _: &ObjectName) -> ControlFlow<Infallible> {
-        self.enter(Node::Relation)
+        self.enter(SqlNode::Relation)
     }
 
     fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<Infallible> {
-        self.enter(Node::Table(table))
+        self.enter(SqlNode::Table(table))
     }
 
     fn pre_visit_expr(&mut self, expression: &Expr) -> ControlFlow<Infallible> {
-        self.enter(Node::Expression(expression))
+        self.enter(SqlNode::Expression(expression))
     }
 }

@@ -46,7 +46,7 @@ pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSu
         )));
     }
     inspect(database, false)?;
-    let copy = Snapshot::of(
+    let copy = VerifiedCopy::of(
         database,
         beside(to, &format!("-{:08x}.tmp", fastrand::u32(..))),
     )?;
@@ -76,7 +76,7 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
         )));
     }
     inspect(from, false)?;
-    let copy = Snapshot::of(from, beside(database, "-restore.tmp"))?;
+    let copy = VerifiedCopy::of(from, beside(database, "-restore.tmp"))?;
     if let Ok(former) = current.metadata() {
         // If root restores, the service's user must still own the file. Any other user owns it already.
         let _ = std::os::unix::fs::chown(&copy.path, Some(former.uid()), Some(former.gid()));
@@ -111,12 +111,12 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
 }
 
 /// A checked copy of a database. It is deleted unless it is moved.
-struct Snapshot {
+struct VerifiedCopy {
     path: PathBuf,
     summary: BackupSummary,
 }
 
-impl Snapshot {
+impl VerifiedCopy {
     fn of(database: &Path, path: PathBuf) -> Result<Self> {
         let name = database.display();
         if !database.is_file() {
@@ -163,7 +163,7 @@ impl Snapshot {
     }
 }
 
-impl Drop for Snapshot {
+impl Drop for VerifiedCopy {
     fn drop(&mut self) {
         let _ = fs::remove_file(&self.path);
     }

@@ -34,7 +34,7 @@ thread_local! {
 
 /// The state shared by the writer and the checkpoint thread.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct CheckpointState {
     new_pages: AtomicI64,
     should_finish: AtomicBool,
     is_idle: AtomicBool,
@@ -42,7 +42,7 @@ pub(super) struct Progress {
     changed: Condvar,
 }
 
-impl Progress {
+impl CheckpointState {
     /// Counts the pages of the writer's last commit, and finishes a pass if the thread asked for that.
     pub(super) fn committed(&self, db: &Connection) {
         let (len, added) = LOG_PAGES.get();
@@ -102,7 +102,7 @@ impl Progress {
 pub(super) fn start(
     writer: &Connection,
     own: Connection,
-    progress: &Arc<Progress>,
+    progress: &Arc<CheckpointState>,
 ) -> std::io::Result<JoinHandle<()>> {
     writer.wal_hook(Some(|_, len| {
         let ((before, added), len) = (LOG_PAGES.get(), i64::from(len));

@@ -12,7 +12,7 @@ use rusqlite::{Connection, ErrorCode, OpenFlags};
 use rustix::fs::{FlockOperation, fcntl_lock};
 
 use super::file::{LOG, SERVE_LOCK, beside, is_served};
-use super::log::Log;
+use super::log::WriteAheadLog;
 use crate::error::{Error, Result};
 
 /// A file up to this size is checked at every start, which takes less than a second.
@@ -39,7 +39,7 @@ pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
     }
     let log_path = beside(path, LOG);
     // If one of them cannot be read, opening the database says so.
-    let log = Log::read(&log_path).unwrap_or_default();
+    let log = WriteAheadLog::read(&log_path).unwrap_or_default();
     let advice = "nothing was changed. To use a backup, run `sekali restore FILE`, which keeps what it replaces";
     if let Some(why) = log
         .as_ref()

@@ -19,14 +19,14 @@ fn number(bytes: &[u8], at: usize) -> u32 {
 
 /// The fields of a database's first page that say where it comes from.
 #[derive(Clone, Copy)]
-struct Header {
+struct DatabaseHeader {
     page_bytes: u32,
     uses_log: bool,
     schema_changes: u32,
     user_version: u32,
 }
 
-impl Header {
+impl DatabaseHeader {
     const BYTES: usize = 100;
 
     fn parse(page: &[u8]) -> Option<Self> {
@@ -44,16 +44,16 @@ impl Header {
 
 /// The committed part of a log.
 #[derive(Default)]
-pub(super) struct Log {
+pub(super) struct WriteAheadLog {
     page_bytes: u32,
     pages: HashSet<u32>,
     /// The length of the database after the last commit, in pages.
     database_pages: u32,
     /// The first version of the database's header in the log.
-    first_header: Option<Header>,
+    first_header: Option<DatabaseHeader>,
 }
 
-impl Log {
+impl WriteAheadLog {
     /// Reads a log. Returns `None` if there is none, or if it has no commit.
     pub(super) fn read(path: &Path) -> io::Result<Option<Self>> {
         let mut log = Self::default();
@@ -90,7 +90,7 @@ impl Log {
             }
             uncommitted.push(number(&frame, 0));
             if number(&frame, 0) == 1 {
-                self.first_header = self.first_header.or(Header::parse(&frame[24..]));
+                self.first_header = self.first_header.or(DatabaseHeader::parse(&frame[24..]));
             }
             if let pages @ 1.. = number(&frame, 4) {
                 self.database_pages = pages;
@@ -104,11 +104,11 @@ impl Log {
         let (mut start, mut len) = (Vec::new(), 0);
         if path.exists() {
             File::open(path)?
-                .take(Header::BYTES as u64)
+                .take(DatabaseHeader::BYTES as u64)
                 .read_to_end(&mut start)?;
             len = path.metadata()?.len();
         }
-        let Some(file) = Header::parse(&start) else {
+        let Some(file) = DatabaseHeader::parse(&start) else {
             return Ok(Some("the file is missing, empty or not a database"));
         };
         let is_fresh_copy = self.first_header.is_some_and(|logged| {

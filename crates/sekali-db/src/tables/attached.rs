@@ -6,7 +6,7 @@ use crate::error::DbError;
 use crate::{Conn, Value};
 
 /// A view, trigger, grant or the like.
-struct Attached {
+struct DependentObject {
     /// Its kind and name, as in "view mailing_list".
     label: String,
     /// What it does, without its own name or its table's. `None` if another table cannot have an equivalent.
@@ -96,7 +96,7 @@ pub async fn read_left_behind(
 ) -> Result<Vec<String>, DbError> {
     let old = read_attached(conn, table).await?;
     let new = read_attached(conn, replacement).await?;
-    let has_equivalent = |old: &Attached| {
+    let has_equivalent = |old: &DependentObject| {
         old.definition.is_some() && new.iter().any(|new| new.definition == old.definition)
     };
     let mut labels: Vec<String> = old
@@ -109,7 +109,7 @@ pub async fn read_left_behind(
     Ok(labels)
 }
 
-async fn read_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Attached>, DbError> {
+async fn read_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<DependentObject>, DbError> {
     if !conn.is_local() {
         return query_attached(conn, table).await;
     }
@@ -124,9 +124,9 @@ async fn read_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Attached>
     Ok(attached)
 }
 
-async fn query_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Attached>, DbError> {
+async fn query_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<DependentObject>, DbError> {
     query_catalogue(conn, table, [ON_SQLITE, ON_POSTGRES, ON_MYSQL], |row| {
-        Ok(Attached {
+        Ok(DependentObject {
             label: row.get("label")?,
             definition: row.get("definition")?,
         })

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::describe::{TableColumn, read_columns};
 use super::postgres::cast;
-use super::{ConvertedRow, Write, list, quoted, vendor};
+use super::{ConvertedRow, TableWriter, list, quoted, vendor};
 use crate::convert::{ColumnType, Converter, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::exact::expect_exact;
@@ -66,7 +66,7 @@ impl TableCopy {
     pub async fn read(
         conn: &mut Conn<'_>,
         old: &str,
-        write: &Write,
+        write: &TableWriter,
     ) -> Result<Option<Self>, DbError> {
         let vendor = vendor(conn);
         let quote = if vendor == Vendor::MySql { '`' } else { '"' };
@@ -115,7 +115,7 @@ impl TableCopy {
     pub async fn insert(
         &self,
         conn: &mut Conn<'_>,
-        write: &Write,
+        write: &TableWriter,
         row: &ConvertedRow<'_>,
     ) -> Result<bool, DbError> {
         let Some(old_key) = self.old_key(write, row) else {
@@ -163,7 +163,7 @@ impl TableCopy {
     }
 
     /// Converts a row's key to the old table's types. Returns `None` if no old row can have that key.
-    fn old_key(&self, write: &Write, row: &ConvertedRow<'_>) -> Option<Vec<Cell>> {
+    fn old_key(&self, write: &TableWriter, row: &ConvertedRow<'_>) -> Option<Vec<Cell>> {
         let converter = Converter {
             vendor: self.vendor,
             time_offset: None,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::references::{ForeignKey, read_foreign_keys};
-use super::{Write, vendor};
+use super::{TableWriter, vendor};
 use crate::convert::{ColumnType, Vendor};
 use crate::error::{DbError, Result, StepContext as _};
 use crate::{Conn, Database, NamedRow, Transaction, Value, quoted};
@@ -61,7 +61,7 @@ impl Table {
 
     /// Returns whether the rows of a list are unique only with their parent's columns, which the second write has in its key.
     #[doc(hidden)]
-    pub fn needs_parent_in_key(&self, plain: &Write, with_parent: &Write) -> bool {
+    pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
         !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
     }
 }

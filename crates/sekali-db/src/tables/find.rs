@@ -3,7 +3,7 @@
 use sqlx::{AssertSqlSafe, MySqlConnection, Row as _};
 
 use super::postgres::PostgresWrite;
-use super::{Columns, ConvertedRow, Write, WriteKind, equal, quoted};
+use super::{ConvertedRow, TableWriter, WriteKind, WrittenColumns, equal, quoted};
 use crate::conn::rendered;
 use crate::error::DbError;
 use crate::{Cell, Conn, Value};
@@ -15,7 +15,7 @@ pub(super) const MYSQL_KEYS_PER_STATEMENT: usize = 500;
 #[derive(Clone, Debug)]
 pub struct RowFinder {
     /// Describes the key columns and converts their values. It is never run.
-    write: Box<Write>,
+    write: Box<TableWriter>,
     /// The column to read.
     take: Option<String>,
     /// Whether it locks the rows that it finds, as an update would.
@@ -26,14 +26,14 @@ impl RowFinder {
     /// Creates a search. `keys` has each key column with its value source.
     pub fn new(table: String, keys: Vec<(String, String)>, take: Option<String>) -> Self {
         let (keys, value_sources) = keys.into_iter().unzip();
-        let columns = Columns {
+        let columns = WrittenColumns {
             table,
             keys,
             value_sources,
-            ..Columns::default()
+            ..WrittenColumns::default()
         };
         Self {
-            write: Box::new(Write::new(WriteKind::Update, columns)),
+            write: Box::new(TableWriter::new(WriteKind::Update, columns)),
             take,
             locks: false,
         }
@@ -87,7 +87,7 @@ impl RowFinder {
     }
 
     /// Returns a write that has only the key's columns.
-    pub fn key(&self) -> &Write {
+    pub fn key(&self) -> &TableWriter {
         &self.write
     }
 
@@ -156,7 +156,7 @@ impl RowFinder {
 }
 
 fn on_sqlite(
-    write: &Write,
+    write: &TableWriter,
     take: Option<&str>,
     db: &rusqlite::Connection,
     rows: &[&ConvertedRow<'_>],
@@ -180,7 +180,7 @@ fn on_sqlite(
 
 /// Each key gets a query of its own, so that the server compares it by the column's collation.
 pub(super) async fn on_mysql(
-    write: &Write,
+    write: &TableWriter,
     take: Option<&str>,
     locks: bool,
     db: &mut MySqlConnection,

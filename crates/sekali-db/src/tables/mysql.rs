@@ -15,7 +15,7 @@ use sqlx::MySqlConnection;
 
 use super::find::{self, MYSQL_KEYS_PER_STATEMENT};
 use super::single::SingleRow;
-use super::{ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
+use super::{ConvertedRow, TableWriter, WriteKind, WriteOutcome, equal, list, quoted};
 use crate::Cell;
 use crate::conn::{
     ConnectionState, PACKET_BYTES, block, literal_rows, push_literal, rendered, run_several,
@@ -35,7 +35,7 @@ pub(super) struct MySqlRowWriter {
 impl MySqlRowWriter {
     pub(super) async fn run(
         &self,
-        write: &Write,
+        write: &TableWriter,
         db: &mut MySqlConnection,
         wire: ConnectionState<'_>,
         rows: &[ConvertedRow<'_>],
@@ -85,7 +85,7 @@ impl MySqlRowWriter {
 
 /// Inserts rows in one round trip. Returns `false` if a unique index refused one, which undoes only its statement.
 pub(super) async fn insert(
-    write: &Write,
+    write: &TableWriter,
     db: &mut MySqlConnection,
     rows: &[&ConvertedRow<'_>],
 ) -> Result<bool, DbError> {
@@ -104,7 +104,7 @@ pub(super) async fn insert(
 
 /// Deletes rows with few statements.
 async fn delete_together(
-    write: &Write,
+    write: &TableWriter,
     db: &mut MySqlConnection,
     rows: &[ConvertedRow<'_>],
 ) -> Result<(), DbError> {
@@ -122,7 +122,7 @@ async fn delete_together(
     run_several(db, statements.collect()).await.map(drop)
 }
 
-fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
+fn single(write: &TableWriter, uses_guard: bool) -> SingleRow<'_> {
     SingleRow {
         write,
         quote: '`',
@@ -132,7 +132,7 @@ fn single(write: &Write, uses_guard: bool) -> SingleRow<'_> {
 }
 
 /// Returns statements that need the same columns and privileges as the write.
-pub(super) fn to_check(write: &Write) -> Vec<String> {
+pub(super) fn to_check(write: &TableWriter) -> Vec<String> {
     let columns = &write.columns;
     let (table, names) = (
         quoted(&columns.table, '`'),
@@ -204,7 +204,7 @@ async fn run_row_by_row<'r, 'c>(
 
 /// Writes all rows. Returns whether each one was inserted or updated the intended row.
 async fn run_batched(
-    write: &Write,
+    write: &TableWriter,
     db: &mut MySqlConnection,
     wire: ConnectionState<'_>,
     rows: &[&ConvertedRow<'_>],
@@ -231,7 +231,7 @@ async fn run_batched(
 }
 
 /// Builds the one statement for these rows.
-fn upsert_sql(write: &Write, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
+fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
     let columns = &write.columns;
     let table = quoted(&columns.table, '`');
     let old = |name: &String| format!("{table}.`{name}`");

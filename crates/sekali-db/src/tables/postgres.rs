@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection, Row as _, SqlSafeStr as _};
 
-use super::{ConvertedRow, Write, WriteKind, WriteOutcome, list, quoted};
+use super::{ConvertedRow, TableWriter, WriteKind, WriteOutcome, list, quoted};
 use crate::conn::ColumnTypes;
 use crate::error::DbError;
 use crate::{Cell, Value};
@@ -14,12 +14,12 @@ mod partial;
 
 /// A write, with or without its version guard.
 pub(super) struct PostgresWrite<'w> {
-    write: &'w Write,
+    write: &'w TableWriter,
     uses_guard: bool,
 }
 
 impl<'w> PostgresWrite<'w> {
-    pub(super) fn new(write: &'w Write, uses_guard: bool) -> Self {
+    pub(super) fn new(write: &'w TableWriter, uses_guard: bool) -> Self {
         Self {
             uses_guard: uses_guard && write.columns.version.is_some(),
             write,

@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::{ConvertedRow, Write, quote, quoted, vendor};
+use super::{ConvertedRow, TableWriter, quote, quoted, vendor};
 use crate::convert::{Cell, Likeness};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{Conn, Row, Transaction};
@@ -13,8 +13,8 @@ const MAX_CHARS: usize = 2_000;
 /// Reads the columns of `write` from the row that has the key of `expected`.
 pub struct ReadRow {
     /// Names the table and its columns.
-    pub write: Write,
-    /// A cell for each column, keys first. It is [`Cell::Keep`] if the value is unknown.
+    pub write: TableWriter,
+    /// A cell for each column, keys first. It is [`Cell::KeepDuration`] if the value is unknown.
     pub expected: Vec<Cell>,
     /// The UTC offset to assume for times that have none.
     pub time_offset: Option<String>,
@@ -65,7 +65,7 @@ impl Transaction for ReadRow {
     }
 }
 
-impl Write {
+impl TableWriter {
     /// Reads its columns as text, from the row that has the key of `row`.
     pub async fn read_texts(
         &self,

@@ -4,7 +4,7 @@
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_table};
-use super::{Columns, RowFinder, list, quoted, vendor};
+use super::{RowFinder, WrittenColumns, list, quoted, vendor};
 use crate::error::DbError;
 use crate::{ColumnType, Conn, Value};
 
@@ -37,7 +37,7 @@ pub(super) async fn row_security(
 
 pub(super) async fn of_upsert(
     conn: &mut Conn<'_>,
-    written: &Columns,
+    written: &WrittenColumns,
 ) -> Result<Vec<Warning>, DbError> {
     Ok(match read_table(conn, &written.table).await? {
         Some(table) if !table.is_view => no_unique_key(conn, &table, written)
@@ -52,8 +52,8 @@ fn has(names: &[String], name: &str) -> bool {
     names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &Columns) -> Option<Warning> {
-    let Columns {
+fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Option<Warning> {
+    let WrittenColumns {
         table: name, keys, ..
     } = written;
     let is_mysql = matches!(conn, Conn::MySql { .. });
@@ -86,7 +86,7 @@ fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &Columns) -> Option<Wa
     Some(Warning::new(WarningCode::NoUniqueKey, message))
 }
 
-fn unfilled(conn: &Conn<'_>, table: &Table, written: &Columns) -> Vec<Warning> {
+fn unfilled(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Vec<Warning> {
     let name = &written.table;
     let mut warnings = Vec::new();
     for column in &table.columns {
@@ -144,7 +144,7 @@ pub(super) async fn unusable_lookup(
     conn: &mut Conn<'_>,
     finder: &RowFinder,
 ) -> Result<Option<String>, DbError> {
-    let Columns {
+    let WrittenColumns {
         table: name, keys, ..
     } = &finder.key().columns;
     let (Some(take), Some(table)) = (finder.take(), read_table(conn, name).await?) else {

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{ConvertedRow, Write, WriteKind, equal, list, quoted};
+use super::{ConvertedRow, TableWriter, WriteKind, equal, list, quoted};
 use crate::{Cell, Value};
 
 /// SQL with the values for its question marks.
@@ -11,7 +11,7 @@ pub(super) type BoundStatement<'r> = (String, Vec<Value<'r>>);
 /// Builds the statements of a write.
 #[derive(Clone, Copy)]
 pub(super) struct SingleRow<'w> {
-    pub(super) write: &'w Write,
+    pub(super) write: &'w TableWriter,
     pub(super) quote: char,
     /// Turns a default from the catalogue into the expression that assigns it.
     pub(super) default: fn(&str) -> String,

@@ -1,7 +1,9 @@
 //! Writes rows on SQLite with one statement per row, since there are no round trips to save.
 
 use super::single::SingleRow;
-use super::{Columns, ConvertedRow, Write, WriteKind, WriteOutcome, equal, list, quoted};
+use super::{
+    ConvertedRow, TableWriter, WriteKind, WriteOutcome, WrittenColumns, equal, list, quoted,
+};
 use crate::error::DbError;
 use crate::exact::expect_exact;
 use crate::{Conn, Value};
@@ -14,7 +16,7 @@ pub(super) struct SqliteWrites {
 }
 
 impl SqliteWrites {
-    pub(super) fn new(kind: WriteKind, columns: &Columns) -> Self {
+    pub(super) fn new(kind: WriteKind, columns: &WrittenColumns) -> Self {
         let build = |version: Option<&str>| match kind {
             WriteKind::Upsert | WriteKind::Update => upsert(columns, version),
             WriteKind::Delete => delete(columns, version),
@@ -31,7 +33,7 @@ impl SqliteWrites {
 
     pub(super) async fn run(
         &self,
-        write: &Write,
+        write: &TableWriter,
         conn: &mut Conn<'_>,
         row: &ConvertedRow<'_>,
         uses_guard: bool,
@@ -106,7 +108,7 @@ fn expression(default: &str) -> String {
     }
 }
 
-fn upsert(columns: &Columns, version: Option<&str>) -> String {
+fn upsert(columns: &WrittenColumns, version: Option<&str>) -> String {
     let names = [&columns.keys[..], &columns.others].concat();
     let marks = vec!["?"; names.len()].join(", ");
     let table = quoted(&columns.table, '"');
@@ -129,7 +131,7 @@ fn upsert(columns: &Columns, version: Option<&str>) -> String {
     }
 }
 
-fn delete(columns: &Columns, version: Option<&str>) -> String {
+fn delete(columns: &WrittenColumns, version: Option<&str>) -> String {
     let (table, keys) = (
         quoted(&columns.table, '"'),
         equal(&columns.keys, '"', " and "),

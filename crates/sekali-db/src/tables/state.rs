@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use sekali_model::machine::Machine;
 
-use super::{Columns, ConvertedRow, Write, WriteKind, quoted, vendor};
+use super::{ConvertedRow, TableWriter, WriteKind, WrittenColumns, quoted, vendor};
 use crate::convert::{Converter, Vendor};
 use crate::error::DbError;
 use crate::{Cell, Conn};
@@ -16,7 +16,7 @@ use crate::{Cell, Conn};
 #[derive(Clone, Debug)]
 pub struct StateColumn {
     /// Describes the key columns and the state column, and converts their values. It is never run.
-    write: Box<Write>,
+    write: Box<TableWriter>,
 }
 
 impl StateColumn {
@@ -27,15 +27,15 @@ impl StateColumn {
         column: String,
         value_sources: Vec<String>,
     ) -> Self {
-        let columns = Columns {
+        let columns = WrittenColumns {
             table,
             keys,
             others: vec![column],
             value_sources,
-            ..Columns::default()
+            ..WrittenColumns::default()
         };
         Self {
-            write: Box::new(Write::new(WriteKind::Upsert, columns)),
+            write: Box::new(TableWriter::new(WriteKind::Upsert, columns)),
         }
     }
 
@@ -45,7 +45,7 @@ impl StateColumn {
     }
 
     /// Returns a write with its key columns and the state column. It is never run.
-    pub fn write(&self) -> &Write {
+    pub fn write(&self) -> &TableWriter {
         &self.write
     }
 
@@ -65,14 +65,14 @@ impl StateColumn {
         key: &[Cell],
         to: &'s str,
         time_offset: Option<&'s str>,
-    ) -> Result<Result<StateRow<'s>, String>, DbError> {
+    ) -> Result<Result<StateChange<'s>, String>, DbError> {
         let cells = [key, &[Cell::Text(to.to_owned())]].concat();
         let converter = Converter {
             vendor: vendor(conn),
             time_offset,
         };
         let converted = self.write.convert(conn, cells.into(), time_offset).await?;
-        Ok(converted.map(|values| StateRow {
+        Ok(converted.map(|values| StateChange {
             column: self,
             to,
             values,
@@ -81,14 +81,14 @@ impl StateColumn {
     }
 
     pub(super) async fn check(&self, conn: &mut Conn<'_>) -> Result<(), DbError> {
-        let dialect = Dialect::of(conn, self).await?;
+        let dialect = StateDialect::of(conn, self).await?;
         conn.check(&dialect.select()?).await?;
         conn.check(&dialect.update(1, true)?).await
     }
 }
 
 /// The row that holds an entity's state, and the state that an event asks for.
-pub struct StateRow<'s> {
+pub struct StateChange<'s> {
     column: &'s StateColumn,
     to: &'s str,
     /// The key, then the new state.
@@ -96,14 +96,14 @@ pub struct StateRow<'s> {
     converter: Converter<'s>,
 }
 
-impl StateRow<'_> {
+impl StateChange<'_> {
     /// Locks the row and returns its state, or `None` if the row is missing. Null counts as the initial state.
     pub async fn read(
         &self,
         conn: &mut Conn<'_>,
         machine: &Machine,
     ) -> Result<Option<String>, DbError> {
-        let sql = Dialect::of(conn, self.column).await?.select()?;
+        let sql = StateDialect::of(conn, self.column).await?.select()?;
         let key = self.bound(self.key());
         let key: Vec<_> = key.iter().map(Cell::as_value).collect();
         let row = conn.query_value::<Option<String>>(&sql, &key).await?;
@@ -124,7 +124,7 @@ impl StateRow<'_> {
                 from.push(Cell::Text(state.to_owned()));
             }
         }
-        let sql = Dialect::of(conn, self.column)
+        let sql = StateDialect::of(conn, self.column)
             .await?
             .update(from.len(), from_null)?;
         let to = self.values.cell(self.column.keys().len());
@@ -166,14 +166,14 @@ impl StateRow<'_> {
 }
 
 /// Writes the statements of a state column in one database's syntax.
-struct Dialect<'s> {
+struct StateDialect<'s> {
     state: &'s StateColumn,
     vendor: Vendor,
     /// The column types, if the database needs casts.
     types: Option<Arc<HashMap<String, String>>>,
 }
 
-impl<'s> Dialect<'s> {
+impl<'s> StateDialect<'s> {
     async fn of(conn: &mut Conn<'_>, state: &'s StateColumn) -> Result<Self, DbError> {
         Ok(Self {
             state,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::query_catalogue;
-use super::{Columns, list, quoted, vendor};
+use super::{WrittenColumns, list, quoted, vendor};
 use crate::Conn;
 use crate::convert::Vendor;
 use crate::error::DbError;
@@ -48,7 +48,7 @@ const INDEXES: [&str; 3] = [
 
 /// A unique index.
 #[derive(Debug, Default)]
-struct Index {
+struct SwapIndex {
     /// An expression has an empty name.
     columns: Vec<String>,
     /// The SQL of its expressions and its condition. Empty if it has neither.
@@ -60,7 +60,7 @@ struct Index {
     is_deferred: bool,
 }
 
-impl Index {
+impl SwapIndex {
     fn has_all(&self, columns: &[String]) -> bool {
         columns.iter().all(|column| self.has(column))
     }
@@ -122,13 +122,13 @@ impl Index {
 /// Warns of each such index. `moving` has the columns that the list updates with a value of each element.
 pub(super) async fn collisions(
     conn: &mut Conn<'_>,
-    written: &Columns,
+    written: &WrittenColumns,
     moving: &[String],
 ) -> Result<Vec<Warning>, DbError> {
     let table = &written.table;
     let indexes = read_indexes(conn, table).await?;
     // Two rows never agree in the key, or in a unique column that stays as it is, such as a generated id.
-    let tells_rows_apart = |index: &Index| {
+    let tells_rows_apart = |index: &SwapIndex| {
         index.has_all(&written.keys)
             || indexes.values().any(|other| {
                 other.definition.is_empty()
@@ -157,8 +157,8 @@ pub(super) async fn collisions(
 async fn read_indexes(
     conn: &mut Conn<'_>,
     table: &str,
-) -> Result<BTreeMap<String, Index>, DbError> {
-    let mut indexes = BTreeMap::<String, Index>::new();
+) -> Result<BTreeMap<String, SwapIndex>, DbError> {
+    let mut indexes = BTreeMap::<String, SwapIndex>::new();
     query_catalogue(conn, table, INDEXES, |row| {
         let index = indexes.entry(row.get("index_name")?).or_default();
         let column: Option<String> = row.get("column_name")?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use sekali_model::warning::{Warning, WarningCode};
 
 use super::describe::{Table, TableColumn, read_columns, read_table};
-use super::{Write, WriteKind, epoch, vendor};
+use super::{TableWriter, WriteKind, epoch, vendor};
 use crate::convert::{Cell, ColumnType, Conversion, Converter, Likeness, Vendor, likeness};
 use crate::error::DbError;
 use crate::{Conn, Value};
@@ -145,7 +145,7 @@ pub enum ExpectedValue {
 
 /// The targets of a write, in the order of a row's values.
 #[derive(Debug)]
-struct Targets {
+struct TargetColumns {
     columns: Vec<TargetColumn>,
     /// The other columns that a new row needs a value for.
     unfilled: Vec<String>,
@@ -155,7 +155,7 @@ struct Targets {
 /// What was last read about a write's table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct TargetCache {
-    targets: Arc<Mutex<Option<Arc<Targets>>>>,
+    targets: Arc<Mutex<Option<Arc<TargetColumns>>>>,
     table: Arc<Mutex<Option<DescribedTable>>>,
 }
 
@@ -163,7 +163,7 @@ pub(super) struct TargetCache {
 type DescribedTable = (Arc<Table>, ReadAt);
 
 impl TargetCache {
-    fn lock(&self) -> MutexGuard<'_, Option<Arc<Targets>>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Arc<TargetColumns>>> {
         self.targets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -178,7 +178,7 @@ impl TargetCache {
 
 /// Spells the values of a write's columns, so that equal values are equal text.
 pub struct KeySpeller<'o> {
-    targets: Arc<Targets>,
+    targets: Arc<TargetColumns>,
     converter: Converter<'o>,
 }
 
@@ -215,7 +215,7 @@ impl KeySpeller<'_> {
 
 /// A row whose values suit their columns.
 pub struct ConvertedRow<'c> {
-    targets: Arc<Targets>,
+    targets: Arc<TargetColumns>,
     received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
     /// Whether it only updates an existing row. The outcome of the write says if there is none.
@@ -226,7 +226,7 @@ pub struct ConvertedRow<'c> {
 
 impl<'c> ConvertedRow<'c> {
     fn new(
-        targets: Arc<Targets>,
+        targets: Arc<TargetColumns>,
         received: Cow<'c, [Cell]>,
         converter: Converter<'_>,
         kind: WriteKind,
@@ -398,7 +398,7 @@ impl<'c> ConvertedRow<'c> {
     }
 }
 
-impl Write {
+impl TableWriter {
     /// Converts a row. The inner error names every value that is refused.
     pub async fn convert<'c>(
         &self,
@@ -484,12 +484,12 @@ impl Write {
         Ok(table)
     }
 
-    fn cached(&self) -> Option<Arc<Targets>> {
+    fn cached(&self) -> Option<Arc<TargetColumns>> {
         let cached = self.targets.lock().clone();
         cached.filter(|cached| cached.read_at.is_current())
     }
 
-    async fn refresh(&self, conn: &mut Conn<'_>) -> Result<Arc<Targets>, DbError> {
+    async fn refresh(&self, conn: &mut Conn<'_>) -> Result<Arc<TargetColumns>, DbError> {
         let fresh = Arc::new(self.read_targets(conn).await?);
         let former = self.targets.lock().replace(fresh.clone());
         if let Conn::Postgres { types, .. } = conn
@@ -544,7 +544,7 @@ impl Write {
         Ok(warnings)
     }
 
-    async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<Targets, DbError> {
+    async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<TargetColumns, DbError> {
         let (written, vendor) = (&self.columns, vendor(conn));
         let read_at = ReadAt::now();
         let existing = read_columns(conn, &written.table).await?;
@@ -581,7 +581,7 @@ impl Write {
                     && column.default.is_some(),
             }
         };
-        Ok(Targets {
+        Ok(TargetColumns {
             columns: written
                 .names()
                 .zip(&written.value_sources)

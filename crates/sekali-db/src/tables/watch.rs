@@ -29,10 +29,10 @@ const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, '
 
 /// The last known signatures of tables.
 #[derive(Debug, Default)]
-pub struct TableWatch(Mutex<Signatures>);
+pub struct TableWatch(Mutex<TableSignatures>);
 
 #[derive(Debug, Default)]
-struct Signatures {
+struct TableSignatures {
     /// A table that does not exist has `None`.
     by_table: HashMap<String, Option<String>>,
     changes: u64,
@@ -114,7 +114,7 @@ impl TableWatch {
         Ok(())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Signatures> {
+    fn lock(&self) -> MutexGuard<'_, TableSignatures> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -25,7 +25,7 @@ mod rejected;
 pub struct Admission {
     queue: mpsc::Sender<QueuedRequest>,
     rejected: mpsc::Sender<Rejected>,
-    overflow: Arc<rejected::Overflow>,
+    overflow: Arc<rejected::RejectionOverflow>,
     releaser: batch::LeaseReleaser,
     compression: Compression,
 }
@@ -62,7 +62,7 @@ impl Admission {
         let (store, limits) = (claims.store.clone(), claims.limits);
         let (queue, waiting) = mpsc::channel(limits.admission_queue_len);
         let (rejected, refused) = mpsc::channel(limits.rejected_queue_len);
-        let overflow = Arc::new(rejected::Overflow::default());
+        let overflow = Arc::new(rejected::RejectionOverflow::default());
         // SQLite has only one writer.
         let batches_at_once = if store.is_alone() {
             1

@@ -24,7 +24,7 @@ use sekali_verify::{
 };
 
 use crate::sources::mapping::{
-    IdGenerator, Lookup, MappedFields, MappedKey, Mapping, Matched, traceparent,
+    FieldReader, IdGenerator, MappedFields, MappedKey, Mapping, MatchedRules, traceparent,
 };
 use crate::sources::source::Source;
 use crate::store::VariantRow;
@@ -33,10 +33,10 @@ mod side_paths;
 mod usable;
 
 pub use sekali_verify::parse_time;
-pub(crate) use side_paths::again::{Reread, reread};
 pub use side_paths::notices::announced_event;
-pub use side_paths::objects::{ObjectEvent, Purpose};
-use usable::{Needs, Verdict, initial_state};
+pub use side_paths::objects::{ObjectEvent, ObjectPurpose};
+pub(crate) use side_paths::reread::{RereadResult, reread};
+use usable::{AdmissionVerdict, RequiredFields, initial_state};
 
 /// A larger document is parsed again by the worker. Otherwise queued requests could take many times the memory of their bodies.
 const MAX_KEPT_TREE_BYTES: usize = 64 * 1024;
@@ -81,7 +81,7 @@ pub fn identify(
         verified.body(),
         Some(verified),
         arrival,
-        Notices::Recognised,
+        NoticeHandling::Recognised,
     )?;
     if source.fetch().is_some() {
         for event in &mut events {
@@ -102,13 +102,13 @@ pub fn identify_sample(
         verified.body(),
         Some(verified),
         arrival,
-        Notices::Ignored,
+        NoticeHandling::Ignored,
     )
 }
 
 /// Whether a delivery can be a notice.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Notices {
+enum NoticeHandling {
     Recognised,
     Ignored,
 }
@@ -119,12 +119,18 @@ pub fn identify_late(
     stale: &Stale,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    read(source, stale.body(), None, arrival, Notices::Recognised)
+    read(
+        source,
+        stale.body(),
+        None,
+        arrival,
+        NoticeHandling::Recognised,
+    )
 }
 
 /// Whom an event in an unverified request claims to concern. Unlike an event, it cannot be stored.
 #[derive(Clone, Debug)]
-pub struct Subject {
+pub struct ClaimedSubject {
     /// Its entity, whose id is empty if it has none.
     pub entity: EntityKey,
     /// Its customer's id.
@@ -134,11 +140,15 @@ pub struct Subject {
 }
 
 /// Reads whom each event of an unverified request concerns. Returns `None` if the mapping cannot read the request.
-pub fn subjects(source: &Source, body: &Bytes, arrival: Arrival<'_>) -> Option<Vec<Subject>> {
+pub fn subjects(
+    source: &Source,
+    body: &Bytes,
+    arrival: Arrival<'_>,
+) -> Option<Vec<ClaimedSubject>> {
     let subject = |event: NewEvent| {
         let is_unread =
             event.problem.is_some() && event.scope.is_empty() && event.entity_id.is_empty();
-        (!is_unread).then(|| Subject {
+        (!is_unread).then(|| ClaimedSubject {
             entity: EntityKey {
                 source: source.id.clone(),
                 scope: event.scope,
@@ -149,7 +159,7 @@ pub fn subjects(source: &Source, body: &Bytes, arrival: Arrival<'_>) -> Option<V
             body: event.body,
         })
     };
-    let events = read(source, body, None, arrival, Notices::Ignored)
+    let events = read(source, body, None, arrival, NoticeHandling::Ignored)
         .ok()
         .filter(|events| !events.is_empty())?;
     events.into_iter().map(subject).collect()
@@ -172,7 +182,7 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
     };
     // A stored variant is always one event, even if it came in a batch.
     let event = source.mapping.look(&headers, &body, |lookup| {
-        map_event(source, lookup, arrival, RawEvent::of(&body))
+        map_event(source, lookup, arrival, EventBytes::of(&body))
     });
     let mut event = event.map_err(|refusal| Error::Conflict {
         problem: refusal.reason.sentence().into(),
@@ -209,7 +219,7 @@ pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Res
 }
 
 /// One event's bytes, before the mapping is applied.
-struct RawEvent<'a> {
+struct EventBytes<'a> {
     body: &'a Bytes,
     /// The request from which its replay key is computed, if it gets one.
     guarded: Option<&'a Verified>,
@@ -223,7 +233,7 @@ struct RawEvent<'a> {
     is_notice: bool,
 }
 
-impl<'a> RawEvent<'a> {
+impl<'a> EventBytes<'a> {
     fn of(body: &'a Bytes) -> Self {
         Self {
             body,
@@ -239,7 +249,7 @@ impl<'a> RawEvent<'a> {
 /// A delivery whose body is decoded and parsed.
 struct ParsedDelivery<'a> {
     source: &'a Source,
-    notices: Notices,
+    notices: NoticeHandling,
     arrival: Arrival<'a>,
     body: &'a Bytes,
     decoded: &'a Opening<'a>,
@@ -252,7 +262,7 @@ fn read(
     body: &Bytes,
     verified: Option<&Verified>,
     arrival: Arrival<'_>,
-    notices: Notices,
+    notices: NoticeHandling,
 ) -> Result<Vec<NewEvent>, Refusal> {
     let request = arrival
         .url
@@ -306,26 +316,26 @@ impl ParsedDelivery<'_> {
         Ok(found.map(|elements| (document, elements)))
     }
 
-    fn raw_single<'r>(&'r self, guarded: Option<&'r Verified>) -> RawEvent<'r> {
+    fn raw_single<'r>(&'r self, guarded: Option<&'r Verified>) -> EventBytes<'r> {
         let mapping = &self.source.mapping;
         let expects_json = !self.decoded.is_no_json_by_right()
             && (mapping.reads_the_body() || !self.body.is_empty());
-        RawEvent {
+        EventBytes {
             guarded,
             problem: self.json.err().filter(|_| expects_json).map(json_reason),
-            ..RawEvent::of(self.body)
+            ..EventBytes::of(self.body)
         }
     }
 
-    fn map(&self, lookup: Lookup<'_>, raw: RawEvent<'_>) -> Result<NewEvent, Refusal> {
-        if self.notices == Notices::Recognised && self.source.fetch().is_some() {
+    fn map(&self, lookup: FieldReader<'_>, raw: EventBytes<'_>) -> Result<NewEvent, Refusal> {
+        if self.notices == NoticeHandling::Recognised && self.source.fetch().is_some() {
             side_paths::notices::map(self.source, lookup, self.arrival, raw)
         } else {
             map_event(self.source, lookup, self.arrival, raw)
         }
     }
 
-    fn map_single(&self, raw: RawEvent<'_>) -> Result<NewEvent, Refusal> {
+    fn map_single(&self, raw: EventBytes<'_>) -> Result<NewEvent, Refusal> {
         self.source
             .mapping
             .with_inner(self.view, self.json.ok().as_slice(), |lookup| {
@@ -342,7 +352,7 @@ impl ParsedDelivery<'_> {
             // The document was decoded from a form field or a token, so it is not a slice of the body.
             Bytes::copy_from_slice(&self.decoded.document()[range])
         };
-        let raw = RawEvent::of(&body);
+        let raw = EventBytes::of(&body);
         let view = self.view.of_element(element, &body);
         mapping.with_inner(view, &element.lineage(document), |lookup| {
             self.map(lookup, raw)
@@ -352,9 +362,9 @@ impl ParsedDelivery<'_> {
 
 fn map_event(
     source: &Source,
-    lookup: Lookup<'_>,
+    lookup: FieldReader<'_>,
     arrival: Arrival<'_>,
-    raw: RawEvent<'_>,
+    raw: EventBytes<'_>,
 ) -> Result<NewEvent, Refusal> {
     let (mapping, body) = (&source.mapping, raw.body);
     let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
@@ -452,13 +462,13 @@ fn contradicted(mut event: NewEvent, problem: String) -> NewEvent {
 /// Finds an event's entity and position, and decides its initial state.
 fn map_fields<'l>(
     source: &Source,
-    lookup: Lookup<'l>,
-    rules: &Matched<'_>,
-    raw: &RawEvent<'_>,
+    lookup: FieldReader<'l>,
+    rules: &MatchedRules<'_>,
+    raw: &EventBytes<'_>,
     arrival: Arrival<'_>,
-) -> (MappedFields<'l>, Result<Verdict, Reason>) {
+) -> (MappedFields<'l>, Result<AdmissionVerdict, Reason>) {
     let (mapping, now_ms) = (&source.mapping, arrival.now_ms);
-    let find = |rules: &Matched<'_>| {
+    let find = |rules: &MatchedRules<'_>| {
         let mut found = mapping.find(lookup, rules);
         found
             .faults
@@ -476,8 +486,13 @@ fn map_fields<'l>(
         found
     };
     let if_complete = |found: &MappedFields<'_>| {
-        let verdict =
-            initial_state(source, found, Needs::of_mapping(source, found), now_ms).ok()?;
+        let verdict = initial_state(
+            source,
+            found,
+            RequiredFields::of_mapping(source, found),
+            now_ms,
+        )
+        .ok()?;
         verdict.1.is_none().then_some(verdict)
     };
     let found = find(rules);
@@ -503,15 +518,20 @@ fn map_fields<'l>(
     let verdict = match source.excluded_environment(&lookup, context) {
         // It runs nothing, so it needs nothing.
         Some(_) => Ok((InitialState::Due, None)),
-        None => initial_state(source, &found, Needs::of_effects(source, &found), now_ms),
+        None => initial_state(
+            source,
+            &found,
+            RequiredFields::of_effects(source, &found),
+            now_ms,
+        ),
     };
     (found, verdict)
 }
 
 fn event_id(
     mapping: &Mapping,
-    rules: &Matched<'_>,
-    lookup: &Lookup<'_>,
+    rules: &MatchedRules<'_>,
+    lookup: &FieldReader<'_>,
     problem: Option<Reason>,
 ) -> Result<String, Refusal> {
     let has_no_id = rules

@@ -3,10 +3,10 @@
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 
-use super::identify::{Reread, reread};
+use super::identify::{RereadResult, reread};
 use crate::sources::source::Sources;
 use crate::store::read_event;
-pub use crate::store::readmit::Readmitted;
+pub use crate::store::readmit::ReadmissionResult;
 use crate::store::readmit::{as_delivery, origin_if_dead, replace, split};
 
 /// Reads a dead letter again under the current configuration, and queues it. Fails with a conflict if it is still unusable.
@@ -21,10 +21,10 @@ pub struct Readmit {
 }
 
 impl Transaction for Readmit {
-    type Output = Readmitted;
+    type Output = ReadmissionResult;
     const STEP: &'static str = "read a dead letter again";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Readmitted> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<ReadmissionResult> {
         conn.wake_nodes().await?;
         let (now, stored) = (
             conn.now_ms().await.step(Self::STEP)?,
@@ -42,8 +42,10 @@ impl Transaction for Readmit {
             .ok_or_else(|| refused("its source is no longer configured"))?;
         let delivery = |event| as_delivery(&source.sender, event, now);
         match reread(source, &stored, origin, now).map_err(|why| refused(&why))? {
-            Reread::One(event) => replace(conn, &stored, delivery(*event), &self.note, now).await,
-            Reread::Several(events) => {
+            RereadResult::One(event) => {
+                replace(conn, &stored, delivery(*event), &self.note, now).await
+            }
+            RereadResult::Several(events) => {
                 split(
                     conn,
                     &stored,

@@ -13,5 +13,5 @@ mod find;
 mod needs;
 mod waiters;
 
-pub(super) use find::{Awaited, FindAwaited};
-pub(crate) use waiters::Waiters;
+pub(super) use find::{FindAwaited, StillWaitingEvent};
+pub(crate) use waiters::WaitingEvents;

@@ -7,19 +7,21 @@ use std::time::{Duration, Instant};
 use sekali_db::Conn;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{ClaimedEvent, EntityKey, StoredAnswer};
-use sekali_order::{Comparison, EffectDecision, Occasion, Options, Verdict};
+use sekali_order::{ApplyOptions, Comparison, DecisionMode, Disposition, EffectDecision};
 
 use super::decide::decide;
 use super::decide::settlement::{
     attempt_rows, dead_letter, encode_answers, lacks_grant, settlement, waiting,
 };
-use super::load::{Loader, Planned, readable_ahead};
-use super::prepare::Prepared;
-use super::write::messages::{Messages, PendingMessage, derives_ids};
-use super::write::{EffectResult, EventEffect, RowsChanged, Step, Writes, steps, take_transition};
+use super::load::{EventWithValues, SnapshotLoader, readable_ahead};
+use super::prepare::MatchedEvent;
+use super::write::messages::{MessageBuffer, PendingMessage, derives_ids};
+use super::write::{
+    EffectResult, EventEffect, RowsChanged, WriteBuffer, WriteStep, steps, take_transition,
+};
 use crate::sources::handler::Event;
 use crate::store::{
-    Attempt, PositionRow, Settlement, conflicting, record_positions, settle, wake_followers,
+    Attempt, PositionRow, StatusUpdate, conflicting, record_positions, settle, wake_followers,
     wake_steps,
 };
 
@@ -46,8 +48,8 @@ pub(crate) struct BatchOptions {
 }
 
 /// What became of one event, before its buffered writes have run.
-struct Decided<'e> {
-    settlement: Settlement,
+struct EventDecision<'e> {
+    settlement: StatusUpdate,
     /// `None` if it waits.
     comparison: Option<Comparison>,
     effects: Vec<EffectDecision<'e>>,
@@ -55,8 +57,8 @@ struct Decided<'e> {
 
 /// The events of one transaction and their results so far.
 pub(crate) struct Batch<'e> {
-    events: &'e [Planned<'e>],
-    pub(crate) loader: Loader<'e>,
+    events: &'e [EventWithValues<'e>],
+    pub(crate) loader: SnapshotLoader<'e>,
     now: i64,
     /// Whether rows are checked before an event is decided. Its writes are then flushed at once, instead of being grouped with others'.
     checks_rows_first: bool,
@@ -70,7 +72,7 @@ pub(crate) struct Batch<'e> {
     handler_answers: Vec<(i64, StoredAnswer)>,
     /// Whether all positions were saved at the start of the transaction.
     positions_saved: bool,
-    pub(crate) writes: Writes<'e>,
+    pub(crate) writes: WriteBuffer<'e>,
     pub(crate) done: Vec<EventOutcome>,
     pub(crate) rolled_back: Vec<RolledBack>,
     /// The attempts of the last entries of `done`. They become rows at the next flush.
@@ -81,7 +83,7 @@ pub(crate) struct Batch<'e> {
     pub(crate) woken: u64,
     pub(crate) attempts: Vec<Attempt>,
     /// The messages for the outbox.
-    pub(crate) messages: Messages<'e>,
+    pub(crate) messages: MessageBuffer<'e>,
 }
 
 /// An attempt whose writes may still be buffered, so its outcome is not final.
@@ -95,8 +97,8 @@ impl<'e> Batch<'e> {
     pub(crate) async fn begin(
         options: BatchOptions,
         conn: &mut Conn<'_>,
-        events: &'e [Planned<'e>],
-        loader: Loader<'e>,
+        events: &'e [EventWithValues<'e>],
+        loader: SnapshotLoader<'e>,
         now: i64,
     ) -> Result<Self> {
         let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = events
@@ -130,7 +132,7 @@ impl<'e> Batch<'e> {
             conflicts,
             handler_answers: Vec::new(),
             positions_saved,
-            writes: Writes::new(
+            writes: WriteBuffer::new(
                 options.effect_timeout,
                 options.preempt_after,
                 checks_rows_first,
@@ -141,7 +143,7 @@ impl<'e> Batch<'e> {
             settled: 0,
             woken: 0,
             attempts: Vec::with_capacity(events.len()),
-            messages: Messages::default(),
+            messages: MessageBuffer::default(),
         })
     }
 
@@ -185,7 +187,7 @@ impl<'e> Batch<'e> {
         } else {
             Some(self.apply(conn, index).await?)
         };
-        let Some(Decided {
+        let Some(EventDecision {
             settlement,
             comparison,
             effects,
@@ -252,7 +254,7 @@ impl<'e> Batch<'e> {
             }
             if has_results && let Some(comparison) = &attempt.comparison {
                 let settled = settlement(prepared, &decisions, comparison);
-                done.settlement = Settlement {
+                done.settlement = StatusUpdate {
                     message: settled.message.or(done.settlement.message.take()),
                     ..settled
                 };
@@ -280,7 +282,7 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    pub(crate) fn unsettled(&self) -> impl Iterator<Item = &Settlement> {
+    pub(crate) fn unsettled(&self) -> impl Iterator<Item = &StatusUpdate> {
         self.done[self.settled..]
             .iter()
             .map(|done| &done.settlement)
@@ -297,11 +299,11 @@ impl<'e> Batch<'e> {
     }
 
     /// Decides an event, and runs its writes unless it waits or fails.
-    async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<Decided<'e>> {
+    async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<EventDecision<'e>> {
         let planned = &self.events[index];
         let prepared = planned.prepared;
-        let occasion = Occasion::Apply(Options {
-            now: self.now,
+        let occasion = DecisionMode::Apply(ApplyOptions {
+            now_ms: self.now,
             checks_rows_first: self.checks_rows_first,
             has_version_conflict: self.has_conflict(prepared),
         });
@@ -315,23 +317,23 @@ impl<'e> Batch<'e> {
         )
         .await?;
         let comparison = decision.comparison;
-        let unapplied = |settlement: Settlement| Decided {
+        let unapplied = |settlement: StatusUpdate| EventDecision {
             comparison: (!settlement.status.is_pending()).then_some(comparison),
             settlement,
             effects: Vec::new(),
         };
         let steps = match (
             steps(conn, &self.loader, planned, decision.writes).await?,
-            decision.verdict,
+            decision.disposition,
         ) {
-            (Ok(steps), Verdict::Apply) => steps,
-            (Err(failure), _) | (_, Verdict::Refuse(failure)) => {
+            (Ok(steps), Disposition::Apply) => steps,
+            (Err(failure), _) | (_, Disposition::Refuse(failure)) => {
                 return Ok(unapplied(dead_letter(prepared, &failure)));
             }
-            (_, Verdict::LacksGrant(message)) => {
+            (_, Disposition::LacksGrant(message)) => {
                 return Ok(unapplied(lacks_grant(prepared, message)));
             }
-            (_, Verdict::Wait(reason, until)) => {
+            (_, Disposition::Wait(reason, until)) => {
                 return Ok(unapplied(waiting(prepared, reason, until)));
             }
         };
@@ -359,7 +361,7 @@ impl<'e> Batch<'e> {
         if let Some(placement) = decision.placement {
             self.messages.place(conn, prepared, placement, None).await?;
         }
-        Ok(Decided {
+        Ok(EventDecision {
             settlement,
             comparison: Some(comparison),
             effects: decision.effects,
@@ -371,24 +373,24 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        step: Step<'e>,
+        step: WriteStep<'e>,
         is_stale: bool,
     ) -> Result<()> {
         let prepared = owner.prepared;
         match step {
-            Step::Row(row) => self.writes.add_row(conn, owner, row).await?,
-            Step::Statements(run) => self.writes.add_statements(conn, owner, run).await?,
-            Step::Transition(planned, on) => {
+            WriteStep::Row(row) => self.writes.add_row(conn, owner, row).await?,
+            WriteStep::Statements(run) => self.writes.add_statements(conn, owner, run).await?,
+            WriteStep::Transition(planned, on) => {
                 take_transition(conn, &mut self.writes, owner, planned, on).await?
             }
-            Step::Message(planned) => self.messages.push(PendingMessage {
+            WriteStep::Message(planned) => self.messages.push(PendingMessage {
                 prepared,
                 effect: owner.effect,
                 planned,
                 is_stale,
                 has_derived_id: derives_ids(conn, prepared).await?,
             }),
-            Step::Handler(handler) => {
+            WriteStep::Handler(handler) => {
                 let (headers, body) = prepared.payload.clone().unwrap_or_default();
                 let event = Event::of(&prepared.event, is_stale, headers, body);
                 let answer = self.writes.run_handler(conn, owner, handler, event).await?;
@@ -399,7 +401,7 @@ impl<'e> Batch<'e> {
     }
 
     /// Returns whether an earlier event, stored or in this batch, has the same version and different content.
-    fn has_conflict(&self, prepared: &Prepared) -> bool {
+    fn has_conflict(&self, prepared: &MatchedEvent) -> bool {
         let event = &prepared.event;
         if !prepared.source.mapping.counts_changes() || event.position.is_import() {
             return false;
@@ -427,7 +429,11 @@ impl<'e> Batch<'e> {
 }
 
 /// Adds what a write has found out to the decision about its effect.
-fn note_result(prepared: &Prepared, decisions: &mut [EffectDecision<'_>], result: EffectResult) {
+fn note_result(
+    prepared: &MatchedEvent,
+    decisions: &mut [EffectDecision<'_>],
+    result: EffectResult,
+) {
     let decision = &mut decisions[result.place];
     let effect = prepared.effect(result.place);
     match result.rows {

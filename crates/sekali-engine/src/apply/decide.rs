@@ -5,13 +5,13 @@
 use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_order::{
-    self as order, Comparison, Decision, Event, Facts, Followed, Occasion, Options, Placement,
-    TableNeed,
+    self as order, ApplyOptions, Comparison, Decision, DecisionMode, Facts, HandlerStateUpdate,
+    MissingTableFact, OrderEvent, Placement,
 };
 
-use super::load::{Loader, Planned};
-use super::prepare::Prepared;
-use super::write::{EventEffect, Writes, blame_query};
+use super::load::{EventWithValues, SnapshotLoader};
+use super::prepare::MatchedEvent;
+use super::write::{EventEffect, WriteBuffer, blame_query};
 
 mod mismatch;
 pub(crate) mod settlement;
@@ -19,11 +19,11 @@ pub(crate) mod settlement;
 /// Decides an event that is applied. `index` is its place in the batch, whose buffer is `writes`.
 pub(super) async fn decide<'e, 's: 'e>(
     conn: &mut Conn<'_>,
-    loader: &mut Loader<'s>,
-    writes: &mut Writes<'_>,
+    loader: &mut SnapshotLoader<'s>,
+    writes: &mut WriteBuffer<'_>,
     index: usize,
-    planned: &Planned<'e>,
-    occasion: Occasion,
+    planned: &EventWithValues<'e>,
+    occasion: DecisionMode,
 ) -> Result<Decision<'e>> {
     loader.forget_facts();
     if let Some(values) = loader.guarded_ahead.remove(&planned.event.seq) {
@@ -36,12 +36,12 @@ pub(super) async fn decide<'e, 's: 'e>(
         };
         for (place, need) in loader.load(conn, undecided).await? {
             let owner = EventEffect::new(index, planned.prepared, place);
-            if let TableNeed::Children(list, _) = &need
+            if let MissingTableFact::Children(list, _) = &need
                 && writes.may_add_unlisted(&list.table)
             {
                 writes.flush(conn).await?;
             }
-            if matches!(need, TableNeed::State | TableNeed::Guarded) {
+            if matches!(need, MissingTableFact::State | MissingTableFact::Guarded) {
                 // The earlier events may write that row, and its lock may take long.
                 let began = writes.begin_unbuffered(conn, owner.effect).await?;
                 let read = loader.read_table(conn, planned, place, need).await;
@@ -54,12 +54,12 @@ pub(super) async fn decide<'e, 's: 'e>(
     }
 }
 
-impl<'s> Loader<'s> {
+impl<'s> SnapshotLoader<'s> {
     /// Decides what a worker would do with an event at the time `now`. `known` has the facts that need not be read.
-    pub(super) async fn forecast<'e>(
+    pub(super) async fn predict<'e>(
         &mut self,
         conn: &mut Conn<'_>,
-        planned: &Planned<'e>,
+        planned: &EventWithValues<'e>,
         known: Facts<'s>,
         now: i64,
         checks_rows_first: bool,
@@ -67,8 +67,8 @@ impl<'s> Loader<'s> {
     where
         's: 'e,
     {
-        let occasion = Occasion::Apply(Options {
-            now,
+        let occasion = DecisionMode::Apply(ApplyOptions {
+            now_ms: now,
             checks_rows_first,
             has_version_conflict: false,
         });
@@ -93,15 +93,15 @@ impl<'s> Loader<'s> {
 /// With `followed`, its report goes into the snapshot. The caller must have locked that entry, and saves it.
 pub(super) async fn place(
     conn: &mut Conn<'_>,
-    loader: &mut Loader<'_>,
-    prepared: &Prepared,
-    occasion: Occasion,
+    loader: &mut SnapshotLoader<'_>,
+    prepared: &MatchedEvent,
+    occasion: DecisionMode,
     is_for_app: bool,
-    followed: Option<Followed>,
+    followed: Option<HandlerStateUpdate>,
 ) -> Result<(Comparison, Option<Placement>)> {
-    let event = Event {
+    let event = OrderEvent {
         needs_sort_key: is_for_app,
-        followed: Vec::from_iter(followed),
+        handler_states: Vec::from_iter(followed),
         ..prepared.for_order(&prepared.source)
     };
     let (comparison, placement, changes) = loader
@@ -110,7 +110,7 @@ pub(super) async fn place(
             Ok((decision.comparison, decision.placement, decision.changes))
         })
         .await?;
-    if !event.followed.is_empty() {
+    if !event.handler_states.is_empty() {
         loader.snapshot.record(changes);
     }
     Ok((comparison, placement))

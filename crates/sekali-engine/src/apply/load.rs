@@ -20,6 +20,6 @@ mod plans;
 mod tables;
 
 pub(crate) use guards::readable_ahead;
-pub use loader::{Loader, Owners};
-pub(crate) use plans::Planned;
+pub use loader::{OwnerCache, SnapshotLoader};
+pub(crate) use plans::EventWithValues;
 pub(crate) use tables::resolved_key;

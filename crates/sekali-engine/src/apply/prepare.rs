@@ -12,21 +12,21 @@ use sekali_model::facts::AllowedEffects;
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::headers;
 use sekali_model::order::EffectOrder;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::private::Private;
 use sekali_model::reason::Reason;
-use sekali_order::{Event, Followed, RemappedEvent, SequenceValue};
+use sekali_order::{HandlerStateUpdate, OrderEvent, RemappedEvent, SequenceValue};
 use sekali_verify::{Environment, Revision};
 
 use crate::sources::app::{AppAnswer, AppEvent};
-use crate::sources::effect::{Effect, Plan};
+use crate::sources::effect::{Effect, EffectPlan};
 use crate::sources::outbox::Message;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
 
 /// The index of each effect in the source, and its plan or why there is none.
-type Plans = Vec<(usize, Result<Plan, Failure>)>;
+type EffectPlans = Vec<(usize, Result<EffectPlan, Failure>)>;
 
 /// Selects the effects to plan, so that no filter runs needlessly.
 type WantedEffects = fn(&Effect) -> bool;
@@ -45,13 +45,13 @@ pub(crate) enum Exclusion {
 
 /// An event with its source and the plans of the effects that match it.
 #[derive(Clone)]
-pub(crate) struct Prepared {
+pub(crate) struct MatchedEvent {
     /// The event as it is stored.
     pub(crate) event: ClaimedEvent,
     /// Its source.
     pub(crate) source: Arc<Source>,
     /// The plans of the effects that apply to it.
-    pub(crate) plans: Plans,
+    pub(crate) plans: EffectPlans,
     /// What the source's current mapping reads from it.
     pub(crate) remapped: RemappedEvent,
     /// What keeps it from running anything.
@@ -70,21 +70,21 @@ pub(crate) struct Prepared {
     pub(crate) took: Duration,
 }
 
-impl Prepared {
+impl MatchedEvent {
     /// Returns the effect of the plan with this index.
     pub(crate) fn effect(&self, index: usize) -> &Effect {
         &self.source.effects[self.plans[index].0]
     }
 
     /// Returns the plan with this index, if its values could be read.
-    pub(crate) fn plan(&self, index: usize) -> Option<&Plan> {
+    pub(crate) fn plan(&self, index: usize) -> Option<&EffectPlan> {
         self.plans[index].1.as_ref().ok()
     }
 
     /// Returns the event as the order sees it, without its plans. `source` is its own.
-    pub(crate) fn for_order<'s>(&self, source: &'s Source) -> Event<'s> {
+    pub(crate) fn for_order<'s>(&self, source: &'s Source) -> OrderEvent<'s> {
         let event = &self.event;
-        Event {
+        OrderEvent {
             source: source.order_rules(),
             entity: EntityKey {
                 source: source.id.clone(),
@@ -94,7 +94,7 @@ impl Prepared {
             },
             seq: event.seq,
             position: event.position.clone(),
-            received_at: event.received_at,
+            received_at_ms: event.received_at,
             sequence: self.sequence,
             remapped: self.remapped.clone(),
             is_accepted_variant: event.bypasses_equal_version,
@@ -102,15 +102,15 @@ impl Prepared {
             has_waited_for_row: event.waited_for == Some(Reason::WaitingForRow),
             is_answered: self.answer.is_some(),
             needs_sort_key: source.effects.iter().any(Effect::is_for_app),
-            followed: self.followed(),
+            handler_states: self.followed(),
             plans: Vec::new(),
         }
     }
 
     /// Lists what it reports to handlers that follow states. If several effects name one destination, the first report counts.
-    pub(crate) fn followed(&self) -> Vec<Followed> {
+    pub(crate) fn followed(&self) -> Vec<HandlerStateUpdate> {
         let plans = self.plans.iter().flat_map(|(_, plan)| plan);
-        let mut all: Vec<Followed> = Vec::new();
+        let mut all: Vec<HandlerStateUpdate> = Vec::new();
         for followed in plans.filter_map(|plan| plan.message()?.followed.as_ref()) {
             if all
                 .iter()
@@ -123,7 +123,7 @@ impl Prepared {
     }
 
     /// Returns what it reports to a destination's handlers, if they follow its states.
-    pub(crate) fn followed_by(&self, destination: &str) -> Option<Followed> {
+    pub(crate) fn followed_by(&self, destination: &str) -> Option<HandlerStateUpdate> {
         let mut all = self.followed().into_iter();
         all.find(|followed| *followed.destination == *destination)
     }
@@ -138,7 +138,7 @@ impl Prepared {
     }
 
     /// Returns the event as an application's handlers get it, without a message in between.
-    pub(crate) fn for_app(&self, placed: Placed, body: Bytes) -> AppEvent {
+    pub(crate) fn for_app(&self, placed: HandlerPosition, body: Bytes) -> AppEvent {
         let event = &self.event;
         let message = Message {
             id: String::new(),
@@ -170,7 +170,7 @@ impl Prepared {
             .plans
             .iter()
             .flat_map(|(_, plan)| plan)
-            .flat_map(Plan::key_values);
+            .flat_map(EffectPlan::key_values);
         let texts = values
             .filter(|(value, _)| !value.may_read(&self.source.private))
             .filter_map(|(_, cell)| cell.to_text());
@@ -189,7 +189,7 @@ impl Prepared {
 }
 
 /// Returns the id of an event's source.
-pub(crate) fn source_of(prepared: &Prepared) -> &str {
+pub(crate) fn source_of(prepared: &MatchedEvent) -> &str {
     &prepared.event.source
 }
 
@@ -198,7 +198,7 @@ pub(crate) fn prepare(
     sources: &Sources,
     event: ClaimedEvent,
     is_answered: bool,
-) -> Result<Prepared, Box<(ClaimedEvent, Failure)>> {
+) -> Result<MatchedEvent, Box<(ClaimedEvent, Failure)>> {
     prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
@@ -208,7 +208,7 @@ pub(crate) async fn prepare_stored(
     source: &Arc<Source>,
     seq: i64,
     is_wanted: WantedEffects,
-) -> sekali_db::error::Result<Option<Prepared>> {
+) -> sekali_db::error::Result<Option<MatchedEvent>> {
     Ok(find_event(conn, seq).await?.and_then(|mut event| {
         let body = event.body.clone()?;
         let mapping = &source.mapping;
@@ -239,7 +239,7 @@ fn prepare_for(
     mut event: ClaimedEvent,
     is_answered: bool,
     is_wanted: WantedEffects,
-) -> Result<Prepared, Box<(ClaimedEvent, Failure)>> {
+) -> Result<MatchedEvent, Box<(ClaimedEvent, Failure)>> {
     let fail = |event, reason: Reason| {
         let message = reason.sentence().to_owned();
         Err(Box::new((
@@ -290,7 +290,7 @@ fn prepare_for(
         AllowedEffects::Rows | AllowedEffects::None => false,
     };
     let has_sequence = !source.mapping.rising().is_empty() && source.feeds_app();
-    Ok(Prepared {
+    Ok(MatchedEvent {
         sequence: has_sequence
             .then(|| source.mapping.sequence_value(&headers, &body))
             .flatten(),
@@ -313,12 +313,12 @@ pub(crate) fn is_first_attempt(event: &ClaimedEvent) -> bool {
     event.attempt == 1 && event.waited_for.is_none()
 }
 
-fn is_temporary_failure(plan: &Result<Plan, Failure>) -> bool {
+fn is_temporary_failure(plan: &Result<EffectPlan, Failure>) -> bool {
     plan.as_ref().is_err_and(|failure| !failure.is_permanent)
 }
 
 /// Redacts a plan's error message, which may quote the payload.
-fn redact(plan: &mut Result<Plan, Failure>, private: &Private) {
+fn redact(plan: &mut Result<EffectPlan, Failure>, private: &Private) {
     let problem = match plan {
         Err(failure) => Some(&mut failure.message),
         Ok(plan) => plan.problem_mut(),
@@ -335,7 +335,7 @@ pub(crate) fn plans(
     headers: &HeaderMap,
     body: &Bytes,
     is_wanted: WantedEffects,
-) -> (Plans, RemappedEvent, Option<Exclusion>) {
+) -> (EffectPlans, RemappedEvent, Option<Exclusion>) {
     let document = event.document.take();
     source
         .mapping
@@ -350,11 +350,15 @@ pub(crate) fn plans(
                 event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
             }
             if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
-                return (Plans::new(), remapped, Some(Exclusion::Environment(own)));
+                return (
+                    EffectPlans::new(),
+                    remapped,
+                    Some(Exclusion::Environment(own)),
+                );
             }
             if let Some(problem) = source.mapping.contradiction(&lookup) {
                 return (
-                    Plans::new(),
+                    EffectPlans::new(),
                     remapped,
                     Some(Exclusion::Contradiction(problem)),
                 );
@@ -372,7 +376,7 @@ pub(crate) fn plans(
                 Ok(false) => None,
                 Err(failure) => Some((index, Err(failure))),
             };
-            let mut plans = Plans::new();
+            let mut plans = EffectPlans::new();
             for (index, plan) in matching.filter_map(plan) {
                 let is_last = is_temporary_failure(&plan);
                 plans.push((index, plan));

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `synchronous`, `forward` | senders that wait for an answer, and applications that give it |
 //! | `notices`, [`fetcher`] | deliveries whose object has to be read from the provider |
-//! | `replay`, [`recall`] | stored events that an operator has applied or sent again |
+//! | `replay`, [`resend`] | stored events that an operator has applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
 
@@ -12,7 +12,7 @@ pub mod fetcher;
 pub(super) mod forward;
 pub mod import;
 mod notices;
-pub mod recall;
 pub(super) mod replay;
+pub mod resend;
 pub mod stored;
 pub(super) mod synchronous;

@@ -8,13 +8,13 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::observer::Settled;
 use sekali_model::reason::Status;
 
-use super::awaited::Waiters;
-use super::fit::Fits;
-use super::load::Owners;
+use super::awaited::WaitingEvents;
+use super::load::OwnerCache;
+use super::schema_checks::SchemaChecks;
 use super::side_paths::fetcher::Fetchers;
 use super::side_paths::forward::groups::AllForwardGroups;
 use crate::queue::claims::{QueueConsumer, RelayHandover};
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::sources::forward::Forwarder;
 use crate::sources::source::Sources;
 use crate::store::Grants;
@@ -31,9 +31,9 @@ pub(super) mod watchdog;
 pub(crate) struct Worker {
     pub(crate) claims: QueueConsumer,
     pub(crate) sources: Sources,
-    pub(crate) owners: Owners,
-    pub(crate) fits: Arc<Fits>,
-    pub(crate) waiters: Arc<Waiters>,
+    pub(crate) owners: OwnerCache,
+    pub(crate) fits: Arc<SchemaChecks>,
+    pub(crate) waiters: Arc<WaitingEvents>,
     pub(crate) grants: Grants,
     pub(crate) clock: Clock,
     /// Sends events to applications.
@@ -43,7 +43,7 @@ pub(crate) struct Worker {
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
     /// Notified when there are new messages to deliver.
-    pub(crate) delivery_wakes: Arc<[Wake]>,
+    pub(crate) delivery_wakes: Arc<[WakeSignal]>,
     /// Set if this process has a relay.
     pub(crate) relay: Option<RelayHandover>,
     /// The transactions that the forwards of each source share.

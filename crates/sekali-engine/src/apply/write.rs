@@ -19,9 +19,9 @@ mod steps;
 mod transitions;
 mod unlocked;
 
-pub(crate) use buffer::{Writes, time_limit};
+pub(crate) use buffer::{WriteBuffer, time_limit};
 pub(crate) use failures::{APPLY_STEP, blame_deferred_constraint, blame_query};
 pub(crate) use outcome::{EffectResult, EventEffect, RowsChanged};
 pub(crate) use rows::{absent_row, incomplete_row};
-pub(crate) use steps::{RowWrite, Step, steps};
+pub(crate) use steps::{ConvertedWrite, WriteStep, steps};
 pub(crate) use transitions::take_transition;

@@ -10,8 +10,8 @@ use serde::{Deserialize, Deserializer, de};
 
 use super::predecessor::predecessor;
 use crate::sources::effect::{
-    ColumnDefinition, Effect, EffectAction, EffectDefinition, FieldRefs, Kind, ParameterDefinition,
-    ValueDefinition, ValuePath,
+    ColumnDefinition, Effect, EffectAction, EffectDefinition, EffectKindName, FieldRefs,
+    ParameterDefinition, ValueDefinition, ValuePath,
 };
 
 impl Effect {
@@ -195,11 +195,11 @@ pub struct ParameterConfig {
 
 fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
     let kind = match settings.kind {
-        EffectKind::Upsert => Kind::Upsert,
-        EffectKind::Delete => Kind::Delete,
-        EffectKind::Sql => Kind::Sql,
-        EffectKind::Transition => Kind::Transition,
-        EffectKind::Message => Kind::Message,
+        EffectKind::Upsert => EffectKindName::Upsert,
+        EffectKind::Delete => EffectKindName::Delete,
+        EffectKind::Sql => EffectKindName::Sql,
+        EffectKind::Transition => EffectKindName::Transition,
+        EffectKind::Message => EffectKindName::Message,
         EffectKind::Handler => {
             return Err("a handler cannot be configured; add it with Source::handled_by".into());
         }

@@ -18,7 +18,7 @@ pub(super) type Chain = VecDeque<LeasedMessage>;
 
 /// The rest of each chain, keyed by the `seq` of its message in flight.
 #[derive(Default)]
-pub(super) struct Successors(HashMap<i64, Chain>);
+pub(super) struct ChainTails(HashMap<i64, Chain>);
 
 /// The state of a chain after its first message was settled.
 pub(super) enum ChainState {
@@ -79,7 +79,7 @@ fn unblocks_successors(status: Status, blocks_on_dead: bool) -> bool {
     }
 }
 
-impl Successors {
+impl ChainTails {
     /// Returns the first message of a chain, and stores the rest as its successors.
     pub(super) fn take_first(&mut self, mut chain: Chain) -> Option<LeasedMessage> {
         let first = chain.pop_front()?;

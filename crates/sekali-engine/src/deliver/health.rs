@@ -17,7 +17,7 @@ const PAUSES: Backoff = Backoff {
 };
 
 #[derive(Default)]
-pub(super) struct Health(Mutex<HealthState>);
+pub(super) struct DestinationHealth(Mutex<HealthState>);
 
 #[derive(Default)]
 struct HealthState {
@@ -26,7 +26,7 @@ struct HealthState {
     until: Option<Instant>,
 }
 
-impl Health {
+impl DestinationHealth {
     pub(super) fn is_paused(&self) -> bool {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.until.is_some_and(|until| Instant::now() < until)
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     /// Returns the change that an answer causes, if any.
-    fn record(health: &Health, answer: &Answer) -> Option<Option<Duration>> {
+    fn record(health: &DestinationHealth, answer: &Answer) -> Option<Option<Duration>> {
         let mut change = None;
         health.record(answer, |pause| change = Some(pause));
         change
@@ -88,7 +88,7 @@ mod tests {
 
     #[test]
     fn consecutive_failures_pause_a_destination_until_a_success() {
-        let health = Health::default();
+        let health = DestinationHealth::default();
         let (failure, success) = (Answer::unavailable("no"), Answer::taken(None));
         for _ in 1..FAILURE_THRESHOLD {
             assert_eq!(record(&health, &failure), None);

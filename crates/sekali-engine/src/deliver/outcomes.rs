@@ -11,8 +11,8 @@ use sekali_model::reason::Status;
 use tokio::sync::Semaphore;
 
 use super::Relay;
-use crate::queue::claims::{ERROR_BACKOFF, SlotGuard, held};
-use crate::queue::group::Group;
+use crate::queue::claims::{ERROR_BACKOFF, SlotGuard, lock_leases};
+use crate::queue::group::TaskGroup;
 use crate::store::chunks::ChunkRemainder;
 use crate::store::{Leases, SettleMessages, SettledMessage};
 
@@ -24,19 +24,19 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const MAX_WAITING: usize = 256;
 
 /// The results of one claim, and what is then left of its chunks.
-type Results = (Arc<[SettledMessage]>, Vec<ChunkRemainder>);
+type ClaimResults = (Arc<[SettledMessage]>, Vec<ChunkRemainder>);
 
 /// The results that wait for a shared transaction.
-pub(super) struct Outcomes {
-    group: Group<Results, ()>,
+pub(super) struct PendingResults {
+    group: TaskGroup<ClaimResults, ()>,
     room: Semaphore,
     last_at: Mutex<Option<Instant>>,
 }
 
-impl Default for Outcomes {
+impl Default for PendingResults {
     fn default() -> Self {
         Self {
-            group: Group::new(1),
+            group: TaskGroup::new(1),
             room: Semaphore::new(MAX_WAITING),
             last_at: Mutex::default(),
         }
@@ -57,9 +57,9 @@ impl Relay {
     ) -> bool {
         let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
         for _ in 0..SETTLE_TRIES {
-            let left = held(taken).remainders_after(|seq| done.contains(&seq));
+            let left = lock_leases(taken).remainders_after(|seq| done.contains(&seq));
             if let Some(were_all_held) = self.write(settled.clone(), left).await {
-                held(taken).finish(|seq| done.contains(&seq));
+                lock_leases(taken).finish(|seq| done.contains(&seq));
                 if settled.iter().any(|settled| settled.status.is_pending()) {
                     self.claims.wake.announce_scheduled();
                 }
@@ -68,7 +68,7 @@ impl Relay {
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
         // They are sent again once their leases expire.
-        done.iter().for_each(|seq| held(taken).forget(*seq));
+        done.iter().for_each(|seq| lock_leases(taken).forget(*seq));
         false
     }
 
@@ -82,8 +82,8 @@ impl Relay {
         let _room = self.outcomes.room.acquire().await;
         self.free(slot);
         let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
-        let left = held(taken).remainders_after(|seq| done.contains(&seq));
-        let write = |all: Vec<Results>| async move {
+        let left = lock_leases(taken).remainders_after(|seq| done.contains(&seq));
+        let write = |all: Vec<ClaimResults>| async move {
             let len = all.len();
             let settled = all.iter().flat_map(|(settled, _)| settled.iter().cloned());
             let settled = settled.collect();
@@ -99,7 +99,7 @@ impl Relay {
             .join(results, || self.next_turn(), write)
             .await
         {
-            Some(()) => held(taken).finish(|seq| done.contains(&seq)),
+            Some(()) => lock_leases(taken).finish(|seq| done.contains(&seq)),
             // Alone, so that only a faulty result fails.
             None => drop(self.settle(settled, taken).await),
         }

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use futures_util::FutureExt as _;
 use tokio::task::JoinSet;
 
-use super::chains::{Chain, ChainState, Successors};
+use super::chains::{Chain, ChainState, ChainTails};
 use super::outgoing::send;
 use super::{DestinationState, Relay, SendResult};
-use crate::queue::claims::held;
+use crate::queue::claims::lock_leases;
 use crate::sources::outbox::Answer;
 use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
 
@@ -24,7 +24,7 @@ pub(super) struct InFlightSends<'a> {
     leases: &'a Mutex<Leases>,
     deadline: LeaseDeadline,
     blocks_on_dead: bool,
-    successors: Successors,
+    successors: ChainTails,
     tasks: JoinSet<SendResult>,
 }
 
@@ -39,9 +39,9 @@ impl<'a> InFlightSends<'a> {
             relay,
             state,
             leases,
-            deadline: held(leases).deadline.clone(),
+            deadline: lock_leases(leases).deadline.clone(),
             blocks_on_dead,
-            successors: Successors::default(),
+            successors: ChainTails::default(),
             tasks: JoinSet::new(),
         }
     }

@@ -11,8 +11,8 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
 
 use super::{DeliverySetup, EngineOptions, StopSignal, worker};
 use crate::apply::Worker;
-use crate::queue::wake::Wake;
-use crate::store::{Admit, Admitted, Grants, Leases};
+use crate::queue::wake::WakeSignal;
+use crate::store::{AdmissionResult, Admit, Grants, Leases};
 
 /// An engine without tasks. Messages stay in the outbox.
 pub struct Stepper {
@@ -23,7 +23,7 @@ pub struct Stepper {
 impl Stepper {
     /// Creates an engine that remembers nothing. Unlike [`Engine::start`](super::Engine::start), it checks nothing.
     pub fn new(store: &Store, options: &EngineOptions) -> Self {
-        let (wake, (running, stopped)) = (Wake::new(), StopSignal::new());
+        let (wake, (running, stopped)) = (WakeSignal::new(), StopSignal::new());
         let delivery = DeliverySetup::new(options, &wake);
         Self {
             worker: Arc::new(worker(store, options, &wake, &delivery, stopped)),
@@ -45,7 +45,7 @@ impl Stepper {
             deliveries: deliveries.clone(),
             lease: reserved.as_ref().map(|(worker, _)| worker.lease.clone()),
         };
-        let Admitted {
+        let AdmissionResult {
             receipts, leased, ..
         } = claims.store.write(admit).await?;
         if let Some(((worker, job), chunk)) = reserved.zip(leased) {
@@ -84,7 +84,7 @@ impl Stepper {
             deliveries: deliveries.clone(),
             lease: Some(lease),
         };
-        let Admitted {
+        let AdmissionResult {
             receipts, leased, ..
         } = claims.store.write(admit).await?;
         if let Some(chunk) = leased {

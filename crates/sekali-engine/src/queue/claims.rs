@@ -15,9 +15,10 @@ use sekali_model::observer::Observer;
 use tokio::sync::watch;
 
 use crate::queue::congestion::Congestion;
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::store::{
-    Claim, FairShare, LeasedRows, Leases, Queue, ReadQueueBounds, ReleaseLeases, Renew, WorkerLease,
+    ClaimDueWork, FairShare, LeasedRows, Leases, QueueTables, ReadQueueBounds, ReleaseLeases,
+    RenewLeases, WorkerLease,
 };
 
 mod handover;
@@ -45,7 +46,7 @@ const MAX_READS: u32 = 8;
 const READ_BACKOFF: Duration = Duration::from_millis(5);
 
 /// Leased work for one worker.
-pub(crate) struct Job {
+pub(crate) struct LeasedJob {
     pub(crate) taken: Leases,
     pub(crate) holding: SlotGuard,
     /// The events, if admission handed them over. Otherwise they have to be read.
@@ -55,11 +56,11 @@ pub(crate) struct Job {
 /// The state that all workers of one queue share. Clones share it.
 #[derive(Clone)]
 pub(crate) struct QueueConsumer {
-    pub(crate) queue: &'static Queue,
+    pub(crate) queue: &'static QueueTables,
     pub(crate) store: Store,
     pub(crate) limits: Limits,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) wake: Wake,
+    pub(crate) wake: WakeSignal,
     pub(crate) stop: watch::Receiver<bool>,
     pub(crate) scheduler: FairScheduler,
     pub(crate) idle: IdleWorkers,
@@ -75,7 +76,7 @@ pub(crate) struct QueueConsumer {
 
 impl QueueConsumer {
     /// Waits for the next job. Returns `None` once the engine stops.
-    pub(crate) async fn next(&self) -> Option<Job> {
+    pub(crate) async fn next(&self) -> Option<LeasedJob> {
         let mut stop = self.stop.clone();
         while !*stop.borrow() {
             if self.wake.take() {
@@ -99,7 +100,7 @@ impl QueueConsumer {
                     if taken.is_more || self.scheduler.is_any_claimable() {
                         self.wake.notify_one();
                     }
-                    return Some(Job {
+                    return Some(LeasedJob {
                         taken,
                         holding,
                         events: None,
@@ -108,7 +109,7 @@ impl QueueConsumer {
                 Err(error) => {
                     self.scheduler.mark_all_pending();
                     drop(holding);
-                    self.store_failed(self.queue.claims, &error);
+                    self.store_failed(self.queue.claim_step, &error);
                     tokio::select! {
                         () = tokio::time::sleep(ERROR_BACKOFF) => {}
                         _ = stop.changed() => {}
@@ -120,10 +121,10 @@ impl QueueConsumer {
     }
 
     /// Claims due work without waiting for any.
-    pub(crate) async fn next_due(&self) -> Result<Option<Job>> {
+    pub(crate) async fn next_due(&self) -> Result<Option<LeasedJob>> {
         let (shares, holding) = self.scheduler.next();
         let taken = self.claim(shares).await?;
-        Ok((!taken.is_empty() || taken.is_more).then_some(Job {
+        Ok((!taken.is_empty() || taken.is_more).then_some(LeasedJob {
             taken,
             holding,
             events: None,
@@ -152,7 +153,7 @@ impl QueueConsumer {
             return Ok(Leases::default());
         }
         let asked: Vec<_> = shares.iter().map(|share| share.source.clone()).collect();
-        let claim = Claim {
+        let claim = ClaimDueWork {
             queue: self.queue,
             shares,
             max_len: self.limits.claim_len,
@@ -200,11 +201,11 @@ impl QueueConsumer {
     {
         let mut tries = 0;
         loop {
-            let leases = held(taken).clone();
+            let leases = lock_leases(taken).clone();
             let seen = self.store.read(read(leases)).await?;
             tries += 1;
             if seen.is_whole() || tries == MAX_READS {
-                held(taken).remove(|seq| seen.gone.contains(&seq));
+                lock_leases(taken).remove(|seq| seen.gone.contains(&seq));
                 return Ok(seen);
             }
             tokio::time::sleep(READ_BACKOFF * tries).await;
@@ -215,14 +216,14 @@ impl QueueConsumer {
     pub(crate) async fn renew(&self, taken: &Mutex<Leases>) {
         loop {
             tokio::time::sleep(self.limits.lease / 3).await;
-            let renew = Renew {
+            let renew = RenewLeases {
                 queue: self.queue,
-                taken: held(taken).clone(),
+                taken: lock_leases(taken).clone(),
                 lease_ms: self.lease_ms(),
             };
             let began = Instant::now();
             match self.store.write(renew).await {
-                Ok(()) => held(taken).deadline.holds(began, self.limits.lease),
+                Ok(()) => lock_leases(taken).deadline.holds(began, self.limits.lease),
                 Err(error) => self.store_failed("renew leases", &error),
             }
         }
@@ -264,12 +265,12 @@ impl QueueConsumer {
             event = "store.failed",
             error = chain(error),
             "the {} could not {step}",
-            self.queue.works
+            self.queue.consumer_name
         );
     }
 }
 
 /// Locks a worker's leases.
-pub(crate) fn held(taken: &Mutex<Leases>) -> MutexGuard<'_, Leases> {
+pub(crate) fn lock_leases(taken: &Mutex<Leases>) -> MutexGuard<'_, Leases> {
     taken.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,24 +13,24 @@ use tokio::sync::{Semaphore, oneshot};
 const PATIENCE: Duration = Duration::from_millis(20);
 
 /// The tasks that wait to have an item `T` turned into a result `R`. Each waits with one item, which bounds the queue.
-pub(crate) struct Group<T, R> {
-    waiting: Mutex<Waiting<T, R>>,
+pub(crate) struct TaskGroup<T, R> {
+    waiting: Mutex<WaitingItems<T, R>>,
     turn: Semaphore,
     /// Turns for the groups that run beside a slow one.
     spare_turns: Semaphore,
 }
 
-struct Waiting<T, R> {
+struct WaitingItems<T, R> {
     items: VecDeque<(T, oneshot::Sender<R>)>,
     /// How many items have ever left the queue.
     taken: usize,
 }
 
-impl<T, R> Group<T, R> {
+impl<T, R> TaskGroup<T, R> {
     /// Creates a queue of which `at_once` groups may run at the same time.
     pub(crate) fn new(at_once: usize) -> Self {
         Self {
-            waiting: Mutex::new(Waiting {
+            waiting: Mutex::new(WaitingItems {
                 items: VecDeque::new(),
                 taken: 0,
             }),
@@ -93,7 +93,7 @@ impl<T, R> Group<T, R> {
         waiting.items.drain(..len).collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Waiting<T, R>> {
+    fn lock(&self) -> MutexGuard<'_, WaitingItems<T, R>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     async fn tasks_that_arrive_during_a_run_share_the_next_ones() {
-        let (group, runs) = (Group::new(1), Mutex::new(Vec::new()));
+        let (group, runs) = (TaskGroup::new(1), Mutex::new(Vec::new()));
         let double = |items: Vec<u32>| async {
             runs.lock().unwrap().push(items.clone());
             tokio::task::yield_now().await;
@@ -124,7 +124,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_group_that_hangs_holds_up_no_later_one() {
-        let group = Group::new(2);
+        let group = TaskGroup::new(2);
         let run = |items: Vec<&'static str>| async move {
             if items == ["hangs"] {
                 std::future::pending::<()>().await;
@@ -140,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_run_without_results_ends_every_wait() {
-        let group = Group::<u32, u32>::new(1);
+        let group = TaskGroup::<u32, u32>::new(1);
         let fail = |_| async {
             tokio::task::yield_now().await;
             Vec::new()

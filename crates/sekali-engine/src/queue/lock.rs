@@ -16,11 +16,11 @@ use sekali_db::error::{Error, Result};
 use sekali_model::supervisor::Supervisor;
 use sha2::{Digest as _, Sha256};
 
+mod connection;
 mod guard;
-mod keeper;
 
+use connection::RedisConnection;
 pub use guard::LockGuard;
-use keeper::Keeper;
 
 /// The shortest and the longest time a lock may last without being renewed.
 pub const TTL: std::ops::RangeInclusive<Duration> =
@@ -118,7 +118,7 @@ pub struct LockStats {
 /// A client for locks in Redis. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    keeper: Arc<Keeper>,
+    keeper: Arc<RedisConnection>,
 }
 
 impl Lock {
@@ -137,8 +137,8 @@ impl Lock {
             let problem = "expected a URL like redis://host:6379, optionally with :PASSWORD@ before the host and /DATABASE at the end";
             Error::config("lock.url", problem)
         })?;
-        let keeper = Arc::new(Keeper::new(client, options));
-        Supervisor::default().spawn("lock", Arc::downgrade(&keeper), Keeper::run);
+        let keeper = Arc::new(RedisConnection::new(client, options));
+        Supervisor::default().spawn("lock", Arc::downgrade(&keeper), RedisConnection::run);
         Ok(Self { keeper })
     }
 
@@ -149,7 +149,7 @@ impl Lock {
         match self.keeper.set(&name, &token).await {
             Ok(true) => Acquired::Held(LockGuard::new(self.keeper.clone(), name, token)),
             Ok(false) => Acquired::Busy,
-            Err(keeper::RedisUnavailable) => Acquired::Unavailable,
+            Err(connection::RedisUnavailable) => Acquired::Unavailable,
         }
     }
 

@@ -13,7 +13,7 @@ use sekali_model::error::chain;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::store::{ReadNextDue, WorkKind};
 
 /// The longest sleep, in poll intervals.
@@ -29,7 +29,7 @@ const BLIND_ROUNDS: u32 = 10;
 #[derive(Clone)]
 pub(crate) struct Subscriber {
     pub(crate) kind: WorkKind,
-    pub(crate) wake: Wake,
+    pub(crate) wake: WakeSignal,
     /// How long before the due time it is woken.
     pub(crate) lead: Duration,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Subscriber {
 pub(crate) struct Poller {
     pub(crate) store: Store,
     pub(crate) clock: Clock,
-    pub(crate) wake: Wake,
+    pub(crate) wake: WakeSignal,
     pub(crate) interval: Duration,
     pub(crate) shortest_lease: Duration,
     pub(crate) subscribers: Vec<Subscriber>,
@@ -48,7 +48,12 @@ pub(crate) struct Poller {
 
 impl Poller {
     /// Registers `wake` to be notified whenever work of a kind is due within `lead`, and returns it.
-    pub(crate) fn subscribe(&mut self, kind: WorkKind, wake: Wake, lead: Duration) -> Wake {
+    pub(crate) fn subscribe(
+        &mut self,
+        kind: WorkKind,
+        wake: WakeSignal,
+        lead: Duration,
+    ) -> WakeSignal {
         self.subscribers.push(Subscriber {
             kind,
             wake: wake.clone(),

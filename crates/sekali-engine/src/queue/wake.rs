@@ -19,7 +19,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Wakes the tasks that wait for one kind of work. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Wake {
+pub(crate) struct WakeSignal {
     local: Arc<Notify>,
     engine: Arc<EngineSignals>,
 }
@@ -34,7 +34,7 @@ struct EngineSignals {
     is_listening: AtomicBool,
 }
 
-impl Wake {
+impl WakeSignal {
     pub(crate) fn new() -> Self {
         Self {
             local: Arc::default(),
@@ -45,7 +45,7 @@ impl Wake {
         }
     }
 
-    /// Creates a `Wake` for another kind of work in the same engine.
+    /// Creates a `WakeSignal` for another kind of work in the same engine.
     pub(crate) fn sibling(&self) -> Self {
         Self {
             local: Arc::default(),

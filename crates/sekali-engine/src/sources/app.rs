@@ -14,8 +14,8 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue};
 use sekali_model::clock::Clock;
-use sekali_model::handled::Handled;
-use sekali_model::placed::{Placed, SharedOrder};
+use sekali_model::handled::HandlerResults;
+use sekali_model::placed::{HandlerPosition, SharedOrder};
 use sekali_model::timings;
 use sekali_order::time_key;
 use serde::Serialize;
@@ -30,7 +30,7 @@ mod answer;
 mod summary;
 
 pub(crate) use answer::AppAnswer;
-pub use answer::{Reply, TooOld};
+pub use answer::{AppReply, TooOld};
 pub use summary::{missed_in, read_summary, similar_pattern, summarize, summary_parts};
 
 /// The version of the protocol.
@@ -44,7 +44,7 @@ pub const FORWARD: &str = "forward";
 
 /// An application whose handlers run in one of Sekali's libraries.
 #[derive(Clone, Debug)]
-pub(crate) struct App {
+pub(crate) struct AppProtocol {
     url: String,
     timeout: Duration,
     allow_private: bool,
@@ -59,7 +59,7 @@ pub struct AppEvent {
     /// Its ids, headers and body.
     pub message: Message,
     /// Its place in the order of its entity.
-    pub placed: Placed,
+    pub placed: HandlerPosition,
     /// Its version.
     pub version: Option<i64>,
     /// Its time, in nanoseconds UTC.
@@ -81,7 +81,7 @@ impl AppEvent {
             document: source
                 .and_then(|source| source.mapping.form_as_json(&message.headers, &message.body)),
             message,
-            placed: Placed::default(),
+            placed: HandlerPosition::default(),
             version: None,
             occurred_at: None,
         }
@@ -90,7 +90,7 @@ impl AppEvent {
 
 /// What a command asks of the library, in place of handling an event. `serve` sends none of these.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Action {
+pub enum LibraryAction {
     /// Says what the event's receipt names, and writes nothing.
     Inspect,
     /// Runs this handler, if the receipt names others and lacks it.
@@ -105,14 +105,14 @@ pub(crate) struct AppRequest<'r> {
     pub(crate) event: &'r AppEvent,
     /// The `Idempotency-Key`, if the request is a forward. The sender then waits for the handlers' response.
     pub(crate) forward_key: Option<&'r str>,
-    pub(crate) action: Option<&'r Action>,
+    pub(crate) action: Option<&'r LibraryAction>,
     /// Whether the answer is to list the application's handlers.
     pub(crate) wants_handlers: bool,
 }
 
 /// The first line of the request's body.
 #[derive(Serialize)]
-struct Head<'r> {
+struct RequestHead<'r> {
     sekali: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     action: Option<&'static str>,
@@ -138,13 +138,13 @@ struct Head<'r> {
     received_at: Option<String>,
     attempt: i64,
     headers: BTreeMap<&'r str, Cow<'r, str>>,
-    order: Order<'r>,
+    order: RequestOrder<'r>,
     #[serde(skip_serializing_if = "Option::is_none")]
     document: Option<&'r RawValue>,
 }
 
 #[derive(Serialize)]
-struct Order<'r> {
+struct RequestOrder<'r> {
     entity: String,
     position: &'r str,
     time: String,
@@ -152,8 +152,8 @@ struct Order<'r> {
 
 impl AppRequest<'_> {
     /// Describes the reply to this request for the observer.
-    pub(crate) fn handled<'a>(&'a self, reply: &'a Reply) -> Handled<'a> {
-        Handled {
+    pub(crate) fn handled<'a>(&'a self, reply: &'a AppReply) -> HandlerResults<'a> {
+        HandlerResults {
             destination: self.forward_key.is_none().then_some(self.destination),
             source: &self.event.message.source,
             event_type: &self.event.message.event_type,
@@ -185,7 +185,7 @@ impl AppRequest<'_> {
 
     /// Returns what tells this request from the event's first one, if the event is meant to run again.
     fn repeat(&self) -> Option<String> {
-        let Placed {
+        let HandlerPosition {
             sort_key,
             replayed_at,
             is_latest_only,
@@ -258,14 +258,14 @@ impl AppRequest<'_> {
             .get(CREATED_HEADER)
             .and_then(|value| value.to_str().ok()?.parse().ok());
         let order = match SharedOrder::parse(&placed.sort_key) {
-            None => Order {
+            None => RequestOrder {
                 entity: hex::encode(Sha256::digest(&entity)),
                 position: &placed.sort_key,
                 // As for rows, the greater entity wins at equal times.
                 time: time_key(created_at.or(*occurred_at), message.received_at)
                     + &hex::encode(entity),
             },
-            Some(SharedOrder { position, id, time }) => Order {
+            Some(SharedOrder { position, id, time }) => RequestOrder {
                 entity: hex::encode(Sha256::digest(id)),
                 position,
                 time: format!("{time}{id}"),
@@ -274,11 +274,11 @@ impl AppRequest<'_> {
         let (sekali, action, handler) = match self.action {
             None if self.limit().is_some() => (PROTOCOL_WITH_ACTIONS, self.limit(), None),
             None => (PROTOCOL, None, None),
-            Some(Action::Inspect) => (PROTOCOL_WITH_ACTIONS, Some("inspect"), None),
-            Some(Action::Only(name)) => (PROTOCOL_WITH_ACTIONS, Some("only"), Some(&**name)),
-            Some(Action::Rollback) => (PROTOCOL_WITH_ACTIONS, Some("rollback"), None),
+            Some(LibraryAction::Inspect) => (PROTOCOL_WITH_ACTIONS, Some("inspect"), None),
+            Some(LibraryAction::Only(name)) => (PROTOCOL_WITH_ACTIONS, Some("only"), Some(&**name)),
+            Some(LibraryAction::Rollback) => (PROTOCOL_WITH_ACTIONS, Some("rollback"), None),
         };
-        let head = Head {
+        let head = RequestHead {
             sekali,
             action,
             handler,
@@ -322,7 +322,7 @@ fn rfc3339(microseconds: i64) -> Option<String> {
     Some(format!("{at:.6}"))
 }
 
-impl App {
+impl AppProtocol {
     pub(crate) fn new(
         url: &str,
         secret: &[u8],
@@ -359,7 +359,7 @@ impl App {
         request: &AppRequest<'_>,
         forwarder: &dyn Forwarder,
         clock: &Clock,
-    ) -> Reply {
+    ) -> AppReply {
         let key = request.key();
         let answer = match self.call(request, &key, clock.now_ms()) {
             Ok(call) => forwarder.call(call).await,
@@ -369,7 +369,7 @@ impl App {
             // An application that comes back may have other handlers.
             self.list_due_at.store(0, Ordering::Relaxed);
         }
-        let reply = Reply::read(
+        let reply = AppReply::read(
             answer,
             &key,
             &request.event.message.event_type,
@@ -462,9 +462,9 @@ mod tests {
         let sort_key =
             "10.e20000000000002.g98867251edfa0001.g8000000000000001.10.12.6576745f31.".into();
         let event = AppEvent {
-            placed: Placed {
+            placed: HandlerPosition {
                 sort_key,
-                ..Placed::default()
+                ..HandlerPosition::default()
             },
             version: Some(9_007_199_254_740_993),
             occurred_at: Some(1_767_225_600_000_000_000),
@@ -478,7 +478,8 @@ mod tests {
             wants_handlers: false,
         };
         let secret = vectors["secret"].as_str().unwrap();
-        let app = App::new("http://127.0.0.1/", secret.as_bytes(), Duration::MAX, false).unwrap();
+        let app =
+            AppProtocol::new("http://127.0.0.1/", secret.as_bytes(), Duration::MAX, false).unwrap();
         let call = app
             .call(
                 &request,
@@ -503,7 +504,7 @@ mod tests {
         let event_type = vectors["requests"][0]["event"]["type"].as_str().unwrap();
         for vector in vectors["answers"].as_array().unwrap() {
             let answer = Ok(StoredAnswer::json(&vector["answer"]));
-            let (reason, shown) = match Reply::read(answer, key, event_type, 0).result {
+            let (reason, shown) = match AppReply::read(answer, key, event_type, 0).result {
                 Ok(answer) => (answer.reason, answer.summary),
                 Err(failure) => (Some(failure.reason), failure.message),
             };

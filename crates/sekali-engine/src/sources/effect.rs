@@ -3,13 +3,13 @@
 //! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
 //! from the payload and needs no database. The worker runs the plan in the apply transaction.
 //!
-//! To add a kind, add it to `definition::Kind` and follow the compiler. No match that decides by kind has a wildcard,
+//! To add a kind, add it to `definition::EffectKindName` and follow the compiler. No match that decides by kind has a wildcard,
 //! so each such place stops compiling.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::{Cell, Checked, StatementBatch, Value};
+use sekali_db::{Cell, SchemaCheckTarget, StatementBatch, Value};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::event::ClaimedEvent;
@@ -19,8 +19,8 @@ use sekali_model::pattern::patterns_overlap;
 use sekali_model::reason::Reason;
 use sekali_verify::{Payloads, Preset, ValueSource};
 
-use crate::sources::handler::Run;
-use crate::sources::mapping::{Lookup, Mapping, Rules};
+use crate::sources::handler::ErasedHandler;
+use crate::sources::mapping::{ActiveRules, FieldReader, Mapping};
 
 mod column;
 mod computed;
@@ -64,36 +64,36 @@ pub use column::{ColumnDefinition, ValueDefinition};
 pub(crate) use context::ContextPaths;
 use definition::ActionSettings;
 pub use definition::EffectDefinition;
-pub(crate) use definition::Kind;
+pub(crate) use definition::EffectKindName;
 pub use field::{EventField, FieldRef, FieldRefs};
 pub use filter::{Filter, FilterSandbox};
 pub use footprint::{ColumnValue, GivenColumn};
-pub use imports::{Narrowing, ObjectForm};
-pub(crate) use key::{Lookups, column_signature};
-pub use key::{RowKey, RowLookup};
+pub use imports::{ImportWriteMask, ObjectForm};
+pub use key::{ColumnLookup, RowKey};
+pub(crate) use key::{ColumnLookups, column_signature};
 pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
 pub(crate) use message::{MessageEffect, PlannedMessage};
 pub(crate) use mismatch::{clearly_matches, payment_fields, row_mismatch};
 pub(crate) use needs::{SourceEffects, check_needs};
 pub use path::{ValuePath, ValuePaths};
-pub use plan::Plan;
-pub use reading::{NeededRow, Reading};
-pub use remedy::Disorder;
+pub use plan::EffectPlan;
+pub use reading::{EffectValues, NeededRow};
+pub use remedy::OrderDifference;
 pub(crate) use risks::between as risk_between;
 pub use row::{NoRow, PlannedRow, RowEffect};
 pub use sekali_db::ParameterKind;
 pub use sekali_model::pattern::matches_pattern;
 pub use sekali_order::{KeyShape, OrderedTable, RowId, TableWrite, table_identity};
 pub use sekali_verify::Missing;
-pub use shape::Shape;
+pub use shape::ValueShape;
 pub use spelling::UnknownName;
 pub use statements::{PlannedStatements, Statements};
 pub use states::StateRule;
 pub use stored_rows::{ListReader, StoredChild};
 pub(crate) use tables::ordered_tables;
-pub use tables::{Tables, WrittenTable};
+pub use tables::{WrittenTable, WrittenTables};
 pub use transition::{PlannedTransition, Transition};
-use value::Reader;
+use value::ValueReader;
 
 /// A validated effect with its SQL statements.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ pub enum EffectAction {
     /// Queues a message for a destination.
     Message(Box<MessageEffect>),
     /// Runs a Rust handler.
-    Handler(Arc<dyn Run>),
+    Handler(Arc<dyn ErasedHandler>),
 }
 
 /// Borrows cells as bind values.
@@ -231,7 +231,7 @@ impl Effect {
     }
 
     /// Wraps a handler in an effect, which also runs for stale events.
-    pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn Run>) -> Self {
+    pub(crate) fn from_handler(when: Vec<String>, handler: Arc<dyn ErasedHandler>) -> Self {
         Self {
             name: "handler".to_owned(),
             when,
@@ -245,7 +245,7 @@ impl Effect {
     }
 
     /// Expands each bare `name` in `when` to also match `name.*`, if the preset's event types have actions.
-    pub(crate) fn with_preset_rules(mut self, rules: &Rules) -> Self {
+    pub(crate) fn with_preset_rules(mut self, rules: &ActiveRules) -> Self {
         self.when = rules.with_actions(&self.when);
         self
     }
@@ -397,7 +397,7 @@ impl Effect {
     }
 
     /// Returns whether it may read or pass on a value that contains `text`. Messages, handlers and filters get the whole body.
-    pub(crate) fn may_read_text(&self, lookup: &Lookup<'_>, text: &str) -> bool {
+    pub(crate) fn may_read_text(&self, lookup: &FieldReader<'_>, text: &str) -> bool {
         let has_text = |place: &ValueSource| matches!(lookup.view.json_at(place), Ok(Some(json)) if json.to_string().contains(text));
         self.is_handler()
             || self.message().is_some()
@@ -537,10 +537,11 @@ impl Effect {
     }
 
     /// Returns the checks to run against the schema, each with the path of its setting.
-    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
+    pub(crate) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
         match &self.act {
             EffectAction::Row(row) => {
-                let write = Checked::Write(Box::new(row.write.clone()), row.samples(payloads));
+                let write =
+                    SchemaCheckTarget::Write(Box::new(row.write.clone()), row.samples(payloads));
                 [(String::new(), write)]
                     .into_iter()
                     .chain(row.lookup_checks())
@@ -603,7 +604,11 @@ impl Effect {
     }
 
     /// Reads the effect's values from an event.
-    pub(crate) fn plan(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Result<Plan, Failure> {
+    pub(crate) fn plan(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &FieldReader<'_>,
+    ) -> Result<EffectPlan, Failure> {
         if let Some(reason) = self.unordered(event) {
             let message = format!("{}: {}", self.name, reason.sentence());
             return Err(Failure {
@@ -613,22 +618,26 @@ impl Effect {
                 retry_after: None,
             });
         }
-        let reader = &Reader::new(event, lookup);
+        let reader = &ValueReader::new(event, lookup);
         let planned = match &self.act {
-            EffectAction::Row(row) => row.plan(reader).map(Plan::Row),
-            EffectAction::List(list) => list.plan(reader).map(Plan::List),
-            EffectAction::Statements(statements) => statements.plan(reader).map(Plan::Statements),
-            EffectAction::Transition(transition) => transition.plan(reader).map(Plan::Transition),
+            EffectAction::Row(row) => row.plan(reader).map(EffectPlan::Row),
+            EffectAction::List(list) => list.plan(reader).map(EffectPlan::List),
+            EffectAction::Statements(statements) => {
+                statements.plan(reader).map(EffectPlan::Statements)
+            }
+            EffectAction::Transition(transition) => {
+                transition.plan(reader).map(EffectPlan::Transition)
+            }
             EffectAction::Message(message) => {
                 let planned = message.plan(reader).map_err(|error| error.of(&self.name))?;
                 message.report(reader).map(|followed| {
-                    Plan::Message(PlannedMessage {
+                    EffectPlan::Message(PlannedMessage {
                         followed,
                         ..planned
                     })
                 })
             }
-            EffectAction::Handler(handler) => Ok(Plan::Handler(handler.clone())),
+            EffectAction::Handler(handler) => Ok(EffectPlan::Handler(handler.clone())),
         };
         planned.map_err(|failure| Failure {
             message: format!("{}: {}", self.name, failure.message),

@@ -20,7 +20,7 @@ use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::{Outgoing, Preset, Secret, Settings, Span, Verifier, Window};
 use serde::Deserialize;
 
-use super::app::App;
+use super::app::AppProtocol;
 
 mod headers;
 mod key;
@@ -203,7 +203,7 @@ pub struct Forward {
 #[derive(Debug)]
 enum Protocol {
     StandardWebhooks(Box<Verifier>),
-    App(Box<App>),
+    App(Box<AppProtocol>),
 }
 
 /// A signed request to an application.
@@ -262,9 +262,9 @@ impl Forward {
                         .into(),
                 );
             }
-            ForwardFormat::App => {
-                Protocol::App(App::new(&config.url, &secret, timeout, config.allow_private)?.into())
-            }
+            ForwardFormat::App => Protocol::App(
+                AppProtocol::new(&config.url, &secret, timeout, config.allow_private)?.into(),
+            ),
         };
         Ok(Self {
             url: config.url.clone(),
@@ -281,7 +281,7 @@ impl Forward {
     }
 
     /// Returns the application, if the forward calls its handlers.
-    pub(crate) fn app(&self) -> Option<&App> {
+    pub(crate) fn app(&self) -> Option<&AppProtocol> {
         match &self.protocol {
             Protocol::App(app) => Some(app),
             Protocol::StandardWebhooks(_) => None,

@@ -140,22 +140,23 @@ pub enum HandlerOutcome {
 /// An event whose payload is not deserialized yet.
 pub(crate) type RawEvent = Event<()>;
 
-type Running<'a> = Pin<Box<dyn Future<Output = Result<StoredAnswer, HandlerOutcome>> + Send + 'a>>;
+type HandlerFuture<'a> =
+    Pin<Box<dyn Future<Output = Result<StoredAnswer, HandlerOutcome>> + Send + 'a>>;
 
 /// A [`Handler`] with its payload type erased.
-pub trait Run: Send + Sync {
+pub trait ErasedHandler: Send + Sync {
     /// Parses the payload and calls the handler.
-    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> Running<'a>;
+    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> HandlerFuture<'a>;
 }
 
-impl fmt::Debug for dyn Run {
+impl fmt::Debug for dyn ErasedHandler {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Handler")
     }
 }
 
-impl<H: Handler> Run for H {
-    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> Running<'a> {
+impl<H: Handler> ErasedHandler for H {
+    fn run<'a>(&'a self, event: RawEvent, tx: &'a mut Tx<'_>) -> HandlerFuture<'a> {
         Box::pin(async move {
             let payload = serde_json::from_slice(&event.body)
                 .map_err(|error| failed(Reason::FieldInvalid, &error, true, None))?;
@@ -191,7 +192,7 @@ fn failed(
 /// Runs a handler. The event fails if the handler panics, or if it leaves the transaction broken by swallowing a
 /// database error. A savepoint that cannot be released reveals that, and on SQLite the autocommit flag does.
 pub(crate) async fn run(
-    handler: &dyn Run,
+    handler: &dyn ErasedHandler,
     event: RawEvent,
     tx: &mut Tx<'_>,
 ) -> Result<StoredAnswer, HandlerOutcome> {

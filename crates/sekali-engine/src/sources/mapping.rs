@@ -23,10 +23,10 @@ mod rules;
 mod stored;
 mod values;
 
-pub(crate) use fields::{Fault, MappedFields, MappedKey};
-pub(crate) use rules::{Matched, Rules};
+pub(crate) use fields::{MappedFields, MappedKey, UnusableField};
+pub(crate) use rules::{ActiveRules, MatchedRules};
 pub use values::traceparent;
-pub(crate) use values::{IdGenerator, Lookup, TimeFormats};
+pub(crate) use values::{FieldReader, IdGenerator, TimeFormats};
 
 /// How a source's payload is read.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ pub struct Mapping {
     pub(crate) batch_when: Vec<Condition>,
     pub(crate) rank: Vec<String>,
     pub(crate) max_future_ms: i64,
-    pub rules: Rules,
+    pub rules: ActiveRules,
 }
 
 impl Mapping {
@@ -185,7 +185,7 @@ impl Mapping {
         &self,
         headers: &HeaderMap,
         body: &Bytes,
-        read: impl FnOnce(Lookup<'_>) -> T,
+        read: impl FnOnce(FieldReader<'_>) -> T,
     ) -> T {
         self.look_parsed(headers, body, None, read)
     }
@@ -196,7 +196,7 @@ impl Mapping {
         headers: &HeaderMap,
         body: &Bytes,
         parsed: Option<&Document>,
-        read: impl FnOnce(Lookup<'_>) -> T,
+        read: impl FnOnce(FieldReader<'_>) -> T,
     ) -> T {
         let opening = self.open(&Request::post(headers, body));
         let json = match parsed {
@@ -226,10 +226,10 @@ impl Mapping {
     }
 
     /// Returns how its sender shows the order of tied events.
-    pub(crate) fn sequence_for_order(&self) -> Option<order::Sequence<'_>> {
+    pub(crate) fn sequence_for_order(&self) -> Option<order::SenderSequence<'_>> {
         Some(match self.sequence.as_ref()? {
             Sequence::Follows(change) => {
-                order::Sequence::Follows(change, self.rules.progress.as_ref())
+                order::SenderSequence::Follows(change, self.rules.progress.as_ref())
             }
             // The id needs no read of the payload.
             Sequence::Rises(places)
@@ -238,9 +238,9 @@ impl Mapping {
                     .first()
                     .is_some_and(|place| self.id_places().first() == Some(place)) =>
             {
-                order::Sequence::RisingId
+                order::SenderSequence::RisingId
             }
-            Sequence::Rises(_) => order::Sequence::RisingValue,
+            Sequence::Rises(_) => order::SenderSequence::RisingValue,
         })
     }
 
@@ -267,7 +267,7 @@ impl Mapping {
         self.look(headers, body, |lookup| self.sequence_in(&lookup))
     }
 
-    fn sequence_in(&self, lookup: &Lookup<'_>) -> Option<SequenceValue> {
+    fn sequence_in(&self, lookup: &FieldReader<'_>) -> Option<SequenceValue> {
         SequenceValue::read(lookup.scalar(self.rising()).ok()??.as_text())
     }
 
@@ -290,11 +290,11 @@ impl Mapping {
         &self,
         view: View<'v>,
         lineage: &'v [&'v Json<'v>],
-        read: impl FnOnce(Lookup<'_>) -> T,
+        read: impl FnOnce(FieldReader<'_>) -> T,
     ) -> T {
         let bytes = self.decode.inner_bytes(lineage.last().copied());
         let inner = bytes.as_deref().and_then(|bytes| Json::parse(bytes).ok());
-        read(Lookup {
+        read(FieldReader {
             view: view.with_json(lineage, inner.as_ref()),
             times: &self.times,
             currency_exponents: &self.currency_exponents,

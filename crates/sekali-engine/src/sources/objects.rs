@@ -60,24 +60,24 @@ pub struct ObjectApi {
     /// The flag by which an object says that it is deleted.
     pub deleted: Option<Pointer>,
     /// How lists continue.
-    pub pages: Option<Listing>,
+    pub pages: Option<ListFormat>,
     /// What a webhook has around its object. Without it, the object is the whole body.
-    pub envelope: Option<Envelope>,
+    pub envelope: Option<WebhookEnvelope>,
     /// Set if an answer is the very event that a webhook would have been.
     pub own_events: Option<OwnEvents>,
     /// The objects, each after those that it refers to.
     #[serde(rename = "object")]
-    pub objects: Vec<Object>,
+    pub objects: Vec<ObjectDescription>,
     /// What `fetch = true` does.
-    pub fetch: Option<Fetch>,
+    pub fetch: Option<FetchRules>,
     /// How the provider shows its webhook endpoints.
-    pub endpoint: Option<Endpoints>,
+    pub endpoint: Option<EndpointsApi>,
 }
 
 /// The form of a paged list.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Listing {
+pub struct ListFormat {
     /// How to get the next page.
     pub next: Paging,
     /// A flag that is false on the last page.
@@ -92,7 +92,7 @@ pub struct Listing {
 /// The body of a webhook.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Envelope {
+pub struct WebhookEnvelope {
     /// Where it has the object.
     pub at: Pointer,
     /// Templates for its other members. One without a value is left out.
@@ -113,7 +113,7 @@ pub struct OwnEvents {
 /// A kind of object.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct Object {
+pub struct ObjectDescription {
     /// Its name for users, in the singular.
     pub name: String,
     /// Its name at the provider, if that is another.
@@ -129,18 +129,18 @@ pub struct Object {
     /// Whether some objects are in no list.
     pub list_is_partial: bool,
     /// Replaces [`ObjectApi::pages`].
-    pub pages: Option<Listing>,
+    pub pages: Option<ListFormat>,
     /// The request for one object, whose id is `{/id}`.
     pub one: Option<Call>,
     /// The lists in the object that may be cut short, by their pointers, each with the request for all of it.
     pub inner: BTreeMap<String, Call>,
     /// Replaces [`ObjectApi::envelope`].
-    pub envelope: Option<Envelope>,
+    pub envelope: Option<WebhookEnvelope>,
     /// The fields that differ between two reads, or between a read and a webhook.
     pub volatile: Vec<Pointer>,
     /// Its states, latest first. Several may hold.
     #[serde(rename = "state")]
-    pub states: Vec<State>,
+    pub states: Vec<ObjectState>,
     /// Templates for its event types in any state, best first.
     pub types: Vec<String>,
     /// The type of the event that deletes it.
@@ -152,7 +152,7 @@ pub struct Object {
 /// A state of an object.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub struct State {
+pub struct ObjectState {
     /// The values that fields must have, by their pointers.
     pub when: BTreeMap<String, Vec<String>>,
     /// An amount that must be above zero.
@@ -172,7 +172,7 @@ pub struct State {
 /// Which deliveries are notices, and what is read for them.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum Fetch {
+pub enum FetchRules {
     /// An event has an id and a type, and lacks its object.
     Thin(Box<ThinEvents>),
     /// A delivery only names an object.
@@ -200,7 +200,7 @@ pub struct ThinEvents {
     #[serde(default)]
     pub type_prefix: String,
     /// Replaces [`ObjectApi::endpoint`].
-    pub endpoint: Option<Endpoints>,
+    pub endpoint: Option<EndpointsApi>,
 }
 
 /// The form of bare notices.
@@ -235,14 +235,14 @@ pub struct Confirmation {
 /// How a provider shows its webhook endpoints.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Endpoints {
+pub struct EndpointsApi {
     /// The request for them.
     pub request: Call,
     /// Further headers of that request.
     #[serde(default)]
     pub headers: BTreeMap<String, String>,
     /// The form of the list. Without it, the answer is the source's own endpoint.
-    pub pages: Option<Listing>,
+    pub pages: Option<ListFormat>,
     /// Where an endpoint has its URL.
     pub url: Pointer,
     /// The values that the fields of an enabled endpoint have, by their pointers.
@@ -291,7 +291,7 @@ impl ObjectApi {
         Ok(api)
     }
 
-    fn check(&self, object: &Object) -> Result<(), String> {
+    fn check(&self, object: &ObjectDescription) -> Result<(), String> {
         let mut pointers = object
             .states
             .iter()
@@ -318,7 +318,7 @@ impl ObjectApi {
     }
 
     /// Finds a kind of object by its own name or by the provider's.
-    pub fn object(&self, name: &str) -> Option<&Object> {
+    pub fn object(&self, name: &str) -> Option<&ObjectDescription> {
         self.objects
             .iter()
             .find(|object| object.name == name || object.kind.as_deref() == Some(name))
@@ -335,7 +335,7 @@ fn merge(known: &mut Vec<Value>, own: Value) {
     }
 }
 
-impl Object {
+impl ObjectDescription {
     /// Returns the member that has its id.
     pub fn id_member(&self) -> &str {
         self.id.as_deref().unwrap_or("id")
@@ -395,7 +395,11 @@ mod tests {
         for (name, _) in FILES {
             let api = ObjectApi::of(Some(name), None).unwrap();
             let sent = Preset::find(name).unwrap().payloads().types;
-            for own in api.objects.iter().flat_map(Object::type_patterns) {
+            for own in api
+                .objects
+                .iter()
+                .flat_map(ObjectDescription::type_patterns)
+            {
                 assert!(
                     sent.is_empty() || sent.iter().any(|sent| patterns_overlap(sent, &own)),
                     "{name}: {own}"

@@ -10,28 +10,28 @@ use std::time::Duration;
 
 use http::Method;
 use sekali_db::error::{DbError, Error, Result};
-use sekali_db::{Cell, Check, Conn, ConvertedRow, Write};
+use sekali_db::{Cell, Check, Conn, ConvertedRow, TableWriter};
 use sekali_model::edition::Edition;
 use sekali_model::event::{ClaimedEvent, Sender};
-use sekali_model::facts::KeyForm;
+use sekali_model::facts::IdempotencyKeyForm;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::order::{EqualVersion, Tie};
 use sekali_model::private::Private;
 use sekali_model::reason::Outcome;
 use sekali_model::retry::{Retry, WAIT_FOR_ROW};
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_order::{Gaps, OwnOrder, RULES, Rule, SourceRules};
+use sekali_order::{ConfiguredTieBreakers, GapRules, RULES, Rule, SourceRules};
 use sekali_verify::{
     AnswerForm, Handshake, KeyDocuments, MapRule, Payloads, Pointer, Preset, Rejection, Request,
     Revision, Scheme, Settings, Verified, Verifier, Verify, Window, signs_places,
 };
 
 use crate::sources::effect::{
-    ContextPaths, Effect, OrderedTable, Reading, RowEffect, ordered_tables,
+    ContextPaths, Effect, EffectValues, OrderedTable, RowEffect, ordered_tables,
 };
 use crate::sources::forward::Forward;
 use crate::sources::handler::Handler;
-use crate::sources::mapping::{Lookup, Mapping};
+use crate::sources::mapping::{FieldReader, Mapping};
 use crate::sources::objects::ObjectApi;
 
 mod addresses;
@@ -53,7 +53,7 @@ pub use body_secrets::hide_body_secret;
 use config::BuildEffect;
 pub use config::SourceDefinition;
 pub use environment::EnvironmentSetting;
-pub(crate) use fetch::{Announced, CREATED_HEADER, FETCHED, IMPORTED};
+pub(crate) use fetch::{CREATED_HEADER, FETCHED, IMPORTED, NoticeKind};
 pub use fetch::{NOTICE_TYPE, Notice, ORIGIN_HEADER};
 pub use payment::{Payment, PaymentReader};
 pub use sekali_model::answers::{Answers, default_status};
@@ -103,7 +103,7 @@ pub struct Source {
     pub tie: Tie,
     /// The tie-breakers that its configuration names itself.
     #[doc(hidden)]
-    pub own_order: OwnOrder,
+    pub own_order: ConfiguredTieBreakers,
     /// Which of its provider's environments it runs events of.
     #[doc(hidden)]
     pub environment: Option<EnvironmentSetting>,
@@ -152,7 +152,7 @@ pub struct Source {
     #[doc(hidden)]
     pub forward: Option<Forward>,
     /// The form of the key with which new events are forwarded.
-    pub(crate) key_form: KeyForm,
+    pub(crate) key_form: IdempotencyKeyForm,
     /// Where its events come in.
     #[doc(hidden)]
     pub entrance: Entrance,
@@ -577,7 +577,7 @@ impl Source {
 
     /// Returns what each effect finds in an event, or `None` for one that does not match its type.
     #[doc(hidden)]
-    pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<Reading>> {
+    pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<EffectValues>> {
         let body = event.body.clone().unwrap_or_default();
         let headers = sekali_model::headers::read(&event.headers);
         self.mapping.look(&headers, &body, |lookup| {
@@ -675,7 +675,7 @@ impl Source {
             sequence: self.mapping.sequence_for_order(),
             tie: self.tie,
             own_order: self.own_order,
-            gaps: self.ordering.contiguous.then(|| Gaps {
+            gaps: self.ordering.contiguous.then(|| GapRules {
                 wait_ms: i64::try_from(Duration::from(self.ordering.gap_wait).as_millis())
                     .unwrap_or(i64::MAX),
                 first_version: self.ordering.first_version,
@@ -691,7 +691,7 @@ impl Source {
     pub async fn convert<'c>(
         &self,
         conn: &mut Conn<'_>,
-        write: &Write,
+        write: &TableWriter,
         mut cells: Cow<'c, [Cell]>,
     ) -> std::result::Result<std::result::Result<ConvertedRow<'c>, String>, DbError> {
         for index in 0..cells.len() {
@@ -725,7 +725,7 @@ impl Source {
 
     /// Returns whether anything that an event runs may get a value that contains `text`.
     #[doc(hidden)]
-    pub fn may_read_text(&self, event_type: &str, lookup: &Lookup<'_>, text: &str) -> bool {
+    pub fn may_read_text(&self, event_type: &str, lookup: &FieldReader<'_>, text: &str) -> bool {
         self.forward.is_some()
             || self
                 .effects_for(event_type)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows, Select, Update};
+use sekali_db::rows::{BulkWrite, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::event::{Answered, StoredAnswer};
 use sekali_model::reason::{Reason, Status};
@@ -31,7 +31,7 @@ pub(crate) struct DeliveryAnswer {
 
 /// Builds the update that records the outcomes of synchronous deliveries.
 pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
-    let mut rows = Rows::with_capacity(5, answers.len());
+    let mut rows = ValueRows::with_capacity(5, answers.len());
     for answer in answers {
         rows.push([
             answer.seq.into(),
@@ -83,7 +83,7 @@ impl Transaction for ReadAnswers {
     const STEP: &'static str = "read answers";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let rows: Rows<'_> = self.seqs.iter().copied().collect();
+        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
         let answers = conn.select_all(&ANSWERS, &rows, |index, row| {
             let answered = Answered {
                 status: row
@@ -124,7 +124,7 @@ impl Transaction for StoreAnswers {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let mut rows = Rows::with_capacity(2, self.answers.len());
+        let mut rows = ValueRows::with_capacity(2, self.answers.len());
         for (seq, answer) in &self.answers {
             rows.push([(*seq).into(), Value::Bytes(answer)]);
         }

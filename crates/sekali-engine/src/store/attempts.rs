@@ -1,7 +1,7 @@
 //! Attempt rows: one for every try at applying an event, with the decision of each effect.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::reason::{Reason, Status};
 use sekali_order::PastAttempt;
@@ -65,7 +65,7 @@ pub async fn insert_attempts(conn: &mut Conn<'_>, attempts: &[Attempt]) -> Resul
 
 /// Builds the insert for attempt rows.
 pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
-    let mut rows = Rows::with_capacity(8, attempts.len());
+    let mut rows = ValueRows::with_capacity(8, attempts.len());
     for attempt in attempts {
         rows.push([
             attempt.seq.into(),
@@ -99,13 +99,14 @@ pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAtte
     const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
         where inbox_seq = ? and (attempt > 0 or reason = 'replayed') order by id";
     #[derive(Deserialize)]
-    struct Decision {
+    struct RecordedDecision {
         #[serde(default)]
         stale: bool,
     }
     let values = [seq.into()];
     let attempts = conn.query(ALL, &values, |row| {
-        let decisions: Vec<Decision> = decode_decisions(seq, &row.get::<String>("decisions")?);
+        let decisions: Vec<RecordedDecision> =
+            decode_decisions(seq, &row.get::<String>("decisions")?);
         let is_replay = row.get::<i64>("attempt")? == 0;
         let status = row.get("status")?;
         let has_run = !is_replay && status == Some(Status::Processed);

@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows};
+use sekali_db::rows::{BulkWrite, ValueRows};
 use sekali_db::{Conn, Value, from_row};
 
 use super::claim::QueueHead;
@@ -102,7 +102,7 @@ fn row<'r>(
 impl ChunkTable {
     /// Builds the insert for chunks that any worker may claim.
     pub(super) fn queue<'p>(&'static self, chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
-        let mut rows = Rows::with_capacity(7, chunks.len());
+        let mut rows = ValueRows::with_capacity(7, chunks.len());
         chunks.iter().for_each(|chunk| rows.push(row(chunk, None)));
         BulkWrite::insert(&self.new, rows)
     }
@@ -115,7 +115,7 @@ impl ChunkTable {
         chunk: &EncodedChunk<'_>,
         lease: &Lease<'_>,
     ) -> Result<(Vec<u64>, Option<i64>), DbError> {
-        let mut rows = Rows::with_capacity(7, 1);
+        let mut rows = ValueRows::with_capacity(7, 1);
         rows.push(row(chunk, Some(lease)));
         conn.insert_after(before, &self.new, rows).await
     }
@@ -127,7 +127,7 @@ impl ChunkTable {
         sources: impl ExactSizeIterator<Item = (&'s Arc<str>, i64, i64)>,
         now_ms: i64,
     ) -> Result<Vec<(usize, FreeChunk)>> {
-        let mut rows = Rows::with_capacity(4, sources.len());
+        let mut rows = ValueRows::with_capacity(4, sources.len());
         let mut names = Vec::with_capacity(sources.len());
         for (source, from, limit) in sources {
             names.push(source);
@@ -157,7 +157,7 @@ impl ChunkTable {
         chunks: &[&FreeChunk],
         lease: &Lease<'l>,
     ) -> BulkWrite<'l> {
-        let mut rows = Rows::with_capacity(3, chunks.len());
+        let mut rows = ValueRows::with_capacity(3, chunks.len());
         for chunk in chunks {
             let token = Value::Text(lease.token);
             rows.push([chunk.id.into(), lease.until.into(), token]);
@@ -178,7 +178,7 @@ impl ChunkTable {
         // An estimate. Individual sizes are unknown here, and the value only limits the size of the next claim.
         let bytes = chunk.bytes / len(&chunk.seqs).max(1) * len(taken);
         let rest_text = format_seqs(rest);
-        let mut rows = Rows::with_capacity(4, 1);
+        let mut rows = ValueRows::with_capacity(4, 1);
         rows.push([
             chunk.id.into(),
             Value::Text(&rest_text),
@@ -213,7 +213,10 @@ impl ChunkTable {
         left: &'l [ChunkRemainder],
         until: Option<i64>,
     ) -> [BulkWrite<'l>; 2] {
-        let (mut kept, mut done) = (Rows::with_capacity(6, 0), Rows::with_capacity(2, 0));
+        let (mut kept, mut done) = (
+            ValueRows::with_capacity(6, 0),
+            ValueRows::with_capacity(2, 0),
+        );
         for left in left {
             let (id, token) = (left.id.into(), Value::Text(&left.token));
             match left.events {
@@ -240,7 +243,7 @@ impl ChunkTable {
         chunks: impl Iterator<Item = i64>,
         lease: &Lease<'l>,
     ) -> BulkWrite<'l> {
-        let mut rows = Rows::with_capacity(3, 0);
+        let mut rows = ValueRows::with_capacity(3, 0);
         for id in chunks {
             rows.push([id.into(), Value::Text(lease.token), lease.until.into()]);
         }
@@ -266,7 +269,7 @@ impl ChunkTable {
         conn: &mut Conn<'_>,
         from: &[(Arc<str>, QueueHead)],
     ) -> Result<Vec<Option<(i64, i64)>>> {
-        let mut rows = Rows::with_capacity(2, from.len());
+        let mut rows = ValueRows::with_capacity(2, from.len());
         for (source, from) in from {
             rows.push([Value::Text(source), from.chunk.into()]);
         }

@@ -13,7 +13,7 @@ use sekali_db::{Conn, Transaction};
 
 use super::chunks::{FreeChunk, Lease};
 use super::leases::{LeaseDeadline, Leases, QueuePlace};
-use super::queue::{EVENTS, MESSAGES, Queue};
+use super::queue::{EVENTS, MESSAGES, QueueTables};
 use super::scheduled::ScheduledRow;
 
 /// Timeout for a worker's bookkeeping transactions. Much shorter than a lease.
@@ -51,8 +51,8 @@ impl FairShare {
 }
 
 /// Leases due events or messages.
-pub(crate) struct Claim {
-    pub(crate) queue: &'static Queue,
+pub(crate) struct ClaimDueWork {
+    pub(crate) queue: &'static QueueTables,
     /// The sources, in the order in which they are served.
     pub(crate) shares: Vec<FairShare>,
     pub(crate) max_len: usize,
@@ -61,7 +61,7 @@ pub(crate) struct Claim {
     pub(crate) token: String,
 }
 
-impl Transaction for Claim {
+impl Transaction for ClaimDueWork {
     type Output = Leases;
     const STEP: &'static str = "claim events";
 
@@ -75,7 +75,11 @@ impl Transaction for Claim {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Leases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut offers: Vec<Offer> = self.shares.iter().map(|_| Offer::default()).collect();
+        let mut offers: Vec<ClaimableRows> = self
+            .shares
+            .iter()
+            .map(|_| ClaimableRows::default())
+            .collect();
         for (index, scheduled) in self
             .queue
             .scheduled
@@ -97,12 +101,12 @@ impl Transaction for Claim {
 
 /// The claimable rows of one source.
 #[derive(Default)]
-struct Offer {
+struct ClaimableRows {
     scheduled: Vec<ScheduledRow>,
     chunks: Vec<FreeChunk>,
 }
 
-impl Offer {
+impl ClaimableRows {
     /// Returns whether a query hit its limit, so that the source may have more.
     fn fills(&self, share: &FairShare) -> bool {
         let is_full = |len: usize, limit: i64| i64::try_from(len).is_ok_and(|len| len >= limit);
@@ -113,7 +117,7 @@ impl Offer {
 
 /// The rows that a claim selected from the offers.
 #[derive(Default)]
-struct Selection<'o> {
+struct ClaimSelection<'o> {
     scheduled: Vec<i64>,
     whole: Vec<&'o FreeChunk>,
     /// Chunks to split, each with the number of events to take.
@@ -124,8 +128,13 @@ struct Selection<'o> {
     waiting: Vec<Arc<str>>,
 }
 
-impl Claim {
-    async fn take(&self, conn: &mut Conn<'_>, offers: &[Offer], now: i64) -> Result<Leases> {
+impl ClaimDueWork {
+    async fn take(
+        &self,
+        conn: &mut Conn<'_>,
+        offers: &[ClaimableRows],
+        now: i64,
+    ) -> Result<Leases> {
         let all = || offers.iter().flat_map(|offer| &offer.chunks);
         let expired: Vec<&FreeChunk> = all().filter(|chunk| chunk.is_expired).collect();
         let selection = self.choose(offers);
@@ -133,7 +142,7 @@ impl Claim {
             until: now.saturating_add(self.lease_ms),
             token: &self.token,
         };
-        let Queue {
+        let QueueTables {
             chunks, scheduled, ..
         } = self.queue;
         let changes = [
@@ -185,19 +194,20 @@ impl Claim {
     ///
     /// An event whose worker died is claimed alone. It may have caused the crash, and another crash must not use up the
     /// attempts of other events.
-    fn choose<'o>(&self, offers: &'o [Offer]) -> Selection<'o> {
+    fn choose<'o>(&self, offers: &'o [ClaimableRows]) -> ClaimSelection<'o> {
         let scheduled = || offers.iter().flat_map(|offer| &offer.scheduled);
         if let Some(expired) = scheduled().find(|scheduled| scheduled.is_expired) {
-            return Selection {
+            return ClaimSelection {
                 scheduled: vec![expired.seq],
                 is_takeover: true,
-                ..Selection::default()
+                ..ClaimSelection::default()
             };
         }
-        let has_any = |offer: &&Offer| !offer.scheduled.is_empty() || !offer.chunks.is_empty();
+        let has_any =
+            |offer: &&ClaimableRows| !offer.scheduled.is_empty() || !offer.chunks.is_empty();
         let active = offers.iter().filter(has_any).count().max(1);
         let even_share = self.max_len.div_ceil(active);
-        let mut selection = Selection::default();
+        let mut selection = ClaimSelection::default();
         let mut cursors: Vec<OfferCursor<'o>> = offers.iter().map(OfferCursor::over).collect();
         for limit in [even_share, self.max_len] {
             for (cursor, share) in cursors.iter_mut().zip(&self.shares) {
@@ -217,7 +227,7 @@ impl Claim {
         selection
     }
 
-    fn has_room(&self, selection: &Selection<'_>) -> bool {
+    fn has_room(&self, selection: &ClaimSelection<'_>) -> bool {
         selection.len == 0 || (selection.len < self.max_len && selection.bytes < self.max_bytes)
     }
 }
@@ -230,7 +240,7 @@ struct OfferCursor<'o> {
 }
 
 impl<'o> OfferCursor<'o> {
-    fn over(offer: &'o Offer) -> Self {
+    fn over(offer: &'o ClaimableRows) -> Self {
         Self {
             scheduled: offer.scheduled.iter(),
             chunks: offer.chunks.iter().peekable(),
@@ -245,7 +255,7 @@ impl<'o> OfferCursor<'o> {
     /// Selects the next scheduled event or chunk, and returns `false` if none fits.
     ///
     /// A chunk that is too large is split only if the source would otherwise get nothing.
-    fn take(&mut self, selection: &mut Selection<'o>, limit: usize) -> bool {
+    fn take(&mut self, selection: &mut ClaimSelection<'o>, limit: usize) -> bool {
         if let Some(scheduled) = self.scheduled.next() {
             selection.scheduled.push(scheduled.seq);
             selection.bytes += scheduled.bytes;
@@ -274,7 +284,7 @@ impl<'o> OfferCursor<'o> {
 
 /// Releases the leases on events or messages that were not processed. They keep their place in the queue.
 pub(crate) struct ReleaseLeases {
-    pub(crate) queue: &'static Queue,
+    pub(crate) queue: &'static QueueTables,
     pub(crate) taken: Leases,
 }
 
@@ -338,13 +348,13 @@ impl ReleaseLeases {
 }
 
 /// Renews the leases on work in progress. Skips those that another worker took over.
-pub(crate) struct Renew {
-    pub(crate) queue: &'static Queue,
+pub(crate) struct RenewLeases {
+    pub(crate) queue: &'static QueueTables,
     pub(crate) taken: Leases,
     pub(crate) lease_ms: i64,
 }
 
-impl Transaction for Renew {
+impl Transaction for RenewLeases {
     type Output = ();
     const STEP: &'static str = "renew leases";
 
@@ -369,7 +379,7 @@ impl Transaction for Renew {
 
 /// Finds where the queue of each source begins and ends.
 pub(crate) struct ReadQueueBounds {
-    pub(crate) queue: &'static Queue,
+    pub(crate) queue: &'static QueueTables,
     pub(crate) from: Vec<(Arc<str>, QueueHead)>,
 }
 

@@ -4,7 +4,7 @@
 //! are only counted by source, outcome and minute.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::{Delivery, Receipt, Rejected};
 use sekali_model::reason::Reason;
@@ -30,7 +30,7 @@ static DELIVERIES: Insert = Insert::new(
 pub(super) fn record<'d>(
     admitted: impl ExactSizeIterator<Item = (&'d Delivery, &'d Receipt)>,
 ) -> BulkWrite<'d> {
-    let mut rows = Rows::with_capacity(10, admitted.len());
+    let mut rows = ValueRows::with_capacity(10, admitted.len());
     for (delivery, receipt) in admitted {
         let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
         let status = receipt
@@ -81,7 +81,7 @@ impl Transaction for WriteRejected {
     const STEP: &'static str = "record rejected deliveries";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let mut rows = Rows::with_capacity(10, self.rows.len());
+        let mut rows = ValueRows::with_capacity(10, self.rows.len());
         for row in &self.rows {
             rows.push([
                 row.received_at.into(),
@@ -101,7 +101,7 @@ impl Transaction for WriteRejected {
             .step(Self::STEP)?;
         // One statement per count. Two counts may share a key, and an upsert can change a row only once.
         for (minute, source, outcome, count) in &self.counted {
-            let mut row = Rows::with_capacity(4, 1);
+            let mut row = ValueRows::with_capacity(4, 1);
             row.push([
                 (*minute).into(),
                 Value::Text(source),

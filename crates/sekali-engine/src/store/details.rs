@@ -1,10 +1,10 @@
-//! Writes and reads an event's [`Detail`].
+//! Writes and reads an event's [`ValueProblemDetail`].
 //!
 //! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So `status_detail_at`
 //! repeats the time of the state that the code explains, and the code counts only while the two are equal.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows, Update};
+use sekali_db::rows::{BulkWrite, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow};
 use sekali_model::reason::{Detail, Reason, Status};
 
@@ -33,7 +33,7 @@ pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)])
     if details.is_empty() || !is_granted(conn).await? {
         return Ok(());
     }
-    let mut rows = Rows::with_capacity(2, details.len());
+    let mut rows = ValueRows::with_capacity(2, details.len());
     for (seq, detail) in details {
         rows.push([(*seq).into(), detail.map(Detail::code).into()]);
     }

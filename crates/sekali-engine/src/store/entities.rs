@@ -3,16 +3,16 @@
 use std::collections::{BTreeMap, HashMap};
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_order::{EntityState, Origins};
+use sekali_order::{EntityOrigins, EntityState};
 
 use super::undecodable;
 
 /// Decodes an entity's origins. `key` names it in the error.
-pub fn decode_origins(key: &EntityKey, state: &EntityState) -> Result<Origins> {
+pub fn decode_origins(key: &EntityKey, state: &EntityState) -> Result<EntityOrigins> {
     state
         .origins()
         .map_err(|cause| undecodable::entity(key, &cause))
@@ -59,7 +59,7 @@ pub async fn lock_entities(
     let is_missing = |index: &usize| !found.contains_key(index);
     let missing: Vec<usize> = (0..keys.len()).filter(is_missing).collect();
     if !missing.is_empty() {
-        let mut rows = Rows::with_capacity(5, missing.len());
+        let mut rows = ValueRows::with_capacity(5, missing.len());
         for index in &missing {
             let [source, scope, entity_type, entity_id] = columns(&keys[*index]);
             rows.push([source, scope, entity_type, entity_id, now_ms.into()]);
@@ -101,7 +101,7 @@ async fn select(
     query: &'static Select,
     keys: &[EntityKey],
 ) -> Result<HashMap<usize, EntityState>> {
-    let mut rows = Rows::with_capacity(4, keys.len());
+    let mut rows = ValueRows::with_capacity(4, keys.len());
     keys.iter().for_each(|key| rows.push(columns(key)));
     let states = conn.select_all(query, &rows, |index, row| {
         let position = match row.get("last_event_id")? {
@@ -163,7 +163,7 @@ static SAVE: Insert = Insert::new(
 
 /// Builds the write that saves the entities that have changed.
 pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> BulkWrite<'_> {
-    let mut rows = Rows::with_capacity(13, states.len());
+    let mut rows = ValueRows::with_capacity(13, states.len());
     for (key, state) in states {
         let (Some(position), true) = (&state.position, state.has_moved) else {
             continue;

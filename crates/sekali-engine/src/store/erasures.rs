@@ -9,7 +9,7 @@ use sekali_db::{Conn, Value};
 use sekali_model::erased::{MASK_PREFIX, mentions};
 use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
-use sekali_order::Origins;
+use sekali_order::EntityOrigins;
 use sha2::{Digest as _, Sha256};
 
 use super::entities::{columns, lock_entities};
@@ -98,14 +98,14 @@ impl ErasureKey {
 
 /// Says which events of an entity, customer or tenant are erased on arrival. The default erases none, and only hides the id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct ErasureMark {
     /// When it was erased, in milliseconds UTC.
     pub erased_at: Option<i64>,
     /// The highest version that it had.
     pub version: Option<i64>,
 }
 
-impl Mark {
+impl ErasureMark {
     /// Returns whether an event is from before the erasure. An event with neither a time nor a version counts as new.
     pub fn covers(self, position: &Position) -> bool {
         match (position.occurred_at, position.version) {
@@ -186,7 +186,8 @@ pub async fn copy_entity(
                 row.get("state")?,
                 // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
                 read_json(row, "origins").map(|json| {
-                    Origins::rename_events(&json, &rename).unwrap_or_else(|| PLACEHOLDER.to_owned())
+                    EntityOrigins::rename_events(&json, &rename)
+                        .unwrap_or_else(|| PLACEHOLDER.to_owned())
                 }),
             ];
             Ok((numbers?, texts))

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
 
@@ -54,7 +54,7 @@ impl Transaction for WakeHeld {
 
 /// An effect that has fitted its table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Fitted {
+pub(crate) struct CheckedEffect {
     pub(crate) digest: String,
     /// Whether no warning predicted failures.
     pub(crate) is_flawless: bool,
@@ -64,7 +64,7 @@ pub(crate) struct Fitted {
 pub(crate) struct ReadFitted;
 
 impl Transaction for ReadFitted {
-    type Output = HashSet<Fitted>;
+    type Output = HashSet<CheckedEffect>;
     const STEP: &'static str = "read which effects have fitted their tables";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -72,7 +72,7 @@ impl Transaction for ReadFitted {
             "select digest, flawless from webhook_fitted_effects",
             &[],
             |row| {
-                Ok(Fitted {
+                Ok(CheckedEffect {
                     digest: row.get("digest")?,
                     is_flawless: row.get("flawless")?,
                 })
@@ -83,7 +83,7 @@ impl Transaction for ReadFitted {
 }
 
 /// Records that effects fit.
-pub(crate) struct RecordFitted(pub(crate) Vec<Fitted>);
+pub(crate) struct RecordFitted(pub(crate) Vec<CheckedEffect>);
 
 static FITTED: Insert = Insert::new(
     "webhook_fitted_effects",
@@ -96,7 +96,7 @@ impl Transaction for RecordFitted {
     const STEP: &'static str = "record which effects fit their tables";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        let mut rows = Rows::with_capacity(2, self.0.len());
+        let mut rows = ValueRows::with_capacity(2, self.0.len());
         for fitted in &self.0 {
             rows.push([
                 Value::Text(&fitted.digest),

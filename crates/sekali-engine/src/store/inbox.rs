@@ -12,7 +12,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::{Delivery, EntityKey, InitialState, Receipt, RequestLease};
 use sekali_model::limits::NEVER_MS;
@@ -66,7 +66,7 @@ impl WorkerLease {
 }
 
 /// The result of an admission.
-pub struct Admitted<R> {
+pub struct AdmissionResult<R> {
     /// One for each delivery.
     pub receipts: Vec<R>,
     /// The id of the chunk that was written under the [`WorkerLease`].
@@ -79,7 +79,7 @@ pub struct Admitted<R> {
 type EventKey<'d> = (&'d str, &'d str, &'d str);
 
 impl Transaction for Admit {
-    type Output = Admitted<Receipt>;
+    type Output = AdmissionResult<Receipt>;
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
@@ -144,7 +144,7 @@ impl Transaction for Admit {
                 lease.is_new = false;
             }
         }
-        Ok(Admitted {
+        Ok(AdmissionResult {
             receipts,
             leased,
             has_renamed,
@@ -336,7 +336,7 @@ async fn insert_events(
     } else {
         &EVENTS
     };
-    let mut rows = Rows::with_capacity(shared_len(has_facts) + 7, deliveries.len());
+    let mut rows = ValueRows::with_capacity(shared_len(has_facts) + 7, deliveries.len());
     for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
         rows.push_values(
             identity(delivery, fingerprint)
@@ -389,7 +389,7 @@ static PAYLOADS: Insert = Insert::new(
 );
 
 fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
-    let mut rows = Rows::with_capacity(6, stored.len());
+    let mut rows = ValueRows::with_capacity(6, stored.len());
     for ((seq, delivery), headers) in stored.iter().zip(headers) {
         if known::is_erased(delivery) {
             continue;

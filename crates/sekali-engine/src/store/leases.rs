@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction};
 use sekali_model::event::{Answered, ClaimedEvent, StoredAnswer};
 use sekali_model::order::Position;
@@ -255,7 +255,7 @@ pub(super) async fn read_leased<T: Send>(
         .map(|seq| (*seq, true))
         .chain(queued.map(|seq| (*seq, false)))
         .collect();
-    let seqs: Rows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
+    let seqs: ValueRows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
     let mut found: HashMap<usize, Option<T>> = conn
         .select_all(rows, &seqs, |index, row| {
             let token = wanted[index].1.then_some(&*taken.token);
@@ -332,7 +332,7 @@ pub(super) fn is_held(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, D
 
 /// Reads an event and its payload, regardless of status and lease.
 pub(super) async fn event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(Status, ClaimedEvent)>> {
-    let seqs: Rows<'_> = std::iter::once(seq).collect();
+    let seqs: ValueRows<'_> = std::iter::once(seq).collect();
     let no_leases = Leases::default();
     let found = conn.select_all(&EVENTS, &seqs, |_, row| {
         let status = row

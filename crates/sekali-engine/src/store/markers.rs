@@ -14,7 +14,7 @@
 use std::borrow::Cow;
 
 use sekali_model::event::NewEvent;
-use sekali_model::facts::{AllowedEffects, EventOrigin, KeyForm};
+use sekali_model::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use serde::Deserialize;
 
 /// No header name starts with a colon, so no sender can set this member or `:key`, and `headers::read` skips both.
@@ -43,18 +43,18 @@ pub(crate) fn allowed_effects(column: Option<AllowedEffects>, headers: &str) -> 
 }
 
 /// Returns the form of an event's key.
-pub(crate) fn key_form(column: Option<KeyForm>, headers: &str) -> KeyForm {
+pub(crate) fn key_form(column: Option<IdempotencyKeyForm>, headers: &str) -> IdempotencyKeyForm {
     #[derive(Deserialize)]
-    struct Marked {
+    struct LegacyMarkers {
         #[serde(rename = ":key")]
         key: String,
     }
     let marked = || {
         // Most events have no marker, and are spared the parser.
         let headers = headers.contains(":key").then_some(headers)?;
-        KeyForm::from_column(&serde_json::from_str::<Marked>(headers).ok()?.key)
+        IdempotencyKeyForm::from_column(&serde_json::from_str::<LegacyMarkers>(headers).ok()?.key)
     };
-    column.or_else(marked).unwrap_or(KeyForm::Plain)
+    column.or_else(marked).unwrap_or(IdempotencyKeyForm::Plain)
 }
 
 /// Returns the `signature_valid` to store for an event.
@@ -132,8 +132,11 @@ mod tests {
             allowed_effects(Some(AllowedEffects::Rows), "{}"),
             AllowedEffects::Rows
         );
-        assert_eq!(key_form(None, marked), KeyForm::Scoped);
-        assert_eq!(key_form(Some(KeyForm::Percent), marked), KeyForm::Percent);
+        assert_eq!(key_form(None, marked), IdempotencyKeyForm::Scoped);
+        assert_eq!(
+            key_form(Some(IdempotencyKeyForm::Percent), marked),
+            IdempotencyKeyForm::Percent
+        );
         assert_eq!(origin(None, Some(false), b""), EventOrigin::Imported);
         assert_eq!(origin(None, Some(false), b"x"), EventOrigin::Reconciled);
         assert_eq!(origin(None, None, b"x"), EventOrigin::Webhook);
@@ -147,6 +150,6 @@ mod tests {
     fn a_header_value_is_no_marker() {
         let headers = r#"{"a":"{\":effects\":\"rows\",\":key\":\"scoped\"}"}"#;
         assert_eq!(allowed_effects(None, headers), AllowedEffects::All);
-        assert_eq!(key_form(None, headers), KeyForm::Plain);
+        assert_eq!(key_form(None, headers), IdempotencyKeyForm::Plain);
     }
 }

@@ -5,10 +5,10 @@
 use std::collections::HashMap;
 
 use sekali_db::error::{DbError, DbErrorKind, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::EntityKey;
-use sekali_order::{Admission, EntryKey};
+use sekali_order::{AdmissionTime, EntryKey};
 
 use super::entities::columns;
 use super::undecodable::read_json;
@@ -45,7 +45,7 @@ pub(crate) async fn lock_origins(
     if found.len() == keys.len() || conn.is_local() {
         return Ok(found);
     }
-    let mut rows = Rows::with_capacity(3, keys.len() - found.len());
+    let mut rows = ValueRows::with_capacity(3, keys.len() - found.len());
     for (_, (table, key)) in keys
         .iter()
         .enumerate()
@@ -81,7 +81,7 @@ async fn select(
     if keys.is_empty() {
         return Ok(HashMap::new());
     }
-    let mut rows = Rows::with_capacity(2, keys.len());
+    let mut rows = ValueRows::with_capacity(2, keys.len());
     for (table, key) in keys {
         rows.push([Value::Text(table), Value::Text(key)]);
     }
@@ -114,7 +114,7 @@ pub(crate) type ChangedOrigins = (EntryKey, String);
 
 /// Builds the write that saves entries.
 pub(crate) fn save(changed: &[ChangedOrigins], now_ms: i64) -> BulkWrite<'_> {
-    let mut rows = Rows::with_capacity(4, changed.len());
+    let mut rows = ValueRows::with_capacity(4, changed.len());
     for ((table, key), json) in changed {
         rows.push([
             Value::Text(table),
@@ -138,7 +138,7 @@ pub(crate) async fn mark_shared(
         "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
         &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int],
     );
-    let mut rows = Rows::with_capacity(5, entities.len());
+    let mut rows = ValueRows::with_capacity(5, entities.len());
     for entity in entities {
         rows.push_both(columns(entity), [now_ms.into()]);
     }
@@ -178,7 +178,7 @@ pub(crate) async fn claim_owner(
         ],
         OnConflict::Ignore,
     );
-    let mut rows = Rows::with_capacity(3, 1);
+    let mut rows = ValueRows::with_capacity(3, 1);
     rows.push([Value::Text(&key.0), Value::Text(&key.1), owner.into()]);
     conn.change(BulkWrite::insert(&CLAIM, rows))
         .await
@@ -226,11 +226,11 @@ pub async fn find_admission(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     event_id: &str,
-) -> Result<Option<Admission>> {
+) -> Result<Option<AdmissionTime>> {
     const BY_ID: &str = "select seq, received_at from webhook_inbox where source = ? and scope = ? and event_id = ?";
     let id = [&*key.source, &key.scope, event_id].map(Value::Text);
     let found = conn.query_one(BY_ID, &id, |row| {
-        Ok(Admission {
+        Ok(AdmissionTime {
             seq: row.get("seq")?,
             received_at: row.get("received_at")?,
         })

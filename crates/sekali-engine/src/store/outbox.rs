@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::event::ClaimedEvent;
 use sekali_model::limits::NEVER_MS;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
 
 use super::chunks::{EncodedChunk, NewChunk};
@@ -50,7 +50,7 @@ pub(crate) struct NewMessage<'m> {
     /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
     /// Set if it goes to an application's handlers.
-    pub(crate) placed: Option<&'m Placed>,
+    pub(crate) placed: Option<&'m HandlerPosition>,
 }
 
 static NEW: Insert = Insert::new(
@@ -189,7 +189,7 @@ async fn insert(
         .iter()
         .map(|_| format!("{:016x}", fastrand::u64(..)))
         .collect();
-    let mut rows = Rows::with_capacity(19, messages.len());
+    let mut rows = ValueRows::with_capacity(19, messages.len());
     for (message, nonce) in messages.iter().zip(&nonces) {
         let status = match message.problem {
             None => Status::Received,
@@ -247,7 +247,7 @@ pub(crate) async fn read_placements(
     conn: &mut Conn<'_>,
     inbox_seq: i64,
     destination: &str,
-) -> Result<Vec<Placed>> {
+) -> Result<Vec<HandlerPosition>> {
     const ALL: &str = "select sort_key, replayed_at, latest_only from webhook_outbox where inbox_seq = ? and destination = ?";
     let values = [inbox_seq.into(), Value::Text(destination)];
     let found = conn.query(ALL, &values, placed).await;
@@ -299,7 +299,7 @@ pub(crate) struct LeasedMessage {
     /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
     pub(crate) original: Option<Bytes>,
     /// Set if it was made for an application's handlers.
-    pub(crate) placed: Option<Placed>,
+    pub(crate) placed: Option<HandlerPosition>,
     /// Since when a handler has asked it to wait, in milliseconds UTC.
     pub(crate) waits_since: Option<i64>,
     /// The message that must finish first.
@@ -383,7 +383,7 @@ impl Transaction for ReadMessages {
             .enumerate()
             .filter_map(|(index, message)| Some((index, message.order_key?)))
             .collect();
-        let mut rows = Rows::with_capacity(4, ordered.len());
+        let mut rows = ValueRows::with_capacity(4, ordered.len());
         for (index, key) in &ordered {
             let message = &seen.held[*index];
             let blocks = i64::from(self.blocking.contains(&*message.destination));
@@ -454,11 +454,11 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
     })
 }
 
-fn placed(row: &NamedRow<'_>) -> Result<Option<Placed>, DbError> {
+fn placed(row: &NamedRow<'_>) -> Result<Option<HandlerPosition>, DbError> {
     let Some(sort_key) = row.get("sort_key")? else {
         return Ok(None);
     };
-    Ok(Some(Placed {
+    Ok(Some(HandlerPosition {
         sort_key,
         replayed_at: row.get("replayed_at")?,
         is_latest_only: row.get::<Option<i64>>("latest_only")?.is_some(),

@@ -75,7 +75,7 @@ fn is_damaged(event: &ClaimedEvent) -> bool {
 }
 
 /// A stored event, read without a lease.
-pub struct PastEvent {
+pub struct UnleasedEvent {
     /// The event, with its body unless that is damaged.
     pub event: ClaimedEvent,
     /// Its status.
@@ -86,7 +86,7 @@ pub struct PastEvent {
     pub(crate) damage: Option<String>,
 }
 
-impl PastEvent {
+impl UnleasedEvent {
     async fn read(conn: &mut Conn<'_>, status: Status, mut event: ClaimedEvent) -> Result<Self> {
         let mut is_superseded = false;
         let mut damage = None;
@@ -123,10 +123,10 @@ pub struct ReadPast {
 
 impl Transaction for ReadPast {
     /// The events, and how many entries of `seqs` were consumed.
-    type Output = (Vec<PastEvent>, usize);
+    type Output = (Vec<UnleasedEvent>, usize);
     const STEP: &'static str = "read events to replay";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<PastEvent>, usize)> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<UnleasedEvent>, usize)> {
         let (mut events, mut bytes, mut consumed) = (Vec::new(), 0, 0);
         for seq in &self.seqs {
             if bytes >= MAX_BODY_BYTES {
@@ -137,7 +137,7 @@ impl Transaction for ReadPast {
                 continue;
             };
             bytes += event.body.as_ref().map_or(0, |body| body.len());
-            events.push(PastEvent::read(conn, status, event).await?);
+            events.push(UnleasedEvent::read(conn, status, event).await?);
         }
         Ok((events, consumed))
     }

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 use sekali_model::event::{ClaimedEvent, EntityKey};
 
@@ -44,7 +44,7 @@ pub(crate) async fn record_positions<'k>(
 
 /// Builds the insert for index entries.
 pub(super) fn record<'k>(events: impl Iterator<Item = PositionRow<'k>>) -> BulkWrite<'k> {
-    let mut rows = Rows::with_capacity(6, events.size_hint().0);
+    let mut rows = ValueRows::with_capacity(6, events.size_hint().0);
     for (key, version, seq) in events {
         let [source, scope, entity_type, entity_id] = columns(key);
         let version = version.unwrap_or(NO_VERSION).into();
@@ -95,7 +95,7 @@ pub(crate) async fn conflicting(
         .iter()
         .filter_map(|(key, event)| Some((*key, *event, event.position.version?)))
         .collect();
-    let mut rows = Rows::with_capacity(8, versioned.len());
+    let mut rows = ValueRows::with_capacity(8, versioned.len());
     for (key, event, version) in &versioned {
         let [source, scope, entity_type, entity_id] = columns(key);
         rows.push([
@@ -250,7 +250,7 @@ pub(super) async fn wake_seqs(
     seqs: &[i64],
     now_ms: i64,
 ) -> Result<u64, DbError> {
-    let mut rows = Rows::with_capacity(2, seqs.len());
+    let mut rows = ValueRows::with_capacity(2, seqs.len());
     for seq in seqs {
         rows.push([(*seq).into(), now_ms.into()]);
     }

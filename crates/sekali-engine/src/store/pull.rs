@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows, Select};
+use sekali_db::rows::{BulkWrite, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::reason::Status;
 
@@ -70,7 +70,7 @@ impl Transaction for LeaseToPuller {
                 .map(|message| message.seq)
                 .collect::<Vec<_>>()
         };
-        let mut attempts = Rows::with_capacity(8, self.leases.len());
+        let mut attempts = ValueRows::with_capacity(8, self.leases.len());
         for message in &self.leases {
             attempts.push([
                 message.seq.into(),
@@ -97,7 +97,7 @@ impl Transaction for LeaseToPuller {
             let problem = "another worker took over the messages".into();
             return Err(Error::Conflict { problem });
         }
-        let seqs: Rows<'_> = self.leases.iter().map(|message| message.seq).collect();
+        let seqs: ValueRows<'_> = self.leases.iter().map(|message| message.seq).collect();
         let mut fences = conn
             .select_all(&FENCING_TOKEN, &seqs, |index, row| {
                 Ok((index, row.get("fencing_token")?))

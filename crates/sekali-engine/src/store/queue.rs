@@ -6,27 +6,27 @@
 use super::{chunks, scheduled};
 
 /// The tables of a queue.
-pub(crate) struct Queue {
+pub(crate) struct QueueTables {
     /// Consumer name, used in log messages.
-    pub(crate) works: &'static str,
+    pub(crate) consumer_name: &'static str,
     /// Name of the claim step, used in errors and metrics.
-    pub(crate) claims: &'static str,
+    pub(crate) claim_step: &'static str,
     pub(super) chunks: &'static chunks::ChunkTable,
     pub(super) scheduled: &'static scheduled::ScheduledTable,
 }
 
 /// Events, queued per source.
-pub(crate) static EVENTS: Queue = Queue {
-    works: "worker",
-    claims: "claim events",
+pub(crate) static EVENTS: QueueTables = QueueTables {
+    consumer_name: "worker",
+    claim_step: "claim events",
     chunks: &chunks::OF_EVENTS,
     scheduled: &scheduled::OF_EVENTS,
 };
 
 /// Messages, queued per destination.
-pub(crate) static MESSAGES: Queue = Queue {
-    works: "relay",
-    claims: "claim messages",
+pub(crate) static MESSAGES: QueueTables = QueueTables {
+    consumer_name: "relay",
+    claim_step: "claim messages",
     chunks: &chunks::OF_MESSAGES,
     scheduled: &scheduled::OF_MESSAGES,
 };

@@ -1,7 +1,7 @@
 //! Queues stored events again, for a redrive or a replay. Each gets an attempt row, which appears in its history.
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use sekali_model::error::storable;
 use sekali_model::reason::{Reason, Status};
@@ -154,7 +154,7 @@ impl Transaction for FindRedrivable {
         if redrive.seqs.is_empty() {
             return Ok(Vec::new());
         }
-        let rows: Rows<'_> = redrive.seqs.iter().copied().collect();
+        let rows: ValueRows<'_> = redrive.seqs.iter().copied().collect();
         let found = conn.select_all(&WITH_PAYLOAD, &rows, |index, row| {
             Ok(redrive
                 .check_eligible(&stored_state(row)?)

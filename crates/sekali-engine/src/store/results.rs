@@ -6,7 +6,7 @@ use sekali_model::reason::{Reason, Status};
 
 /// The state of an event.
 #[derive(Clone, Debug)]
-pub struct EventResult {
+pub struct EventState {
     /// Its number in the inbox.
     pub seq: i64,
     /// Its status.
@@ -26,14 +26,14 @@ pub struct ReadEventResults {
 }
 
 impl Transaction for ReadEventResults {
-    type Output = Vec<EventResult>;
+    type Output = Vec<EventState>;
     const STEP: &'static str = "read the states of events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const ALL: &str = "select seq, processing_status, status_reason, error_message, next_attempt_at \
             from webhook_inbox where seq >= ? order by seq";
         conn.query(ALL, &[self.from_seq.into()], |row| {
-            Ok(EventResult {
+            Ok(EventState {
                 seq: row.get("seq")?,
                 status: row.get("processing_status")?,
                 reason: row.get("status_reason")?,

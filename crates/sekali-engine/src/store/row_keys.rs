@@ -3,7 +3,7 @@
 //! It has only keys that differ from their event's entity id, so a flat mirror pays nothing for it.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind};
 use sha2::{Digest as _, Sha256};
 
@@ -28,7 +28,7 @@ pub fn hash(value: &str) -> i64 {
 
 /// Builds the insert for entries.
 pub(super) fn record(entries: &[RowKeyEntry]) -> BulkWrite<'static> {
-    let mut rows = Rows::with_capacity(2, entries.len());
+    let mut rows = ValueRows::with_capacity(2, entries.len());
     for (hash, seq) in entries {
         rows.push([(*hash).into(), (*seq).into()]);
     }

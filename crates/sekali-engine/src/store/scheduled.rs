@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows};
+use sekali_db::rows::{BulkWrite, ValueRows};
 use sekali_db::{Conn, Value};
 use sekali_model::reason::Status;
 
@@ -35,7 +35,7 @@ impl ScheduledTable {
         shares: &[FairShare],
         now_ms: i64,
     ) -> Result<Vec<(usize, ScheduledRow)>> {
-        let mut rows = Rows::with_capacity(4, shares.len());
+        let mut rows = ValueRows::with_capacity(4, shares.len());
         for share in shares {
             let (source, from) = (Value::Text(&share.source), share.from.due_at);
             rows.push([source, now_ms.into(), share.limit().into(), from.into()]);
@@ -60,7 +60,7 @@ impl ScheduledTable {
         from: &[(Arc<str>, QueueHead)],
         now_ms: i64,
     ) -> Result<Vec<Option<i64>>> {
-        let mut rows = Rows::with_capacity(4, from.len());
+        let mut rows = ValueRows::with_capacity(4, from.len());
         for (source, from) in from {
             let source = Value::Text(source);
             rows.push([source, now_ms.into(), from.due_at.into(), 1.into()]);
@@ -80,7 +80,7 @@ impl ScheduledTable {
         &'static self,
         events: impl Iterator<Item = (i64, Lease<'l>)>,
     ) -> BulkWrite<'l> {
-        let mut rows = Rows::with_capacity(3, events.size_hint().0);
+        let mut rows = ValueRows::with_capacity(3, events.size_hint().0);
         for (seq, lease) in events {
             rows.push([seq.into(), lease.until.into(), Value::Text(lease.token)]);
         }
@@ -108,7 +108,7 @@ impl ScheduledTable {
 
     /// Releases events that were not processed, each with its due time. Their attempt does not count.
     pub(super) fn release<'l>(&'static self, due: &[(i64, i64)], token: &'l str) -> BulkWrite<'l> {
-        let mut rows = Rows::with_capacity(3, due.len());
+        let mut rows = ValueRows::with_capacity(3, due.len());
         for &(seq, due_at) in due {
             rows.push([seq.into(), due_at.into(), Value::Text(token)]);
         }
@@ -128,8 +128,8 @@ impl ScheduledTable {
     }
 }
 
-fn leased<'l>(seqs: &[i64], lease: &Lease<'l>) -> Rows<'l> {
-    let mut rows = Rows::with_capacity(3, seqs.len());
+fn leased<'l>(seqs: &[i64], lease: &Lease<'l>) -> ValueRows<'l> {
+    let mut rows = ValueRows::with_capacity(3, seqs.len());
     for seq in seqs {
         rows.push([(*seq).into(), lease.until.into(), Value::Text(lease.token)]);
     }

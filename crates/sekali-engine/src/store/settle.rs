@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use sekali_db::error::{DbError, Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Rows, Update};
+use sekali_db::rows::{BulkWrite, Update, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_model::event::EntityKey;
 use sekali_model::limits::NEVER_MS;
@@ -28,7 +28,7 @@ use super::{EntityState, entities};
 
 /// An event's new state after an attempt.
 #[derive(Clone, Debug)]
-pub(crate) struct Settlement {
+pub(crate) struct StatusUpdate {
     pub(crate) seq: i64,
     /// Its own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
@@ -89,11 +89,11 @@ pub(crate) type EncodedAnswer = (i64, Vec<u8>, u16);
 
 /// Builds the update that saves the events' new states and answers.
 fn settlement_update<'s>(
-    settlements: impl Iterator<Item = &'s Settlement>,
+    settlements: impl Iterator<Item = &'s StatusUpdate>,
     kept: &'s [EncodedAnswer],
     now_ms: i64,
 ) -> BulkWrite<'s> {
-    let mut rows = Rows::with_capacity(if kept.is_empty() { 8 } else { 10 }, 0);
+    let mut rows = ValueRows::with_capacity(if kept.is_empty() { 8 } else { 10 }, 0);
     for settlement in settlements {
         let done_at = (!settlement.status.is_pending()).then_some(now_ms);
         let due_at = match settlement.status {
@@ -129,11 +129,11 @@ fn settlement_update<'s>(
 /// Saves the events' new states now instead of at the end of the transaction.
 pub(crate) async fn settle<'s>(
     conn: &mut Conn<'_>,
-    settlements: impl Iterator<Item = &'s Settlement>,
+    settlements: impl Iterator<Item = &'s StatusUpdate>,
     kept: &[EncodedAnswer],
     now_ms: i64,
 ) -> Result<()> {
-    let settlements: Vec<&Settlement> = settlements.collect();
+    let settlements: Vec<&StatusUpdate> = settlements.collect();
     let settlement_update = settlement_update(settlements.iter().copied(), kept, now_ms);
     let settled = conn.change_all(&[settlement_update]).await;
     match settlements.first() {
@@ -144,7 +144,7 @@ pub(crate) async fn settle<'s>(
     }
 }
 
-async fn save_details(conn: &mut Conn<'_>, settlements: &[&Settlement]) -> Result<()> {
+async fn save_details(conn: &mut Conn<'_>, settlements: &[&StatusUpdate]) -> Result<()> {
     let changes: Vec<_> = settlements
         .iter()
         .filter(|settlement| settlement.detail.is_some() || settlement.was_tried)
@@ -155,7 +155,7 @@ async fn save_details(conn: &mut Conn<'_>, settlements: &[&Settlement]) -> Resul
 
 /// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
-    pub(crate) settlements: Vec<&'e Settlement>,
+    pub(crate) settlements: Vec<&'e StatusUpdate>,
     pub(crate) attempts: &'e [Attempt],
     /// The entities' new states, or `None` if nothing was applied.
     pub(crate) entities: Option<&'e BTreeMap<EntityKey, EntityState>>,
@@ -232,7 +232,7 @@ const ALIGN_WAITS_FROM: i64 = 10_000;
 /// A failed attempt, and what becomes of its event.
 #[derive(Clone)]
 pub(crate) struct FailedAttempt {
-    pub(crate) settlement: Settlement,
+    pub(crate) settlement: StatusUpdate,
     /// The retry delay, measured on the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
     /// `None` if the event only continues to wait.
@@ -248,7 +248,7 @@ pub(crate) struct FailedAttempt {
 }
 
 impl FailedAttempt {
-    fn settlement_at(&self, now: i64) -> Settlement {
+    fn settlement_at(&self, now: i64) -> StatusUpdate {
         let due_at = |delay: i64| {
             let is_aligned =
                 delay >= ALIGN_WAITS_FROM && self.settlement.reason == Some(Reason::WaitingForRow);
@@ -259,7 +259,7 @@ impl FailedAttempt {
                 exact
             }
         };
-        Settlement {
+        StatusUpdate {
             next_attempt_at: self.next_attempt_in_ms.map(due_at),
             ..self.settlement.clone()
         }

@@ -98,7 +98,7 @@ impl Transaction for ReadWrongSignatures {
 pub struct ReadRefusedSources;
 
 /// What the rules need to know about a delivery.
-struct Sampled {
+struct DeliverySample {
     at: i64,
     reason: Option<Reason>,
     has_wrong_signature: bool,
@@ -129,7 +129,7 @@ impl Transaction for ReadRefusedSources {
             let is_probe = reason == Some(Reason::ContentEncoding)
                 || (reason == Some(Reason::SignatureMissing)
                     && probes.contains(&row.get("payload_hash")?));
-            let delivery = Sampled {
+            let delivery = DeliverySample {
                 at: row.get("received_at")?,
                 reason,
                 has_wrong_signature: reason
@@ -147,7 +147,7 @@ impl Transaction for ReadRefusedSources {
             };
             Ok((delivery.at >= since && !is_probe).then_some((row.get("source")?, delivery)))
         });
-        let mut sources = BTreeMap::<String, Vec<Sampled>>::new();
+        let mut sources = BTreeMap::<String, Vec<DeliverySample>>::new();
         for (source, delivery) in newest.await.step(Self::STEP)?.into_iter().flatten() {
             sources.entry(source).or_default().push(delivery);
         }
@@ -184,9 +184,9 @@ impl Transaction for ReadRefusedSources {
 
 /// If the last delivery and half of the sample are bad, returns the last one, the number of bad ones and the sample's size.
 fn mostly<'d>(
-    latest: impl Iterator<Item = &'d Sampled>,
-    is_bad: fn(&Sampled) -> bool,
-) -> Option<(&'d Sampled, usize, usize)> {
+    latest: impl Iterator<Item = &'d DeliverySample>,
+    is_bad: fn(&DeliverySample) -> bool,
+) -> Option<(&'d DeliverySample, usize, usize)> {
     let sample: Vec<_> = latest.take(SAMPLE).collect();
     let (last, bad) = (
         *sample.first()?,

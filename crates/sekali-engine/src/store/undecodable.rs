@@ -5,7 +5,7 @@
 use sekali_db::NamedRow;
 use sekali_db::error::Error;
 use sekali_model::event::EntityKey;
-use sekali_order::Undecodable;
+use sekali_order::DecodeError;
 
 /// Replaces an undecodable value that cannot be kept. It cannot be decoded either.
 pub(super) const PLACEHOLDER: &str = "damaged";
@@ -17,21 +17,21 @@ pub fn read_json(row: &NamedRow<'_>, column: &'static str) -> Option<String> {
 }
 
 /// Creates the error for an entry of `webhook_origins`.
-pub fn entry((table, key): &(String, String), cause: &Undecodable) -> Error {
+pub fn entry((table, key): &(String, String), cause: &DecodeError) -> Error {
     let clear = format!(
         "update webhook_origins set origins = null where table_name = '{table}' and row_key = '{key}'"
     );
     error(&format!("a row of {table}"), cause, &clear, table)
 }
 
-pub(crate) fn owner((table, key): &(String, String), cause: &Undecodable) -> Error {
+pub(crate) fn owner((table, key): &(String, String), cause: &DecodeError) -> Error {
     let clear = format!(
         "delete from webhook_row_owners where table_name = '{table}' and key_columns = '{key}'"
     );
     error(&format!("the table {table}"), cause, &clear, table)
 }
 
-pub(crate) fn entity(key: &EntityKey, cause: &Undecodable) -> Error {
+pub(crate) fn entity(key: &EntityKey, cause: &DecodeError) -> Error {
     // A sender chooses these. MySQL reads a backslash as an escape, so such a value is left for the operator to fill in.
     let literal = |value: &str| {
         if value.contains(['\\', '`']) {
@@ -49,7 +49,7 @@ pub(crate) fn entity(key: &EntityKey, cause: &Undecodable) -> Error {
     error("an entity", cause, &clear, "TABLE")
 }
 
-fn error(subject: &str, cause: &Undecodable, clear: &str, table: &str) -> Error {
+fn error(subject: &str, cause: &DecodeError, clear: &str, table: &str) -> Error {
     Error::undecodable_order(format!(
         "the stored order of {subject} cannot be decoded: {cause}. If a later version wrote it, upgrade. \
              If it is damaged, run `{clear}` and `sekali rebuild {table}`. Then retry what has failed"

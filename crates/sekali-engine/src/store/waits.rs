@@ -10,7 +10,7 @@ use super::positions::wake_seqs;
 
 /// An event's latest wait for a row.
 #[derive(Clone)]
-pub(crate) struct Wait {
+pub(crate) struct RowWait {
     /// When it began, in milliseconds UTC.
     pub(crate) since: i64,
     /// Why the event's last try failed.
@@ -29,7 +29,7 @@ static WAITS: Select = Select::new(
 );
 
 impl Transaction for ReadWaits {
-    type Output = HashMap<i64, Wait>;
+    type Output = HashMap<i64, RowWait>;
     const STEP: &'static str = "read when an event started waiting";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -39,7 +39,7 @@ impl Transaction for ReadWaits {
             let message = row
                 .get::<Option<String>>("error_message")?
                 .unwrap_or_default();
-            Ok((self.0[index], Wait { since, message }))
+            Ok((self.0[index], RowWait { since, message }))
         });
         let mut waits = waits.await.step(Self::STEP)?;
         // A redriven event has waited more than once, and the last entry wins.

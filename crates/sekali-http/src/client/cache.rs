@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use super::{Fetch, FetchError, FetchRequest};
+use super::{DocumentFetcher, FetchError, FetchRequest};
 
 mod lru;
 
@@ -44,14 +44,14 @@ impl Default for CacheLifetimes {
 
 /// The cached key documents of one source.
 pub(crate) struct KeyCache {
-    fetch: Arc<dyn Fetch>,
+    fetch: Arc<dyn DocumentFetcher>,
     lifetimes: CacheLifetimes,
     permits: Semaphore,
     state: Mutex<CacheState>,
 }
 
 struct CacheState {
-    documents: LruMap<Document>,
+    documents: LruMap<CachedDocument>,
     failures: LruMap<CachedFailure>,
     /// The number of waiters and the lock of each fetch in flight. The waiter that holds the lock fetches.
     in_flight: HashMap<FetchRequest, (usize, FetchLock)>,
@@ -59,7 +59,7 @@ struct CacheState {
 
 type FetchLock = Arc<tokio::sync::Mutex<()>>;
 
-struct Document {
+struct CachedDocument {
     bytes: Bytes,
     fetched_at_ms: i64,
     /// When the last fetch was attempted. `failure` is its error, if any.
@@ -74,7 +74,7 @@ struct CachedFailure {
 
 /// How recent a cached document must be.
 #[derive(Clone, Copy)]
-enum Freshness {
+enum MaxAge {
     /// Fetched within [`CacheLifetimes::keep`].
     Unexpired,
     /// Also fetched within [`CacheLifetimes::between_refreshes`].
@@ -83,7 +83,7 @@ enum Freshness {
 
 impl KeyCache {
     /// Creates an empty cache.
-    pub(crate) fn new(fetch: Arc<dyn Fetch>, lifetimes: CacheLifetimes) -> Self {
+    pub(crate) fn new(fetch: Arc<dyn DocumentFetcher>, lifetimes: CacheLifetimes) -> Self {
         Self {
             fetch,
             lifetimes,
@@ -98,7 +98,7 @@ impl KeyCache {
 
     /// Returns a cached document that has not expired.
     pub(crate) fn cached(&self, request: &FetchRequest, now_ms: i64) -> Option<Bytes> {
-        self.lookup(request, now_ms, Freshness::Unexpired)?.ok()
+        self.lookup(request, now_ms, MaxAge::Unexpired)?.ok()
     }
 
     /// Returns a document, fetching it if necessary. `may_fetch` is called before a fetch and can refuse it.
@@ -108,7 +108,7 @@ impl KeyCache {
         now_ms: i64,
         may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        self.get_or_fetch(request, now_ms, Freshness::Unexpired, may_fetch)
+        self.get_or_fetch(request, now_ms, MaxAge::Unexpired, may_fetch)
             .await
     }
 
@@ -121,7 +121,7 @@ impl KeyCache {
         now_ms: i64,
         may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
-        self.get_or_fetch(request, now_ms, Freshness::Refreshed, may_fetch)
+        self.get_or_fetch(request, now_ms, MaxAge::Refreshed, may_fetch)
             .await
     }
 
@@ -129,7 +129,7 @@ impl KeyCache {
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        freshness: Freshness,
+        freshness: MaxAge,
         may_fetch: impl FnOnce() -> bool,
     ) -> Result<Bytes, FetchError> {
         if let Some(cached) = self.lookup(request, now_ms, freshness) {
@@ -156,7 +156,7 @@ impl KeyCache {
         &self,
         request: &FetchRequest,
         now_ms: i64,
-        freshness: Freshness,
+        freshness: MaxAge,
     ) -> Option<Result<Bytes, FetchError>> {
         let mut state = self.lock();
         if let Some(document) = state.documents.get(request) {
@@ -167,13 +167,13 @@ impl KeyCache {
                 now_ms,
             );
             match (freshness, &document.failure) {
-                (Freshness::Refreshed, Some(error)) if tried_recently => {
+                (MaxAge::Refreshed, Some(error)) if tried_recently => {
                     return Some(Err(error.clone()));
                 }
-                (Freshness::Refreshed, None) if tried_recently && is_unexpired => {
+                (MaxAge::Refreshed, None) if tried_recently && is_unexpired => {
                     return Some(Ok(document.bytes.clone()));
                 }
-                (Freshness::Unexpired, _) if is_unexpired => {
+                (MaxAge::Unexpired, _) if is_unexpired => {
                     return Some(Ok(document.bytes.clone()));
                 }
                 _ => {}
@@ -188,7 +188,7 @@ impl KeyCache {
         let mut state = self.lock();
         match answer {
             Ok(bytes) => {
-                let document = Document {
+                let document = CachedDocument {
                     bytes: bytes.clone(),
                     fetched_at_ms: now_ms,
                     tried_at_ms: now_ms,

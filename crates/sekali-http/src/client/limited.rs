@@ -14,8 +14,8 @@ use tokio::time::timeout;
 use super::connector::Connector;
 use super::policy::{CheckedUrl, FetchPolicy};
 use super::tls::tls_connector;
-use super::transport::{Request, Response, Transport};
-use super::{Fetch, FetchError, FetchRequest, Fetching, Method};
+use super::transport::{OutgoingRequest, ReceivedResponse, Transport};
+use super::{DocumentFetcher, FetchError, FetchInFlight, FetchRequest, Method};
 
 const USER_AGENT: &str = concat!("sekali/", env!("CARGO_PKG_VERSION"));
 /// The connect timeout per address, so that an unresponsive address leaves time to try the next.
@@ -91,8 +91,8 @@ impl FetchClient {
         &self,
         url: &str,
         policy: &FetchPolicy,
-        mut request: Request,
-    ) -> Result<Response, FetchError> {
+        mut request: OutgoingRequest,
+    ) -> Result<ReceivedResponse, FetchError> {
         let target = policy.target(url)?;
         // The semaphore is never closed.
         let _permit = self.permits.acquire().await.map_err(FetchError::exchange)?;
@@ -110,8 +110,8 @@ impl FetchClient {
     }
 }
 
-impl Fetch for FetchClient {
-    fn fetch(&self, request: FetchRequest) -> Fetching<'_> {
+impl DocumentFetcher for FetchClient {
+    fn fetch(&self, request: FetchRequest) -> FetchInFlight<'_> {
         Box::pin(async move {
             timeout(self.limits.within, self.fetch_body(&request))
                 .await
@@ -120,7 +120,7 @@ impl Fetch for FetchClient {
     }
 }
 
-fn outgoing(request: &FetchRequest) -> Request {
+fn outgoing(request: &FetchRequest) -> OutgoingRequest {
     let method = match request.method {
         Method::Get => http::Method::GET,
         Method::Post => http::Method::POST,
@@ -139,7 +139,7 @@ fn outgoing(request: &FetchRequest) -> Request {
 }
 
 /// Sets the URI and the `Host` and `User-Agent` headers.
-fn set_target(request: &mut Request, target: &CheckedUrl) -> Result<(), FetchError> {
+fn set_target(request: &mut OutgoingRequest, target: &CheckedUrl) -> Result<(), FetchError> {
     *request.uri_mut() = target.uri().map_err(FetchError::exchange)?;
     let host = HeaderValue::from_str(&target.authority).map_err(FetchError::exchange)?;
     let headers = request.headers_mut();

@@ -30,9 +30,9 @@ const MAX_AGE: Duration = Duration::from_secs(45);
 /// The limit on idle connections per host.
 const MAX_IDLE: usize = 64;
 
-pub(super) type Request = http::Request<Full<Bytes>>;
+pub(super) type OutgoingRequest = http::Request<Full<Bytes>>;
 /// A response with its body, or with the reason why the body was not read to its end.
-pub(super) type Response = http::Response<Result<Bytes, FetchError>>;
+pub(super) type ReceivedResponse = http::Response<Result<Bytes, FetchError>>;
 
 /// Sends requests, whose URIs must be absolute, over the connections of one [`Connector`].
 pub struct Transport {
@@ -43,7 +43,7 @@ pub struct Transport {
 }
 
 /// A request that got no response.
-struct Unanswered {
+struct RequestFailure {
     error: FetchError,
     /// Whether its connection came from the pool, so that the server may have closed it as idle.
     was_reused: bool,
@@ -69,14 +69,17 @@ impl Transport {
     }
 
     /// Sends a request on a pooled connection. The server gets it at most once.
-    pub async fn send(&self, request: Request) -> Result<Response, FetchError> {
+    pub async fn send(&self, request: OutgoingRequest) -> Result<ReceivedResponse, FetchError> {
         let sent = self.exchange(&self.pooled, request).await;
         sent.map_err(|unanswered| unanswered.error)
     }
 
     /// Sends a request on a pooled connection, and once more on a new one if a reused connection fails before the
     /// response. A server may close an idle connection at any time. The price is that it may get the request twice.
-    pub(super) async fn send_or_resend(&self, request: Request) -> Result<Response, FetchError> {
+    pub(super) async fn send_or_resend(
+        &self,
+        request: OutgoingRequest,
+    ) -> Result<ReceivedResponse, FetchError> {
         match self.exchange(&self.pooled, request.clone()).await {
             Ok(response) => Ok(response),
             Err(unanswered) if unanswered.was_reused => self.send_and_close(request).await,
@@ -87,8 +90,8 @@ impl Transport {
     /// Sends a request on a connection of its own.
     pub(super) async fn send_and_close(
         &self,
-        mut request: Request,
-    ) -> Result<Response, FetchError> {
+        mut request: OutgoingRequest,
+    ) -> Result<ReceivedResponse, FetchError> {
         let close = HeaderValue::from_static("close");
         request.headers_mut().insert(header::CONNECTION, close);
         let sent = self.exchange(&self.unpooled, request).await;
@@ -98,8 +101,8 @@ impl Transport {
     async fn exchange(
         &self,
         client: &Client<Connector, Full<Bytes>>,
-        mut request: Request,
-    ) -> Result<Response, Unanswered> {
+        mut request: OutgoingRequest,
+    ) -> Result<ReceivedResponse, RequestFailure> {
         let connection = capture_connection(&mut request);
         let (parts, body) = await_head(client, request, &connection).await?.into_parts();
         let body = read(body, self.max_body_bytes).await;
@@ -108,16 +111,16 @@ impl Transport {
         if is_old && let Some(connection) = &*connection.connection_metadata() {
             connection.poison();
         }
-        Ok(Response::from_parts(parts, body))
+        Ok(ReceivedResponse::from_parts(parts, body))
     }
 }
 
 /// Sends a request and waits for the status and headers. Dropping this future closes the connection.
 async fn await_head(
     client: &Client<Connector, Full<Bytes>>,
-    request: Request,
+    request: OutgoingRequest,
     connection: &CaptureConnection,
-) -> Result<http::Response<Incoming>, Unanswered> {
+) -> Result<http::Response<Incoming>, RequestFailure> {
     let started = Instant::now();
     let mut response = client.request(request);
     // It is dropped before `response`, whose drop wakes the connection's task.
@@ -132,7 +135,7 @@ async fn await_head(
             }
             Ok(response)
         }
-        Err(error) => Err(Unanswered {
+        Err(error) => Err(RequestFailure {
             was_reused: !error.is_connect()
                 && state.is_some_and(|state| {
                     state.opened_at < started || state.has_answered.load(Ordering::Relaxed)

@@ -13,27 +13,27 @@ use sekali_verify::{KeyDocument, KeyDocuments};
 
 use super::KeyOptions;
 use crate::client::{
-    CacheLifetimes, Fetch, FetchClient, FetchError, FetchLimits, FetchPolicy, FetchRequest,
-    KeyCache,
+    CacheLifetimes, DocumentFetcher, FetchClient, FetchError, FetchLimits, FetchPolicy,
+    FetchRequest, KeyCache,
 };
 
 /// The documents that were fetched, and the client that fetches them.
-pub(crate) struct Keys {
+pub(crate) struct FetchedKeys {
     /// One cache per source, so that deliveries to one source cannot evict another's keys.
     caches: HashMap<Arc<str>, KeyCache>,
-    fetch: Arc<dyn Fetch>,
+    fetch: Arc<dyn DocumentFetcher>,
     roots: Vec<u8>,
     allow_private: bool,
 }
 
-impl Keys {
+impl FetchedKeys {
     pub(crate) fn new(options: &KeyOptions, sources: &Sources) -> Result<Self> {
         let roots = options.further_roots.clone();
         let limits = FetchLimits {
             within: options.timeout,
             ..FetchLimits::default()
         };
-        let fetch: Arc<dyn Fetch> = Arc::new(FetchClient::new(limits, roots.as_deref())?);
+        let fetch: Arc<dyn DocumentFetcher> = Arc::new(FetchClient::new(limits, roots.as_deref())?);
         let times = CacheLifetimes {
             keep: options.keep,
             between_refreshes: options.refresh,
@@ -88,7 +88,7 @@ impl Keys {
 
 /// The documents as one request sees them.
 pub(crate) struct RequestKeys<'k> {
-    keys: &'k Keys,
+    keys: &'k FetchedKeys,
     cache: Option<&'k KeyCache>,
     now_ms: i64,
     /// The document that was refreshed for this request.

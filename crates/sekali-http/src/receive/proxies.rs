@@ -84,7 +84,7 @@ pub(crate) fn public_url(parts: &Parts, config: &ReceiverOptions) -> String {
     [proto.name(), "://", &host, &port, target].concat()
 }
 
-/// Returns the sender's address and the outermost trusted hop. For the URL, `Forwarded` takes precedence over
+/// Returns the sender's address and the outermost trusted hop. For the URL, `ForwardResult` takes precedence over
 /// `X-Forwarded-*`.
 ///
 /// A proxy that supports one kind of header passes the other on unchecked. If the two name different senders, either

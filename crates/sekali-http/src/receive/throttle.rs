@@ -28,24 +28,24 @@ const FETCHES_PER_SOURCE: RateLimit = RateLimit {
 pub(crate) struct Throttle {
     unverified: AddressBuckets,
     address_fetches: AddressBuckets,
-    source_fetches: HashMap<Arc<str>, Mutex<Bucket>>,
-    sources: HashMap<Arc<str>, (RateLimit, Mutex<Bucket>)>,
+    source_fetches: HashMap<Arc<str>, Mutex<TokenBucket>>,
+    sources: HashMap<Arc<str>, (RateLimit, Mutex<TokenBucket>)>,
 }
 
 /// A bucket for each address.
 struct AddressBuckets {
     limit: RateLimit,
-    buckets: Mutex<HashMap<IpAddr, Bucket>>,
+    buckets: Mutex<HashMap<IpAddr, TokenBucket>>,
 }
 
 /// A token bucket.
 #[derive(Clone, Copy, Debug)]
-struct Bucket {
+struct TokenBucket {
     tokens: f64,
     at_ms: i64,
 }
 
-impl Bucket {
+impl TokenBucket {
     fn full(limit: RateLimit, now_ms: i64) -> Self {
         Self {
             tokens: capacity(limit),
@@ -85,12 +85,12 @@ impl Throttle {
                 .map(|source| {
                     (
                         source.id.clone(),
-                        Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0)),
+                        Mutex::new(TokenBucket::full(FETCHES_PER_SOURCE, 0)),
                     )
                 })
                 .collect(),
             sources: limited
-                .map(|(id, limit)| (id, (limit, Mutex::new(Bucket::full(limit, 0)))))
+                .map(|(id, limit)| (id, (limit, Mutex::new(TokenBucket::full(limit, 0)))))
                 .collect(),
         }
     }
@@ -145,7 +145,7 @@ impl AddressBuckets {
         }
         let bucket = buckets
             .entry(address)
-            .or_insert_with(|| Bucket::full(limit, now_ms));
+            .or_insert_with(|| TokenBucket::full(limit, now_ms));
         bucket.take(limit, now_ms)
     }
 }
@@ -165,7 +165,7 @@ mod tests {
             per_second: 2,
             burst: Some(3),
         };
-        let mut bucket = Bucket::full(limit, 0);
+        let mut bucket = TokenBucket::full(limit, 0);
         assert!((0..3).all(|_| bucket.take(limit, 0).is_ok()));
         assert_eq!(bucket.take(limit, 0), Err(1));
         assert!(bucket.take(limit, 500).is_ok());
@@ -180,7 +180,7 @@ mod tests {
     fn keys_are_fetched_a_few_times_for_each_address_and_source() {
         let sources = Sources::default();
         let mut throttle = Throttle::new(LIMIT, &sources);
-        let bucket = Mutex::new(Bucket::full(FETCHES_PER_SOURCE, 0));
+        let bucket = Mutex::new(TokenBucket::full(FETCHES_PER_SOURCE, 0));
         throttle.source_fetches.insert("a".into(), bucket);
         let address = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
         let fetched = |last, times| {

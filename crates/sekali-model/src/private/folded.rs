@@ -9,13 +9,13 @@ const DOT_ABOVE: char = '\u{307}';
 ///
 /// Folding changes lengths: `Straße` and `STRASSE` both become `strasse`. JSON's escapes are decoded first, since
 /// `\u00c9` and `\u00e9` are two cases of one letter.
-pub(super) struct Folded {
+pub(super) struct CaseFoldedText {
     pub(super) text: String,
     /// For each byte of `text`, the bytes of the original that it came from.
     origins: Vec<Range<usize>>,
 }
 
-impl Folded {
+impl CaseFoldedText {
     pub(super) fn new(original: &str) -> Self {
         let (mut text, mut origins, mut start) = (String::new(), Vec::new(), 0);
         while let Some((letter, len)) = first_letter(&original[start..]) {

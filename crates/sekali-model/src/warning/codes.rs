@@ -6,7 +6,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::{Command, Search, Strictness, WarningSpec};
+use super::spec::{Strictness, WarningCommand, WarningSearch, WarningSpec};
 
 /// Writes the enum and the [`WarningSpec`] of each of its variants.
 macro_rules! warnings {
@@ -34,8 +34,8 @@ macro_rules! warnings {
                 match self {
                     $(Self::$code => &WarningSpec {
                         strict: Strictness::$strict,
-                        found_by: Search::$search,
-                        shown_by: &[$(Command::$command),+],
+                        found_by: WarningSearch::$search,
+                        shown_by: &[$(WarningCommand::$command),+],
                         meaning: $meaning,
                         remedy: $remedy,
                     },)*

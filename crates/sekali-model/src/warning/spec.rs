@@ -5,11 +5,11 @@
 pub struct WarningSpec {
     /// Which form of `check --strict` fails for it.
     pub strict: Strictness,
-    /// The search that finds it, and with that what it [needs](Search::needs). If the file alone shows some cases, `Effects` may
+    /// The search that finds it, and with that what it [needs](WarningSearch::needs). If the file alone shows some cases, `EffectSet` may
     /// find those too.
-    pub found_by: Search,
+    pub found_by: WarningSearch,
     /// The commands that show it.
-    pub shown_by: &'static [Command],
+    pub shown_by: &'static [WarningCommand],
     /// What it means, in Markdown.
     pub meaning: &'static str,
     /// What to do about it, in Markdown.
@@ -32,7 +32,7 @@ pub enum Strictness {
 
 /// A command that shows warnings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum WarningCommand {
     /// `sekali check`.
     Check,
     /// `sekali doctor`.
@@ -45,7 +45,7 @@ pub enum Command {
 
 /// Finds several kinds of warning at once. A command runs it only if it shows one of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Search {
+pub enum WarningSearch {
     /// Reads single settings: `Config::warnings` in `sekali-node`.
     Settings,
     /// Compares effects with each other and with their presets: `Sources::risks` in `sekali-engine`.
@@ -70,7 +70,7 @@ pub enum Search {
 
 /// What a search has to read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Needs {
+pub enum SearchInput {
     /// Only the configuration.
     File,
     /// The database's settings, grants or tables.
@@ -79,17 +79,17 @@ pub enum Needs {
     Events,
 }
 
-impl Search {
+impl WarningSearch {
     /// Returns what it has to read.
-    pub fn needs(self) -> Needs {
+    pub fn needs(self) -> SearchInput {
         match self {
-            Self::Settings | Self::Effects => Needs::File,
+            Self::Settings | Self::Effects => SearchInput::File,
             Self::Connection
             | Self::Tables
             | Self::Catalog
             | Self::PacketSize
-            | Self::Providers => Needs::Database,
-            Self::RecentEvents | Self::StoredOrder | Self::ListRows => Needs::Events,
+            | Self::Providers => SearchInput::Database,
+            Self::RecentEvents | Self::StoredOrder | Self::ListRows => SearchInput::Events,
         }
     }
 }

@@ -11,31 +11,34 @@ use serde::{Deserialize, Deserializer, de};
 #[serde(default, deny_unknown_fields)]
 pub struct CheckConfig {
     /// The warnings that `check --strict` does not fail on.
-    accept: Vec<Accepted>,
+    accept: Vec<AcceptedWarnings>,
 }
 
 impl CheckConfig {
     /// A guess is never accepted, because that would also hide the guesses of the next `init --add`.
     pub fn accepts(&self, warning: &Warning) -> bool {
         warning.code != WarningCode::Guess
-            && self.accept.iter().any(|Accepted(Entry { code, effect })| {
-                *code == warning.code && (effect.is_none() || *effect == warning.effect)
-            })
+            && self
+                .accept
+                .iter()
+                .any(|AcceptedWarnings(AcceptEntry { code, effect })| {
+                    *code == warning.code && (effect.is_none() || *effect == warning.effect)
+                })
     }
 }
 
 /// `"code"` accepts every warning of a kind. `"code:effect"` and `{ code = …, effect = … }` accept those about one effect.
 #[derive(Clone, Debug)]
-struct Accepted(Entry);
+struct AcceptedWarnings(AcceptEntry);
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct AcceptEntry {
     code: WarningCode,
     effect: Option<String>,
 }
 
-impl<'de> Deserialize<'de> for Accepted {
+impl<'de> Deserialize<'de> for AcceptedWarnings {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_any(EntryVisitor).map(Self)
     }
@@ -44,21 +47,21 @@ impl<'de> Deserialize<'de> for Accepted {
 struct EntryVisitor;
 
 impl<'de> de::Visitor<'de> for EntryVisitor {
-    type Value = Entry;
+    type Value = AcceptEntry;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("the code of a warning, or \"code:effect\"")
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Entry, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<AcceptEntry, E> {
         let (code, effect) = text.split_once(':').map_or((text, None), |(code, effect)| {
             (code, Some(effect.trim().to_owned()))
         });
         let code = WarningCode::deserialize(StrDeserializer::<E>::new(code))?;
-        Ok(Entry { code, effect })
+        Ok(AcceptEntry { code, effect })
     }
 
-    fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Entry, A::Error> {
-        Entry::deserialize(MapAccessDeserializer::new(map))
+    fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<AcceptEntry, A::Error> {
+        AcceptEntry::deserialize(MapAccessDeserializer::new(map))
     }
 }

@@ -5,14 +5,14 @@ use sekali_status::health::HealthSettings;
 use sekali_verify::Pointer;
 use serde::Deserialize;
 
-use super::{Config, Listen, OrVariable};
+use super::{Config, ListenAddress, OrVariable};
 
 /// The settings of the console and the API.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminConfig {
     /// The address that serves them. It must not be public.
-    pub(super) listen: OrVariable<Listen>,
+    pub(super) listen: OrVariable<ListenAddress>,
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,
     /// The paths of the body values to hide. `*` matches any name or index.
@@ -22,7 +22,7 @@ pub(crate) struct AdminConfig {
 impl Default for AdminConfig {
     fn default() -> Self {
         Self {
-            listen: OrVariable::Value(Listen::loopback(8688)),
+            listen: OrVariable::Value(ListenAddress::loopback(8688)),
             https: false,
             private: Vec::new(),
         }

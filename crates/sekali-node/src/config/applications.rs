@@ -7,7 +7,7 @@ use sekali_engine::sources::forward::{ForwardFormat, Forwarder};
 use sekali_engine::sources::outbox::Handlers;
 use sekali_engine::sources::source::Sources;
 use sekali_http::applications::Applications;
-use sekali_status::handlers::{Application, ApplicationId};
+use sekali_status::handlers::{ApplicationId, ConfiguredApplication};
 use sekali_status::health::ALERTS;
 use sekali_status::test_delivery::AppClient;
 
@@ -15,14 +15,14 @@ use super::Config;
 
 impl Config {
     /// Lists the applications. This reads no secret.
-    pub fn applications(&self) -> Vec<Application> {
+    pub fn applications(&self) -> Vec<ConfiguredApplication> {
         let effects = self
             .source
             .iter()
             .map(|source| (&*source.id, &source.effect));
         let effects = effects.chain(self.alerts.iter().map(|alerts| (ALERTS, &alerts.effect)));
         let destinations = self.destination.iter().filter(|to| self.is_app(&to.id));
-        let destinations = destinations.map(|to| Application {
+        let destinations = destinations.map(|to| ConfiguredApplication {
             id: ApplicationId::of_destination(&to.id),
             sources: effects
                 .clone()
@@ -36,7 +36,7 @@ impl Config {
             .filter(|source| {
                 source.forward.as_ref().map(|to| to.format) == Some(ForwardFormat::App)
             })
-            .map(|source| Application {
+            .map(|source| ConfiguredApplication {
                 id: ApplicationId::of_forward(&source.id),
                 sources: vec![source.id.clone()],
             });
@@ -46,7 +46,7 @@ impl Config {
     /// Creates the client with which a command calls an application.
     pub fn app_client(
         &self,
-        application: Application,
+        application: ConfiguredApplication,
         sources: &Sources,
     ) -> anyhow::Result<AppClient> {
         let (id, forwarder): (_, Arc<dyn Forwarder>) =

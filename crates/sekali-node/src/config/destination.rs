@@ -17,7 +17,7 @@ use super::Config;
 
 mod target;
 
-use target::{DestinationKind, Invalid, Target};
+use target::{DestinationKind, DestinationTarget, InvalidKey};
 
 /// Whether the messages of one entity are delivered in order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -82,7 +82,7 @@ impl DestinationConfig {
 
     /// Fails if its fixed headers cannot be read.
     pub fn check_headers(&self, config: &Config) -> Result<()> {
-        if let Ok(Target::App(http) | Target::Http(http)) = self.target() {
+        if let Ok(DestinationTarget::App(http) | DestinationTarget::Http(http)) = self.target() {
             http.headers(&config.resolver)
                 .map_err(|invalid| self.error(invalid))?;
         }
@@ -91,7 +91,7 @@ impl DestinationConfig {
 
     /// Returns whether it sends headers over HTTP, and does not say how to encode them.
     pub(super) fn lacks_header_encoding(&self) -> bool {
-        matches!(self.target(), Ok(Target::Http(http)) if http.header_encoding.is_none())
+        matches!(self.target(), Ok(DestinationTarget::Http(http)) if http.header_encoding.is_none())
     }
 
     /// Fills in the defaults of edition 2.
@@ -102,11 +102,11 @@ impl DestinationConfig {
     }
 
     /// Lets the kind take its keys, and refuses those that are left.
-    fn target(&self) -> Result<Target, Invalid> {
+    fn target(&self) -> Result<DestinationTarget, InvalidKey> {
         let mut rest = self.clone();
-        let target = Target::take(self.kind, &mut rest);
+        let target = DestinationTarget::take(self.kind, &mut rest);
         match rest.first_kind_key() {
-            Some(key) => Err(Invalid::new(
+            Some(key) => Err(InvalidKey::new(
                 key,
                 "a destination of this kind has no such setting",
             )),
@@ -157,7 +157,7 @@ impl DestinationConfig {
             .find_map(|(key, is_set)| is_set.then_some(key))
     }
 
-    fn error(&self, Invalid { key, problem }: Invalid) -> Error {
+    fn error(&self, InvalidKey { key, problem }: InvalidKey) -> Error {
         Error::config(format!("destination.{}.{key}", self.id), problem)
     }
 
@@ -165,16 +165,16 @@ impl DestinationConfig {
         &self,
         config: &Config,
         forwarder: &Arc<dyn Forwarder>,
-    ) -> Result<Destination, Invalid> {
+    ) -> Result<Destination, InvalidKey> {
         let target = self.target()?;
         if matches!(self.kind, DestinationKind::App) && self.order != MessageOrder::None {
-            return Err(Invalid::new(
+            return Err(InvalidKey::new(
                 "order",
                 "does not apply to kind = \"app\"; `latest` handlers keep the order, and a Wait would block the event that it waits for",
             ));
         }
         if self.on_dead == OnDead::Block && self.order == MessageOrder::None {
-            return Err(Invalid::new(
+            return Err(InvalidKey::new(
                 "on_dead",
                 "\"block\" requires order = \"entity\"",
             ));
@@ -195,13 +195,13 @@ impl DestinationConfig {
     }
 
     /// Returns the function that removes private values, if `hide_private` is set.
-    fn edit(&self, config: &Config) -> Result<Option<Edit>, Invalid> {
+    fn edit(&self, config: &Config) -> Result<Option<Edit>, InvalidKey> {
         let private = config.private().to_vec();
         if !self.hide_private {
             return Ok(None);
         }
         if private.is_empty() {
-            return Err(Invalid::new(
+            return Err(InvalidKey::new(
                 "hide_private",
                 "admin.private is empty; list the paths to hide there",
             ));
@@ -249,7 +249,7 @@ impl Config {
         let mut tokens = HashMap::new();
         for destination in &self.destination {
             let failed = |invalid| destination.error(invalid);
-            if let Target::Pull(pull) = destination.target().map_err(failed)? {
+            if let DestinationTarget::Pull(pull) = destination.target().map_err(failed)? {
                 tokens.insert(
                     destination.id.clone(),
                     pull.token(&self.resolver).map_err(failed)?,
@@ -286,7 +286,7 @@ impl Config {
                 _ => "must be 1 to 255 bytes long".to_owned(),
             };
             return Err(self
-                .placed(destination.error(Invalid::new("id", problem)))
+                .placed(destination.error(InvalidKey::new("id", problem)))
                 .into());
         }
         self.destination

@@ -11,9 +11,9 @@ use super::explain::pasted;
 use crate::files;
 
 /// The value of each variable, or why it cannot be used.
-pub(super) type Entries = BTreeMap<String, Result<String, &'static str>>;
+pub(super) type EnvEntries = BTreeMap<String, Result<String, &'static str>>;
 
-pub(super) fn read(path: &Path) -> io::Result<Entries> {
+pub(super) fn read(path: &Path) -> io::Result<EnvEntries> {
     let bytes = files::read(path)?;
     if bytes.contains(&0) {
         return Err(io::Error::other(
@@ -24,10 +24,10 @@ pub(super) fn read(path: &Path) -> io::Result<Entries> {
 }
 
 /// Reads lines of `NAME=value`. As in a shell, the last one for a name wins.
-fn parse(text: &str) -> Entries {
+fn parse(text: &str) -> EnvEntries {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut rest = text.trim_start_matches('\u{feff}');
-    let mut entries = Entries::new();
+    let mut entries = EnvEntries::new();
     while !rest.is_empty() {
         let (line, mut next) = split_line(rest);
         if let Some((left, _)) = without_comment(line).split_once('=')

@@ -7,12 +7,12 @@ use super::Config;
 
 /// An address as it is written. Hosting platforms name only a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Listen {
+pub(super) enum ListenAddress {
     Port(u16),
     Address(SocketAddr),
 }
 
-impl Listen {
+impl ListenAddress {
     pub(super) fn loopback(port: u16) -> Self {
         Self::Address((Ipv4Addr::LOCALHOST, port).into())
     }
@@ -25,7 +25,7 @@ impl Listen {
     }
 }
 
-impl FromStr for Listen {
+impl FromStr for ListenAddress {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

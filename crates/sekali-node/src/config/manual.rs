@@ -98,10 +98,10 @@ fn expected_keys(document: Value) -> Vec<String> {
 }
 
 /// For each kind of table, known by the keys that the parser takes, the keys that the template shows.
-type Shown = BTreeMap<Vec<String>, BTreeSet<String>>;
+type ShownKeys = BTreeMap<Vec<String>, BTreeSet<String>>;
 
 /// Visits a value of the template and all below it. `place` builds a document that has only its argument, in the value's place.
-fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut Shown) {
+fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut ShownKeys) {
     let keys = shown
         .entry(expected_keys(place(json!({ "?": 0 }))))
         .or_default();
@@ -127,7 +127,7 @@ fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut Shown) {
 #[test]
 fn the_template_explains_every_key_that_the_parser_takes() {
     let text = Vec::from_iter(lines().map(|(code, _)| code)).join("\n");
-    let mut shown = Shown::new();
+    let mut shown = ShownKeys::new();
     visit(
         &toml::from_str(&text).unwrap(),
         &|document| document,

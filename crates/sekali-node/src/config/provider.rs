@@ -15,12 +15,12 @@ use sekali_provider::endpoint::EndpointCheck;
 use sekali_provider::fetch::NoticeFetcher;
 use sekali_provider::import::Importer;
 use sekali_provider::reconcile::Reconciler;
-use sekali_status::findings::Job;
+use sekali_status::findings::ProviderJob;
 
 use super::Config;
 
 /// One source, with its settings.
-pub struct Provider<'c> {
+pub struct ProviderSource<'c> {
     config: &'c Config,
     sources: &'c Sources,
     /// The source as it runs.
@@ -31,16 +31,16 @@ pub struct Provider<'c> {
 
 /// Something that a server asks a provider again and again.
 #[derive(Clone)]
-pub enum Schedule {
+pub enum ProviderSchedule {
     /// Compares the stored events with the provider's log.
     Reconcile(Arc<Reconciler>),
     /// Compares rows with the provider's objects, at this interval.
-    Import(Arc<Importer>, Job, Duration),
+    Import(Arc<Importer>, ProviderJob, Duration),
     /// Checks the endpoint at the provider, at this interval.
     Endpoint(Arc<EndpointCheck>, Duration),
 }
 
-impl Schedule {
+impl ProviderSchedule {
     /// Returns the name of its task.
     pub(crate) fn name(&self) -> &'static str {
         match self {
@@ -63,9 +63,12 @@ impl Schedule {
 
 impl Config {
     /// Pairs each of the built sources with its settings.
-    pub fn providers<'c>(&'c self, sources: &'c Sources) -> impl Iterator<Item = Provider<'c>> {
+    pub fn providers<'c>(
+        &'c self,
+        sources: &'c Sources,
+    ) -> impl Iterator<Item = ProviderSource<'c>> {
         self.source.iter().filter_map(|settings| {
-            Some(Provider {
+            Some(ProviderSource {
                 config: self,
                 sources,
                 source: sources.get(&settings.id)?,
@@ -75,7 +78,7 @@ impl Config {
     }
 
     /// Pairs one source with its settings. Fails if no source has this id.
-    pub fn provider<'c>(&'c self, sources: &'c Sources, id: &str) -> Result<Provider<'c>> {
+    pub fn provider<'c>(&'c self, sources: &'c Sources, id: &str) -> Result<ProviderSource<'c>> {
         self.providers(sources)
             .find(|provider| provider.settings.id == id)
             .ok_or_else(|| Error::NotFound {
@@ -103,7 +106,7 @@ impl Config {
     }
 }
 
-impl Provider<'_> {
+impl ProviderSource<'_> {
     fn read_secret(&self) -> ReadSecret {
         let resolver = self.config.resolver.clone();
         Box::new(move |reference: &str| resolver.secret(reference))
@@ -164,7 +167,7 @@ impl Provider<'_> {
     }
 
     /// Builds its schedules. A server needs no API key for a source without any.
-    pub fn schedules(&self) -> anyhow::Result<Vec<Schedule>> {
+    pub fn schedules(&self) -> anyhow::Result<Vec<ProviderSchedule>> {
         let mut schedules = Vec::new();
         if self
             .settings
@@ -172,14 +175,14 @@ impl Provider<'_> {
             .as_ref()
             .is_some_and(|reconcile| reconcile.every.is_some())
         {
-            schedules.push(Schedule::Reconcile(self.reconciler()?.into()));
+            schedules.push(ProviderSchedule::Reconcile(self.reconciler()?.into()));
         }
-        for (job, every) in Job::scheduled_by(self.settings) {
+        for (job, every) in ProviderJob::scheduled_by(self.settings) {
             schedules.extend(match job {
-                Job::Endpoint => self
+                ProviderJob::Endpoint => self
                     .endpoint_check()?
-                    .map(|check| Schedule::Endpoint(check.into(), every)),
-                _ => Some(Schedule::Import(
+                    .map(|check| ProviderSchedule::Endpoint(check.into(), every)),
+                _ => Some(ProviderSchedule::Import(
                     self.importer(true, Vec::new())?.into(),
                     job,
                     every,

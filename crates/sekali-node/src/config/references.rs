@@ -9,7 +9,7 @@ use std::{fmt, io};
 use anyhow::anyhow;
 use toml::Value;
 
-use super::env_file::{self, Entries};
+use super::env_file::{self, EnvEntries};
 use super::environment;
 use crate::files;
 
@@ -31,7 +31,7 @@ pub(crate) struct Resolver {
 struct EnvFile {
     path: PathBuf,
     /// Its variables that the configuration names and the environment lacks, or why it could not be read.
-    supplied: Result<Entries, String>,
+    supplied: Result<EnvEntries, String>,
 }
 
 impl fmt::Debug for Resolver {
@@ -159,11 +159,11 @@ fn looks_like_secret(name: &str) -> bool {
     has_key_prefix || is_url_or_base64 || has_random_part
 }
 
-fn read_missing(path: &Path, document: &Value) -> io::Result<Entries> {
+fn read_missing(path: &Path, document: &Value) -> io::Result<EnvEntries> {
     let mut missing = references("env:", document);
     missing.retain(|name| environment(name).is_none());
     if missing.is_empty() {
-        return Ok(Entries::new());
+        return Ok(EnvEntries::new());
     }
     let mut entries = env_file::read(path)?;
     entries.retain(|name, _| missing.contains(&name.as_str()));

@@ -8,18 +8,18 @@ use sekali_repair::prune::Retention;
 use sekali_status::health::ALERTS;
 use serde::Deserialize;
 
-use super::{Config, Keep};
+use super::{Config, KeepDuration};
 
 /// How long stored data is kept. `"forever"` disables pruning.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct RetentionConfig {
     /// Bodies and variants of finished events.
-    pub(crate) payloads: Keep,
+    pub(crate) payloads: KeepDuration,
     /// Delivery and attempt rows.
-    pub(crate) audit: Keep,
+    pub(crate) audit: KeepDuration,
     /// Keys of finished events.
-    pub(crate) keys: Keep,
+    pub(crate) keys: KeepDuration,
     /// Overrides, by source id.
     pub(crate) source: BTreeMap<String, SourceRetention>,
 }
@@ -28,14 +28,14 @@ pub(crate) struct RetentionConfig {
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct SourceRetention {
-    payloads: Option<Keep>,
-    audit: Option<Keep>,
-    keys: Option<Keep>,
+    payloads: Option<KeepDuration>,
+    audit: Option<KeepDuration>,
+    keys: Option<KeepDuration>,
 }
 
 impl Default for RetentionConfig {
     fn default() -> Self {
-        let days = |days: u64| Keep(Some(Duration::from_secs(days * 24 * 3600)));
+        let days = |days: u64| KeepDuration(Some(Duration::from_secs(days * 24 * 3600)));
         Self {
             payloads: days(90),
             audit: days(90),
@@ -83,7 +83,7 @@ impl Config {
     pub(crate) fn retention_of(&self, source: &str) -> Retention {
         let own = self.retention.source.get(source).copied();
         let (own, defaults) = (own.unwrap_or_default(), self.retention());
-        let ms = |own: Option<Keep>, defaults| own.map_or(defaults, Keep::ms);
+        let ms = |own: Option<KeepDuration>, defaults| own.map_or(defaults, KeepDuration::ms);
         Retention {
             payloads_ms: ms(own.payloads, defaults.payloads_ms),
             audit_ms: ms(own.audit, defaults.audit_ms),

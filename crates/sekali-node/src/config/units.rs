@@ -58,16 +58,16 @@ impl<'de> Deserialize<'de> for Size {
 
 /// A retention period. `None` means forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Keep(pub(crate) Option<Duration>);
+pub(crate) struct KeepDuration(pub(crate) Option<Duration>);
 
-impl Keep {
+impl KeepDuration {
     pub(super) fn ms(self) -> Option<i64> {
         self.0
             .map(|keep| i64::try_from(keep.as_millis()).unwrap_or(i64::MAX))
     }
 }
 
-impl<'de> Deserialize<'de> for Keep {
+impl<'de> Deserialize<'de> for KeepDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = String::deserialize(deserializer)?;
         if text == "forever" {

@@ -8,7 +8,7 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::machine::Machine;
 use sekali_status::health::ALERTS;
 
-use sekali_model::warning::{Command, Search, Warning, WarningCode};
+use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};
 use sekali_verify::{Preset, ValueSource};
 
 use super::Config;
@@ -16,9 +16,9 @@ use super::explain::pasted;
 
 impl Config {
     /// Lists the warnings about this configuration that a command shows.
-    pub fn warnings(&self, sources: &Sources, command: Command) -> Vec<Warning> {
+    pub fn warnings(&self, sources: &Sources, command: WarningCommand) -> Vec<Warning> {
         // Comparing every effect with every other takes long in a large file.
-        let compares_effects = command.runs(Search::Effects);
+        let compares_effects = command.runs(WarningSearch::Effects);
         let limits = self.limits();
         let workers = self.worker.count.unwrap_or(2);
         let mut warnings: Vec<_> = self

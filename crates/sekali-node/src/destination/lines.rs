@@ -15,14 +15,14 @@ use super::{MessageJson, with_timeout};
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
-enum Output {
+enum LineOutput {
     File(PathBuf),
     Stdout,
 }
 
 /// Writes a line for each message.
 pub(crate) struct JsonLines {
-    to: Output,
+    to: LineOutput,
     /// Keeps lines from interleaving.
     write_lock: Arc<Mutex<()>>,
 }
@@ -30,15 +30,15 @@ pub(crate) struct JsonLines {
 impl JsonLines {
     /// Appends to a file, creating it if needed.
     pub(crate) fn to_file(path: PathBuf) -> Self {
-        Self::new(Output::File(path))
+        Self::new(LineOutput::File(path))
     }
 
     /// Writes to standard output.
     pub(crate) fn to_stdout() -> Self {
-        Self::new(Output::Stdout)
+        Self::new(LineOutput::Stdout)
     }
 
-    fn new(to: Output) -> Self {
+    fn new(to: LineOutput) -> Self {
         Self {
             to,
             write_lock: Arc::default(),
@@ -55,8 +55,8 @@ impl JsonLines {
         let written = tokio::task::spawn_blocking(move || {
             let _guard = write_lock;
             match to {
-                Output::Stdout => std::io::stdout().write_all(&line),
-                Output::File(path) => append(&path, &line)
+                LineOutput::Stdout => std::io::stdout().write_all(&line),
+                LineOutput::File(path) => append(&path, &line)
                     .map_err(|error| std::io::Error::other(format!("{}: {error}", path.display()))),
             }
         });

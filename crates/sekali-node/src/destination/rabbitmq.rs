@@ -45,10 +45,10 @@ pub(crate) struct RabbitMq {
     timeout: Duration,
     open: tokio::sync::Mutex<Option<OpenChannel>>,
     /// The confirmations that outlasted an attempt, by message id.
-    overdue: Mutex<HashMap<String, Overdue>>,
+    overdue: Mutex<HashMap<String, OverdueConfirm>>,
 }
 
-struct Overdue {
+struct OverdueConfirm {
     confirmation: oneshot::Receiver<Answer>,
     len: usize,
 }
@@ -59,7 +59,7 @@ struct OpenChannel {
     channel: Channel,
     /// The delivery tag of the next message.
     next: u64,
-    unconfirmed: Arc<Unconfirmed>,
+    unconfirmed: Arc<UnconfirmedMessages>,
 }
 
 impl OpenChannel {
@@ -87,7 +87,7 @@ fn ended() -> Answer {
 
 /// The messages that the broker has not confirmed yet, by delivery tag.
 #[derive(Default)]
-struct Unconfirmed(Mutex<BTreeMap<u64, PendingConfirm>>);
+struct UnconfirmedMessages(Mutex<BTreeMap<u64, PendingConfirm>>);
 
 struct PendingConfirm {
     id: String,
@@ -149,7 +149,7 @@ impl RabbitMq {
             (opened, _) => opened?,
         };
         let channel = connection.open_channel(None).await?;
-        let unconfirmed = Arc::new(Unconfirmed::default());
+        let unconfirmed = Arc::new(UnconfirmedMessages::default());
         channel
             .register_callback(ChannelListener(unconfirmed.clone()))
             .await?;
@@ -169,14 +169,14 @@ impl RabbitMq {
         })
     }
 
-    fn overdue(&self) -> MutexGuard<'_, HashMap<String, Overdue>> {
+    fn overdue(&self) -> MutexGuard<'_, HashMap<String, OverdueConfirm>> {
         self.overdue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether more may be published. Forgets late confirmations if they pile up because no retry collects them.
     fn make_room(&self) -> bool {
         let mut all = self.overdue();
-        let is_owed = |one: &Overdue| one.confirmation.is_empty();
+        let is_owed = |one: &OverdueConfirm| one.confirmation.is_empty();
         if all.len() > 4 * MAX_OVERDUE {
             all.retain(|_, one| is_owed(one));
         }
@@ -252,7 +252,7 @@ impl RabbitMq {
         };
         let len = message.body.len();
         self.overdue()
-            .insert(message.id.clone(), Overdue { confirmation, len });
+            .insert(message.id.clone(), OverdueConfirm { confirmation, len });
         self.silence()
     }
 
@@ -298,7 +298,7 @@ fn properties(message: &Message) -> BasicProperties {
     properties.finish()
 }
 
-impl Unconfirmed {
+impl UnconfirmedMessages {
     fn all(&self) -> MutexGuard<'_, BTreeMap<u64, PendingConfirm>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -330,7 +330,7 @@ impl Unconfirmed {
 }
 
 /// Handles the broker's callbacks for a channel.
-struct ChannelListener(Arc<Unconfirmed>);
+struct ChannelListener(Arc<UnconfirmedMessages>);
 
 #[async_trait::async_trait]
 impl ChannelCallback for ChannelListener {

@@ -32,17 +32,17 @@ impl HeadMeter {
         })))
     }
 
-    pub(super) fn around<S>(&self, stream: S) -> Metered<S> {
-        Metered {
+    pub(super) fn around<S>(&self, stream: S) -> MeteredStream<S> {
+        MeteredStream {
             stream,
             meter: self.clone(),
         }
     }
 
     /// Stops counting until the result is dropped.
-    pub(super) fn pause(&self) -> Paused {
+    pub(super) fn pause(&self) -> MeterPause {
         self.state().read = None;
-        Paused(self.clone())
+        MeterPause(self.clone())
     }
 
     fn state(&self) -> MutexGuard<'_, MeterState> {
@@ -50,21 +50,21 @@ impl HeadMeter {
     }
 }
 
-pub(super) struct Paused(HeadMeter);
+pub(super) struct MeterPause(HeadMeter);
 
-impl Drop for Paused {
+impl Drop for MeterPause {
     fn drop(&mut self) {
         self.0.state().read = Some(0);
     }
 }
 
 /// A stream that fails if the budget has no room for its head.
-pub(super) struct Metered<S> {
+pub(super) struct MeteredStream<S> {
     stream: S,
     meter: HeadMeter,
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for MeteredStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -85,7 +85,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Metered<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Metered<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for MeteredStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

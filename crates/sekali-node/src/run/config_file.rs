@@ -10,13 +10,13 @@ use crate::config::digest_of;
 const RELOAD_WITHIN: Duration = Duration::from_secs(15);
 
 /// What tells one version of a file from the next without reading it: its inode, its size and its time.
-type Stamp = (u64, u64, SystemTime);
+type FileStamp = (u64, u64, SystemTime);
 
 /// The config file as it was last seen.
 pub(super) struct ConfigFile {
     path: PathBuf,
     /// `None` if it is not a regular file, or cannot be read.
-    seen: Option<(Stamp, String)>,
+    seen: Option<(FileStamp, String)>,
     changed_at: Instant,
 }
 

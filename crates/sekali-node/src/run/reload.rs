@@ -18,7 +18,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{oneshot, watch};
 
 use super::config_file::ConfigFile;
-use super::serving::{ProcessState, Serving};
+use super::serving::{ProcessState, RunningServices};
 use crate::config::Config;
 
 /// How often the file is compared with the running configuration, and a waiting one with the database.
@@ -71,7 +71,7 @@ impl Reload {
 }
 
 /// A valid configuration that has not replaced the running one yet.
-struct Candidate {
+struct CandidateConfig {
     config: Config,
     sources: Sources,
     needs_restart: Vec<&'static str>,
@@ -89,7 +89,7 @@ pub(super) struct Reloader {
     needs_restart: Vec<&'static str>,
     /// Why the last reload did not succeed, and the digest that the file had then.
     refused: Option<(ConfigLag, Option<String>)>,
-    waiting: Option<Candidate>,
+    waiting: Option<CandidateConfig>,
 }
 
 impl Reloader {
@@ -122,7 +122,7 @@ impl Reloader {
     pub(super) async fn next_change(
         &mut self,
         process: &ProcessState,
-        serving: &mut Serving,
+        serving: &mut RunningServices,
     ) -> BoxFuture<'static, ()> {
         loop {
             let Some(reload) = &mut self.reload else {
@@ -148,7 +148,7 @@ impl Reloader {
         let candidate = read.and_then(|read| {
             let (config, needs_restart) = read.replacing(&self.config);
             process.role.check(&config)?;
-            Ok(Candidate {
+            Ok(CandidateConfig {
                 sources: config.sources()?,
                 config,
                 needs_restart,
@@ -164,21 +164,21 @@ impl Reloader {
     async fn try_waiting(
         &mut self,
         process: &ProcessState,
-        serving: &mut Serving,
+        serving: &mut RunningServices,
     ) -> Option<BoxFuture<'static, ()>> {
-        let Candidate {
+        let CandidateConfig {
             config, sources, ..
         } = self.waiting.as_ref()?;
         if let Err(error) = serving.check_successor(process, config, sources).await {
             self.wait(config.placed(error));
             return None;
         }
-        let Candidate {
+        let CandidateConfig {
             config,
             sources,
             needs_restart,
         } = self.waiting.take()?;
-        let next = Serving::start(process, &config, sources)
+        let next = RunningServices::start(process, &config, sources)
             .await
             .inspect_err(|error| self.fail(error))
             .ok()?;

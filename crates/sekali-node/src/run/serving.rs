@@ -19,7 +19,7 @@ use sekali_http::receive::Receiver;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::observer::Observer;
-use sekali_model::warning::Command;
+use sekali_model::warning::WarningCommand;
 use sekali_status::health::{ALERTS, HealthSettings};
 use sekali_status::nodes::RequireNewNodes;
 use sekali_status::watch::last_hour::LastHour;
@@ -29,7 +29,7 @@ use super::{history, prune};
 use crate::alerts::Alerts;
 use crate::config::Config;
 use crate::http::{self, PullApi, Routes, ServerState};
-use crate::node::Node;
+use crate::node::LocalNode;
 use crate::role::Role;
 use crate::telemetry::{Metrics, Traces};
 
@@ -40,7 +40,7 @@ const MIN_DRAIN: Duration = Duration::from_secs(5);
 pub(super) struct ProcessState {
     pub(super) role: Role,
     pub(super) store: Store,
-    pub(super) node: Arc<Node>,
+    pub(super) node: Arc<LocalNode>,
     pub(super) lock: Option<Lock>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) last_hour: Arc<LastHour>,
@@ -55,7 +55,7 @@ impl ProcessState {
         config: &Config,
         role: Role,
         store: Store,
-        node: Node,
+        node: LocalNode,
     ) -> anyhow::Result<Self> {
         let lock = config
             .lock
@@ -114,7 +114,7 @@ impl ProcessState {
 }
 
 /// The running components of one configuration.
-pub(super) struct Serving {
+pub(super) struct RunningServices {
     engine: Engine,
     receiver: Receiver,
     destinations: Vec<Destination>,
@@ -122,7 +122,7 @@ pub(super) struct Serving {
     drain: Duration,
 }
 
-impl Serving {
+impl RunningServices {
     /// Starts an engine, and routes all later requests to it.
     pub(super) async fn start(
         process: &ProcessState,
@@ -141,7 +141,7 @@ impl Serving {
                 schedules.extend(provider.schedules()?);
             }
         }
-        let mut warnings = config.warnings(&sources, Command::Serve);
+        let mut warnings = config.warnings(&sources, WarningCommand::Serve);
         warnings.sort_by_key(|warning| warning.code as usize);
         let engine = engine(process, config, sources, forwarder, destinations.clone()).await?;
         let receiver = Receiver::new(&engine, receiver)?;

@@ -16,12 +16,12 @@ const MAX_LINES: u64 = 10;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-static FLOODS: Floods = Floods(Mutex::new(BTreeMap::new()));
+static FLOODS: LogRateLimiter = LogRateLimiter(Mutex::new(BTreeMap::new()));
 
 /// This minute's line counts, by subject and kind.
-struct Floods(Mutex<BTreeMap<(String, String), u64>>);
+struct LogRateLimiter(Mutex<BTreeMap<(String, String), u64>>);
 
-impl Floods {
+impl LogRateLimiter {
     fn should_log(&self, about: &str, what: &str) -> bool {
         let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let count = lines
@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn ten_thousand_events_are_ten_lines_and_a_number() {
-        let floods = Floods(Mutex::default());
+        let floods = LogRateLimiter(Mutex::default());
         let count = |about: &str| {
             (0..10_000)
                 .filter(|_| floods.should_log(about, "conflict"))

@@ -14,7 +14,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use super::floods::{RepeatedErrors, should_log};
-use super::stderr::{Flush, LogQueue};
+use super::stderr::{FlushGuard, LogQueue};
 use crate::config::{LogConfig, LogFormat};
 
 /// Parses `log.level`.
@@ -25,7 +25,7 @@ pub fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
 }
 
 /// Starts writing log lines to standard error. Dropping the result waits a moment for the last ones.
-pub fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
+pub fn start_logs(config: &LogConfig) -> anyhow::Result<FlushGuard> {
     let queue = LogQueue::start(config.format).context("could not start the log")?;
     let lines = tracing_subscriber::fmt()
         .with_env_filter(log_filter(config)?)
@@ -50,7 +50,7 @@ pub fn start_logs(config: &LogConfig) -> anyhow::Result<Flush> {
     std::panic::set_hook(Box::new(
         |panic| tracing::error!(target: "sekali::telemetry::logs", event = "thread.panicked", %panic, backtrace = %Backtrace::capture(), "a thread panicked"),
     ));
-    Ok(Flush(queue))
+    Ok(FlushGuard(queue))
 }
 
 /// Logs a delivery, at a level that depends on its outcome.

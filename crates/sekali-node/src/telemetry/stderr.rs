@@ -108,9 +108,9 @@ fn escaped(line: &[u8], has_colours: bool) -> String {
 
 /// Waits a moment for the queued lines when it is dropped.
 #[must_use]
-pub struct Flush(pub(super) Arc<LogQueue>);
+pub struct FlushGuard(pub(super) Arc<LogQueue>);
 
-impl Drop for Flush {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
         let began = Instant::now();
         while self.0.queued_bytes.load(Relaxed) > 0 && began.elapsed() < FLUSH_WITHIN {

@@ -84,7 +84,7 @@ impl Traces {
             None => {
                 let Some(parent) = span.parent else { return };
                 let id = SpanId::from(fastrand::u64(1..));
-                (Context { span: id, ..parent }, Some(parent))
+                (TraceContext { span: id, ..parent }, Some(parent))
             }
         };
         if !context.flags.is_sampled() {
@@ -133,8 +133,8 @@ struct TraceSpan<'s> {
     name: String,
     kind: SpanKind,
     /// The span's context, if it was already assigned. Otherwise one is derived from `parent`.
-    own: Option<Context>,
-    parent: Option<Context>,
+    own: Option<TraceContext>,
+    parent: Option<TraceContext>,
     attributes: Vec<(&'static str, Cow<'s, str>)>,
     took: f64,
     ended_before: f64,
@@ -143,13 +143,13 @@ struct TraceSpan<'s> {
 
 /// A W3C trace context: <https://www.w3.org/TR/trace-context/#traceparent-header>.
 #[derive(Clone, Copy)]
-struct Context {
+struct TraceContext {
     trace: TraceId,
     span: SpanId,
     flags: TraceFlags,
 }
 
-impl Context {
+impl TraceContext {
     fn read(text: Option<&str>) -> Option<Self> {
         let mut parts = text?.split('-').skip(1);
         let trace = TraceId::from_hex(parts.next()?).ok()?;
@@ -164,7 +164,7 @@ impl Context {
     }
 }
 
-impl fmt::Display for Context {
+impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let flags = self.flags.to_u8();
         write!(f, "00-{}-{}-{flags:02x}", self.trace, self.span)
@@ -173,8 +173,8 @@ impl fmt::Display for Context {
 
 impl Observer for Traces {
     fn trace(&self, caller: Option<&str>) -> Option<String> {
-        let caller = Context::read(caller);
-        let new_trace = || Context {
+        let caller = TraceContext::read(caller);
+        let new_trace = || TraceContext {
             trace: TraceId::from(fastrand::u128(1..)),
             span: SpanId::INVALID,
             flags: if fastrand::f64() < self.sample {
@@ -183,7 +183,7 @@ impl Observer for Traces {
                 TraceFlags::NOT_SAMPLED
             },
         };
-        let own = Context {
+        let own = TraceContext {
             span: SpanId::from(fastrand::u64(1..)),
             ..caller.unwrap_or_else(new_trace)
         };
@@ -191,7 +191,7 @@ impl Observer for Traces {
     }
 
     fn received(&self, received: Received<'_>) {
-        let Some(own) = Context::read(received.traceparent) else {
+        let Some(own) = TraceContext::read(received.traceparent) else {
             return;
         };
         let text = |text: Option<&'static str>| Cow::Borrowed(text.unwrap_or_default());
@@ -199,7 +199,7 @@ impl Observer for Traces {
             name: format!("receive {}", received.source),
             kind: SpanKind::Server,
             own: Some(own),
-            parent: Context::read(received.caller),
+            parent: TraceContext::read(received.caller),
             attributes: vec![
                 ("event_id", received.event_id.unwrap_or_default().into()),
                 ("event_type", received.event_type.unwrap_or_default().into()),
@@ -214,7 +214,7 @@ impl Observer for Traces {
     }
 
     fn settled(&self, settled: Settled<'_>) {
-        let parent = Context::read(settled.traceparent);
+        let parent = TraceContext::read(settled.traceparent);
         let attributes = || {
             vec![
                 ("event_id", settled.event_id.into()),
@@ -257,7 +257,7 @@ impl Observer for Traces {
             name: format!("send {}", attempt.destination),
             kind: SpanKind::Producer,
             own: None,
-            parent: Context::read(attempt.traceparent),
+            parent: TraceContext::read(attempt.traceparent),
             attributes: vec![
                 ("event_id", attempt.event_id.into()),
                 ("event_type", attempt.event_type.into()),
@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn contexts_are_written_as_they_are_read() {
         let text = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
-        let context = Context::read(Some(text)).unwrap();
+        let context = TraceContext::read(Some(text)).unwrap();
         assert_eq!(context.to_string(), text);
         assert!(context.flags.is_sampled());
         for text in [
@@ -339,7 +339,7 @@ mod tests {
             "00-0-0-0",
             "00-00000000000000000000000000000000-b7ad6b7169203331-01",
         ] {
-            assert!(Context::read(Some(text)).is_none(), "{text}");
+            assert!(TraceContext::read(Some(text)).is_none(), "{text}");
         }
     }
 }

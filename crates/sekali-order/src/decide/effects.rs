@@ -1,6 +1,6 @@
 //! Turns each of an event's plans into writes, before any of them runs. So a value that is refused rolls nothing back.
 //!
-//! Unless the caller [checks rows first](crate::Options::checks_rows_first), every row that is looked up, and every row that a
+//! Unless the caller [checks rows first](crate::ApplyOptions::checks_rows_first), every row that is looked up, and every row that a
 //! partial event updates, is taken to exist.
 
 use foldhash::{HashMap, HashSet};
@@ -8,49 +8,49 @@ use sekali_model::error::Failure;
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;
 
-use super::entity::Entity;
-use crate::decision::{Comparison, EffectDecision, Verdict, Write};
-use crate::event::{Action, Event, Plan, TableWrite};
+use super::entity::EntityBefore;
+use crate::decision::{Comparison, Disposition, EffectDecision, PlannedWrite};
+use crate::event::{OrderEvent, Plan, PlanAction, TableWrite};
 use crate::ids::{ListId, RowId};
-use crate::occasion::Occasion;
+use crate::mode::DecisionMode;
 use crate::rules::row::RowChange;
 use crate::snapshot::facts::Facts;
-use crate::snapshot::need::{MayLack, Need, TableNeed, Undecided};
-use crate::snapshot::{Changes, Snapshot};
+use crate::snapshot::missing::{MayLackFacts, MissingFact, MissingTableFact, NoDecision};
+use crate::snapshot::{OrderChanges, Snapshot};
 
+pub(super) mod comparer;
 mod deleted;
 mod draft;
 mod guards;
 mod lists;
+mod newer_events;
 mod order;
-mod overtakers;
 mod refill;
-pub(super) mod rivals;
 mod rows;
 mod statements;
 mod states;
 mod transitions;
 mod unknown_rows;
 
-use order::{EventOrder, Request};
+use order::{EventOrder, WriteRequest};
 
 /// Why an event's effects are not decided to the end.
-pub(super) enum Stop {
-    Undecided(Undecided),
+pub(super) enum EarlyExit {
+    Undecided(NoDecision),
     /// The event waits or fails.
-    Verdict(Verdict),
+    Verdict(Disposition),
 }
 
-type Result<T, E = Stop> = std::result::Result<T, E>;
+type Result<T, E = EarlyExit> = std::result::Result<T, E>;
 
-impl From<Undecided> for Stop {
-    fn from(undecided: Undecided) -> Self {
+impl From<NoDecision> for EarlyExit {
+    fn from(undecided: NoDecision) -> Self {
         Self::Undecided(undecided)
     }
 }
 
-impl MayLack for Stop {
-    fn into_needs(self) -> Result<Vec<Need>> {
+impl MayLackFacts for EarlyExit {
+    fn into_needs(self) -> Result<Vec<MissingFact>> {
         match self {
             Self::Undecided(undecided) => Ok(undecided.into_needs()?),
             verdict @ Self::Verdict(_) => Err(verdict),
@@ -59,8 +59,8 @@ impl MayLack for Stop {
 }
 
 /// Decides the effects of one event.
-pub(super) struct Decider<'a, 's> {
-    event: &'a Event<'s>,
+pub(super) struct EffectDecider<'a, 's> {
+    event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
     facts: &'a Facts<'s>,
     comparison: Comparison,
@@ -75,27 +75,27 @@ pub(super) struct Decider<'a, 's> {
     is_gone: HashMap<RowId, bool>,
     /// The lists of which the event has become the newest.
     taken_lists: HashSet<ListId>,
-    writes: Vec<(usize, Write<'s>)>,
+    writes: Vec<(usize, PlannedWrite<'s>)>,
 }
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     pub(super) fn new(
-        event: &'a Event<'s>,
-        entity: Option<&'a Entity<'a, 's>>,
+        event: &'a OrderEvent<'s>,
+        entity: Option<&'a EntityBefore<'a, 's>>,
         comparison: Comparison,
-        occasion: Occasion,
+        occasion: DecisionMode,
         snapshot: &'a Snapshot<'s>,
-    ) -> Result<Self, Undecided> {
+    ) -> Result<Self, NoDecision> {
         let options = match occasion {
-            Occasion::Apply(options) => Some(options),
-            Occasion::Rewrite(_) | Occasion::Forward | Occasion::Replay => None,
+            DecisionMode::Apply(options) => Some(options),
+            DecisionMode::Rewrite(_) | DecisionMode::Forward | DecisionMode::Replay => None,
         };
         Ok(Self {
             event,
             snapshot,
             facts: &snapshot.facts,
             comparison,
-            now: options.map_or(0, |options| options.now),
+            now: options.map_or(0, |options| options.now_ms),
             checks_rows_first: options.is_none_or(|options| options.checks_rows_first),
             order: EventOrder::new(event, entity, comparison, snapshot)?,
             index: 0,
@@ -124,36 +124,37 @@ impl<'a, 's> Decider<'a, 's> {
     }
 
     /// Returns the writes that are decided so far.
-    pub(super) fn take_writes(&mut self) -> Vec<(usize, Write<'s>)> {
+    pub(super) fn take_writes(&mut self) -> Vec<(usize, PlannedWrite<'s>)> {
         std::mem::take(&mut self.writes)
     }
 
     /// Returns what the event changes in the order. One that is not applied and wrote nothing leaves its entity where it is.
-    pub(super) fn finish(self, is_applied: bool) -> Changes {
+    pub(super) fn finish(self, is_applied: bool) -> OrderChanges {
         self.order.finish(is_applied)
     }
 
     fn decide(&mut self, plan: &'a Plan<'s>, decision: &mut EffectDecision<'s>) -> Result<()> {
         if let Some(failure) = &plan.failure {
             if decision.runs() || self.may_write(plan)? {
-                return Err(Stop::Verdict(Verdict::Refuse(failure.clone())));
+                return Err(EarlyExit::Verdict(Disposition::Refuse(failure.clone())));
             }
             decision.skip();
             return Ok(());
         }
         match &plan.action {
             // The origins of their rows may let these write, although the entity has a newer event.
-            Action::Row(row) => self.row(row, decision)?,
-            Action::List(list) => self.list(list, decision)?,
-            Action::Statements(statements) => self.statements(statements, decision)?,
-            Action::Transition(_) | Action::Message | Action::Handler if !decision.runs() => {}
-            Action::Transition(transition) => self.transition(transition, decision)?,
-            Action::Message => self.push(Write::Run),
-            Action::Handler => {
+            PlanAction::Row(row) => self.row(row, decision)?,
+            PlanAction::List(list) => self.list(list, decision)?,
+            PlanAction::Statements(statements) => self.statements(statements, decision)?,
+            PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler
+                if !decision.runs() => {}
+            PlanAction::Transition(transition) => self.transition(transition, decision)?,
+            PlanAction::Message => self.push(PlannedWrite::Run),
+            PlanAction::Handler => {
                 for table in self.event.source.tables {
                     self.record_unnamed(table, &TableWrite::ANYTHING);
                 }
-                self.push(Write::Run);
+                self.push(PlannedWrite::Run);
             }
         }
         Ok(())
@@ -163,16 +164,18 @@ impl<'a, 's> Decider<'a, 's> {
     /// entity's order can say no.
     fn may_write(&mut self, plan: &Plan<'s>) -> Result<bool> {
         let (effect, columns) = match &plan.action {
-            Action::Row(row) => (&row.effect, &row.values.columns),
-            Action::List(list) => (&list.effect, &list.columns),
-            Action::Statements(statements) => {
+            PlanAction::Row(row) => (&row.effect, &row.values.columns),
+            PlanAction::List(list) => (&list.effect, &list.columns),
+            PlanAction::Statements(statements) => {
                 let written = statements.row.as_ref().filter(|row| row.write.is_some());
-                return Ok(
-                    written.is_some_and(|row| self.order.follows_unrecorded(row.key.table))
-                        || (statements.compares_columns && self.allows_unnamed(statements)?),
-                );
+                return Ok(written.is_some_and(|row| {
+                    self.order.is_newer_than_entity_only_writes(row.key.table)
+                }) || (statements.compares_columns
+                    && self.allows_unnamed(statements)?));
             }
-            Action::Transition(_) | Action::Message | Action::Handler => return Ok(false),
+            PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {
+                return Ok(false);
+            }
         };
         let all = self.snapshot.schema.tables.get(&effect.key.shape.table);
         let columns = match all {
@@ -181,14 +184,18 @@ impl<'a, 's> Decider<'a, 's> {
             }
             _ => columns.clone(),
         };
-        let request = Request {
+        let request = WriteRequest {
             table: effect.key.table,
             order: plan.order,
             change: effect.change,
             columns: &columns,
         };
-        Ok(self.order.follows_unrecorded(request.table)
-            || !self.order.permit_by_entity(&request).extent.is_superseded())
+        Ok(self.order.is_newer_than_entity_only_writes(request.table)
+            || !self
+                .order
+                .permit_by_entity(&request)
+                .allowed
+                .is_superseded())
     }
 
     /// Returns the plan that is being decided.
@@ -196,7 +203,7 @@ impl<'a, 's> Decider<'a, 's> {
         &self.event.plans[self.index]
     }
 
-    fn push(&mut self, write: Write<'s>) {
+    fn push(&mut self, write: PlannedWrite<'s>) {
         self.writes.push((self.index, write));
     }
 
@@ -208,13 +215,13 @@ impl<'a, 's> Decider<'a, 's> {
     }
 
     /// Returns the need for something in the tables of the present plan.
-    fn need(&self, need: TableNeed) -> Need {
-        Need::Table(self.index, need)
+    fn need(&self, need: MissingTableFact) -> MissingFact {
+        MissingFact::Table(self.index, need)
     }
 
     /// Makes a dead letter of the event, and blames the present plan.
-    fn refuse(&self, reason: Reason, problem: &str) -> Stop {
-        Stop::Verdict(Verdict::Refuse(Failure {
+    fn refuse(&self, reason: Reason, problem: &str) -> EarlyExit {
+        EarlyExit::Verdict(Disposition::Refuse(Failure {
             reason,
             message: format!("{}: {problem}", self.plan().name),
             is_permanent: true,
@@ -227,7 +234,7 @@ impl<'a, 's> Decider<'a, 's> {
         if self.snapshot.stores_rows()? {
             Ok(())
         } else {
-            Err(Stop::Verdict(Verdict::LacksGrant(format!(
+            Err(EarlyExit::Verdict(Disposition::LacksGrant(format!(
                 "{}: {problem}",
                 self.plan().name
             ))))

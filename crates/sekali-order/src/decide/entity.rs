@@ -6,14 +6,14 @@ use sekali_model::order::Position;
 use sekali_model::reason::Reason;
 
 use crate::decision::Comparison;
-use crate::event::Event;
-use crate::occasion::Occasion;
-use crate::rules::compare::{Standing, is_regressed};
+use crate::event::OrderEvent;
+use crate::mode::DecisionMode;
+use crate::rules::compare::{Freshness, is_regressed};
 use crate::snapshot::facts::{EventSummary, Facts};
-use crate::snapshot::need::Result;
+use crate::snapshot::missing::Result;
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::entity::EntityState;
-use crate::stored::origins::Origins;
+use crate::stored::origins::EntityOrigins;
 
 pub(crate) mod chain;
 mod inherit;
@@ -26,16 +26,16 @@ use tie::PositionedEvent;
 const RECHECK_MS: i64 = 1000;
 
 /// An event's entity, before the event is applied.
-pub(super) struct Entity<'a, 's> {
-    event: &'a Event<'s>,
+pub(super) struct EntityBefore<'a, 's> {
+    event: &'a OrderEvent<'s>,
     facts: &'a Facts<'s>,
     /// It is owned if the entity has inherited some of it.
     pub(super) state: Cow<'a, EntityState>,
-    pub(super) origins: Origins,
+    pub(super) origins: EntityOrigins,
 }
 
 /// Whether earlier versions are missing, for a source with contiguous versions.
-pub(super) enum Gap {
+pub(super) enum VersionGap {
     /// No earlier version is missing.
     Closed,
     /// The event waits for earlier versions until this time.
@@ -44,11 +44,11 @@ pub(super) enum Gap {
     TimedOut,
 }
 
-impl<'a, 's> Entity<'a, 's> {
+impl<'a, 's> EntityBefore<'a, 's> {
     /// Returns `None` if the event has no entity.
     pub(super) fn of(
-        event: &'a Event<'s>,
-        occasion: Occasion,
+        event: &'a OrderEvent<'s>,
+        occasion: DecisionMode,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Option<Self>> {
         let Some(key) = event.key() else {
@@ -56,7 +56,7 @@ impl<'a, 's> Entity<'a, 's> {
         };
         let mut state = Cow::Borrowed(snapshot.entity(key)?);
         // The event that caused a rewrite has done that.
-        if !matches!(occasion, Occasion::Rewrite(_)) {
+        if !matches!(occasion, DecisionMode::Rewrite(_)) {
             inherit::inherit(event, &mut state, snapshot)?;
         }
         Ok(Some(Self {
@@ -78,18 +78,18 @@ impl<'a, 's> Entity<'a, 's> {
     }
 
     /// Compares the event with the entity's last one.
-    pub(super) fn compare(&self, occasion: Occasion) -> Result<Comparison> {
+    pub(super) fn compare(&self, occasion: DecisionMode) -> Result<Comparison> {
         let newest = self.state.position.as_ref();
         let mut comparison = self.compare_with(self.last(), occasion)?;
-        comparison.row_standing = if self.last() == newest {
-            comparison.standing
+        comparison.row_freshness = if self.last() == newest {
+            comparison.freshness
         } else {
-            self.compare_with(newest, occasion)?.standing
+            self.compare_with(newest, occasion)?.freshness
         };
         Ok(comparison)
     }
 
-    fn compare_with(&self, last: Option<&Position>, occasion: Occasion) -> Result<Comparison> {
+    fn compare_with(&self, last: Option<&Position>, occasion: DecisionMode) -> Result<Comparison> {
         let event = self.event;
         let (by_position, tie) = PositionedEvent::of(event).compare(last, self.facts)?;
         let mut comparison = Comparison {
@@ -102,25 +102,25 @@ impl<'a, 's> Entity<'a, 's> {
                 self.facts,
             )?)
         };
-        if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
+        if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
             // An event that changed no row has nothing to repeat, and its row may be there by now.
             let attempts = self.facts.attempts(event.seq)?;
             let last_applied = attempts.iter().rfind(|attempt| attempt.was_newest);
             if last_applied.is_some_and(|attempt| attempt.reason == Some(Reason::Unchanged)) {
-                comparison.standing = Standing::Newer;
+                comparison.freshness = Freshness::Newer;
             }
         } else if let Some(reset) = self.later_reset()
             && self.is_discarded_by(reset)?
         {
-            comparison.standing = Standing::Stale(Reason::OlderTime);
+            comparison.freshness = Freshness::Stale(Reason::OlderTime);
             comparison.precedes_reset = true;
         }
         match (occasion, self.later_reset()) {
-            (Occasion::Apply(options), _) => {
+            (DecisionMode::Apply(options), _) => {
                 comparison.has_version_conflict = options.has_version_conflict
             }
             // An event that is only delivered again belongs to the time before a reset, unless it was applied since.
-            (Occasion::Replay, Some(reset)) => {
+            (DecisionMode::Replay, Some(reset)) => {
                 let mut attempts = self.facts.attempts(event.seq)?.iter();
                 comparison.precedes_reset |= !attempts.any(|attempt| {
                     attempt.was_newest && !attempt.is_replay && attempt.started_at > reset
@@ -135,7 +135,7 @@ impl<'a, 's> Entity<'a, 's> {
     fn later_reset(&self) -> Option<i64> {
         self.origins
             .epoch
-            .filter(|reset| self.event.received_at <= *reset)
+            .filter(|reset| self.event.received_at_ms <= *reset)
     }
 
     /// Returns whether the event belongs to what a reset has discarded.
@@ -174,13 +174,13 @@ impl<'a, 's> Entity<'a, 's> {
     }
 
     /// Decides whether the event, which is newer than the entity's last, waits for earlier versions.
-    pub(super) fn gap(&self, now_ms: i64) -> Result<Gap> {
+    pub(super) fn gap(&self, now_ms: i64) -> Result<VersionGap> {
         let event = self.event;
         let (Some(gaps), Some(version)) = (event.source.gaps, event.position.version) else {
-            return Ok(Gap::Closed);
+            return Ok(VersionGap::Closed);
         };
         if event.position.is_import() {
-            return Ok(Gap::Closed);
+            return Ok(VersionGap::Closed);
         }
         let current = self.state.position.as_ref().and_then(|last| last.version);
         let expected = current
@@ -190,24 +190,24 @@ impl<'a, 's> Entity<'a, 's> {
         if let Some(expected) = expected
             && (version <= expected || !self.facts.has_gap(&event.entity, expected..version)?)
         {
-            return Ok(Gap::Closed);
+            return Ok(VersionGap::Closed);
         }
         // The timeout starts when the first version after the gap arrives, so that it ends for all of them together.
         let since = self.facts.waiting_since(&event.entity, version)?;
         let until = since
-            .unwrap_or(event.received_at)
+            .unwrap_or(event.received_at_ms)
             .saturating_add(gaps.wait_ms);
         if now_ms < until {
-            return Ok(Gap::WaitsUntil(until));
+            return Ok(VersionGap::WaitsUntil(until));
         }
         // Events after a gap are still applied in order. The lower version wakes this one.
         if self
             .facts
             .is_any_waiting(&event.entity, expected.unwrap_or(0)..version)?
         {
-            return Ok(Gap::WaitsUntil(now_ms.saturating_add(RECHECK_MS)));
+            return Ok(VersionGap::WaitsUntil(now_ms.saturating_add(RECHECK_MS)));
         }
-        Ok(Gap::TimedOut)
+        Ok(VersionGap::TimedOut)
     }
 }
 

@@ -4,28 +4,28 @@
 //! can then show that others were ordered wrongly. Those get higher keys and are sent again.
 
 use sekali_model::order::{Position, Tie};
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
 
-use super::entity::Entity;
+use super::entity::EntityBefore;
 use super::entity::chain::order_tied;
 use super::entity::untimed::{is_restored, overtakers};
 use crate::decision::{Comparison, Placement};
-use crate::event::Event;
-use crate::occasion::Occasion;
-use crate::rules::compare::{Standing, moment};
+use crate::event::OrderEvent;
+use crate::mode::DecisionMode;
+use crate::rules::compare::{Freshness, moment};
 use crate::rules::sort_key::{Generation, SortKey, TiePlace, revise};
 use crate::rules::tick::{MAX_CHAIN, SequenceValue};
 use crate::snapshot::Snapshot;
 use crate::snapshot::facts::{EventSummary, RECENT_EVENTS};
-use crate::snapshot::need::Result;
+use crate::snapshot::missing::Result;
 
 /// Places an event. If its source links events, the caller must hold the entity's lock.
 pub(super) fn place(
-    event: &Event<'_>,
-    entity: Option<&Entity<'_, '_>>,
+    event: &OrderEvent<'_>,
+    entity: Option<&EntityBefore<'_, '_>>,
     comparison: Comparison,
-    occasion: Occasion,
+    occasion: DecisionMode,
     snapshot: &Snapshot<'_>,
 ) -> Result<Placement> {
     // An event that a reset has discarded is compared with nothing.
@@ -34,12 +34,12 @@ pub(super) fn place(
     } else {
         entity
     };
-    let placing = Placing {
+    let placing = SortKeyBuilder {
         event,
         comparison,
         occasion,
         snapshot,
-        last: current.and_then(Entity::last),
+        last: current.and_then(EntityBefore::last),
         last_reset: current.and_then(|entity| entity.origins.epoch),
     };
     let source = &event.source;
@@ -51,7 +51,7 @@ pub(super) fn place(
     let mut placement = Placement {
         sort_key: placing.own_key(placing.floor(others.clone())?),
         raised: Vec::new(),
-        overtakers: Vec::new(),
+        forwarded_earlier: Vec::new(),
         by_states: Vec::new(),
     };
     if source.links_events() && event.position.is_placed() && !event.position.is_import() {
@@ -59,8 +59,8 @@ pub(super) fn place(
             placing.revise(at, &mut placement)?;
         }
     }
-    if matches!(occasion, Occasion::Forward) && event.remapped.is_untimed {
-        placement.overtakers = overtakers(event, &snapshot.facts)?
+    if matches!(occasion, DecisionMode::Forward) && event.remapped.is_untimed {
+        placement.forwarded_earlier = overtakers(event, &snapshot.facts)?
             .into_iter()
             .cloned()
             .collect();
@@ -69,18 +69,18 @@ pub(super) fn place(
 }
 
 /// One event that is being placed.
-struct Placing<'a> {
-    event: &'a Event<'a>,
+struct SortKeyBuilder<'a> {
+    event: &'a OrderEvent<'a>,
     comparison: Comparison,
     /// It shows which other events of the entity the application has keys for.
-    occasion: Occasion,
+    occasion: DecisionMode,
     snapshot: &'a Snapshot<'a>,
     /// The position of the entity's last event.
     last: Option<&'a Position>,
     last_reset: Option<i64>,
 }
 
-impl<'a> Placing<'a> {
+impl<'a> SortKeyBuilder<'a> {
     /// Lists the entity's other recent events that the application may have keys for, newest first.
     ///
     /// The entity's stored position is not enough. Events that matched no effect did not move it, but a replay can send them.
@@ -118,7 +118,7 @@ impl<'a> Placing<'a> {
             .is_none_or(|reset| other.received_at > reset);
         follows_reset
             && !other.position.is_import()
-            && (matches!(self.occasion, Occasion::Forward) || self.has_finished(other))
+            && (matches!(self.occasion, DecisionMode::Forward) || self.has_finished(other))
     }
 
     /// Returns the key of the last event without a time that this one follows, which may be itself.
@@ -131,9 +131,9 @@ impl<'a> Placing<'a> {
             return Ok(None);
         }
         // A replay to a destination retells the story in the order of arrival. So do forwards that are still on their way.
-        let is_replay = matches!(self.occasion, Occasion::Replay);
+        let is_replay = matches!(self.occasion, DecisionMode::Replay);
         earlier.retain(|other| other.seq < event.seq || !is_replay && self.has_finished(other));
-        let own = (event.seq, event.received_at, &event.position.event_id);
+        let own = (event.seq, event.received_at_ms, &event.position.event_id);
         let mut untimed = event.remapped.is_untimed.then_some(own);
         for other in earlier.iter().filter(|other| !other.position.is_placed()) {
             if untimed.is_none_or(|(seq, ..)| seq < other.seq)
@@ -216,7 +216,7 @@ impl<'a> Placing<'a> {
         };
         let is_overruled = |last| {
             comparison.is_late() && moment(own) > moment(last)
-                || comparison.standing == Standing::Stale(Reason::EqualVersion)
+                || comparison.freshness == Freshness::Stale(Reason::EqualVersion)
         };
         match (
             floor.filter(|floor| moment(own) < moment(&floor.position)),
@@ -254,7 +254,7 @@ impl<'a> Placing<'a> {
 
     fn arrival(&self) -> TiePlace {
         TiePlace::Arrival {
-            received_at: self.event.received_at,
+            received_at: self.event.received_at_ms,
             seq: self.event.seq,
         }
     }
@@ -322,7 +322,7 @@ impl<'a> Placing<'a> {
                     tie,
                     ..placement.sort_key.clone()
                 };
-                let placed = Placed {
+                let placed = HandlerPosition {
                     sort_key: sort_key.to_string(),
                     replayed_at: None,
                     is_latest_only: true,
@@ -341,7 +341,7 @@ impl<'a> Placing<'a> {
             .filter(|other| other.seq != event.seq)
             .collect();
         // An earlier attempt may have sent only some of the keys that later events have relied on.
-        let is_new = !matches!(self.occasion, Occasion::Replay) && event.is_first_attempt;
+        let is_new = !matches!(self.occasion, DecisionMode::Replay) && event.is_first_attempt;
         if !is_new || !others.iter().all(|other| self.has_key(other)) {
             return Ok(Vec::new());
         }

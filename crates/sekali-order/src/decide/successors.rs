@@ -7,22 +7,22 @@ use sekali_model::reason::{Reason, Status};
 
 use super::entity::chain::chain;
 use crate::decision::{Comparison, Successor};
-use crate::event::Event;
-use crate::rules::compare::{Standing, moment};
-use crate::snapshot::need::{Result, for_all};
+use crate::event::OrderEvent;
+use crate::rules::compare::{Freshness, moment};
+use crate::snapshot::missing::{Result, for_all};
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::entity::EntityState;
 
 /// Lists the finished events that turn out to be newer than one of the entity's origins. `state` is the entity after `event`.
 pub(super) fn find(
-    event: &Event<'_>,
+    event: &OrderEvent<'_>,
     state: &EntityState,
     comparison: &Comparison,
     snapshot: &Snapshot<'_>,
 ) -> Result<Vec<Successor>> {
     // A late event may be the one that the tied events follow.
     let is_late =
-        comparison.standing == Standing::Stale(Reason::OlderTime) && !comparison.precedes_reset;
+        comparison.freshness == Freshness::Stale(Reason::OlderTime) && !comparison.precedes_reset;
     if !event.source.links_events() || !(is_late || comparison.tie == Some(TieRule::Sequence)) {
         return Ok(Vec::new());
     }
@@ -43,7 +43,7 @@ pub(super) fn find(
     let mut successors = Vec::new();
     for chain in chains {
         let mut follows_origin = false;
-        let mut standing = Standing::Stale(Reason::EarlierInSequence);
+        let mut standing = Freshness::Stale(Reason::EarlierInSequence);
         for tied in chain {
             let follows_reset = origins.epoch.is_none_or(|reset| tied.received_at > reset);
             let has_finished = matches!(
@@ -51,11 +51,11 @@ pub(super) fn find(
                 Some(Status::Processed | Status::IgnoredOutOfOrder)
             );
             if tied.position == *last {
-                standing = Standing::Newer;
+                standing = Freshness::Newer;
             } else if follows_origin && follows_reset && has_finished {
                 successors.push(Successor {
                     event: tied.clone(),
-                    standing,
+                    freshness: standing,
                 });
             }
             follows_origin |= origins.events().contains(&tied.position);

@@ -6,13 +6,13 @@ use serde::Serialize;
 
 use super::Comparison;
 use crate::event::Plan;
-use crate::rules::compare::Standing;
-use crate::rules::row::{RowChange, WriteExtent};
+use crate::rules::compare::Freshness;
+use crate::rules::row::{AllowedChanges, RowChange};
 use crate::stored::origin::Origin;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum Kind {
+enum DecisionKind {
     Applied,
     /// It ran, and changed no row.
     Unchanged,
@@ -26,7 +26,7 @@ enum Kind {
 #[derive(Debug, Serialize)]
 pub struct EffectDecision<'s> {
     effect: &'s str,
-    decision: Kind,
+    decision: DecisionKind,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<Reason>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -60,17 +60,17 @@ pub struct EffectDecision<'s> {
 impl<'s> EffectDecision<'s> {
     /// Decides an effect by the entity's last event alone. The origins of its rows may then overrule that.
     pub(crate) fn new(plan: &Plan<'s>, comparison: &Comparison) -> Self {
-        let reason = match comparison.standing {
-            Standing::Stale(reason) => Some(reason),
-            Standing::Newer => None,
+        let reason = match comparison.freshness {
+            Freshness::Stale(reason) => Some(reason),
+            Freshness::Newer => None,
         };
         let is_skipped = reason.is_some() && plan.order == EffectOrder::LatestWins;
         Self {
             effect: plan.name,
             decision: if is_skipped {
-                Kind::Skipped
+                DecisionKind::Skipped
             } else {
-                Kind::Applied
+                DecisionKind::Applied
             },
             reason,
             stale: comparison.is_late(),
@@ -88,7 +88,7 @@ impl<'s> EffectDecision<'s> {
     /// Decides a write by the events that wrote its row. `newer` is one of them.
     pub(crate) fn limit(
         &mut self,
-        extent: &WriteExtent<'s>,
+        extent: &AllowedChanges<'s>,
         newer: Option<&Origin>,
         order: EffectOrder,
     ) {
@@ -97,7 +97,7 @@ impl<'s> EffectDecision<'s> {
             RowChange::Delete => extent.decides_presence,
             RowChange::Upsert | RowChange::Replace => extent.decides_presence && extent.is_whole,
         };
-        self.decision = Kind::Applied;
+        self.decision = DecisionKind::Applied;
         if !is_whole {
             self.columns = Some(extent.columns.clone());
             self.blame(newer, order);
@@ -107,7 +107,7 @@ impl<'s> EffectDecision<'s> {
     /// Decides statements by the events that wrote what they write. `newer` is one of them.
     pub(crate) fn allow_if(&mut self, is_allowed: bool, newer: Option<&Origin>) {
         if is_allowed {
-            self.decision = Kind::Applied;
+            self.decision = DecisionKind::Applied;
         } else {
             self.blame(newer, EffectOrder::LatestWins);
             self.skip();
@@ -116,7 +116,7 @@ impl<'s> EffectDecision<'s> {
 
     /// Records that newer events have replaced all of it.
     pub(crate) fn skip(&mut self) {
-        self.decision = Kind::Skipped;
+        self.decision = DecisionKind::Skipped;
         self.columns = None;
         self.reason.get_or_insert(Reason::OlderTime);
     }
@@ -147,7 +147,7 @@ impl<'s> EffectDecision<'s> {
 
     /// Records that it is left out, because the row that it needs in a table was deleted.
     pub fn lacks_deleted_row(&mut self, table: &str) {
-        self.decision = Kind::Skipped;
+        self.decision = DecisionKind::Skipped;
         self.columns = None;
         self.rows = None;
         self.lacks_row = true;
@@ -158,9 +158,9 @@ impl<'s> EffectDecision<'s> {
     pub(crate) fn count_rows(&mut self, rows: u64) {
         self.rows = Some(rows);
         self.decision = if rows == 0 {
-            Kind::Unchanged
+            DecisionKind::Unchanged
         } else {
-            Kind::Applied
+            DecisionKind::Applied
         };
     }
 
@@ -201,15 +201,18 @@ impl<'s> EffectDecision<'s> {
 
     /// Returns whether a newer event has limited it.
     pub fn is_late(&self) -> bool {
-        self.reason.is_some() && self.decision != Kind::Unchanged
+        self.reason.is_some() && self.decision != DecisionKind::Unchanged
     }
 
     pub(crate) fn runs(&self) -> bool {
-        matches!(self.decision, Kind::Applied | Kind::Unchanged)
+        matches!(
+            self.decision,
+            DecisionKind::Applied | DecisionKind::Unchanged
+        )
     }
 
     pub(crate) fn ignore(&mut self, reason: Reason) {
-        self.decision = Kind::Ignored;
+        self.decision = DecisionKind::Ignored;
         self.reason = Some(reason);
     }
 
@@ -226,7 +229,7 @@ impl<'s> EffectDecision<'s> {
 
 /// The status of an event that was applied, and why it has that.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Outcome<'d> {
+pub struct AppliedStatus<'d> {
     /// The status.
     pub status: Status,
     /// The reason.
@@ -235,7 +238,7 @@ pub struct Outcome<'d> {
     pub ignored_step: Option<&'d [String; 2]>,
 }
 
-impl<'d> Outcome<'d> {
+impl<'d> AppliedStatus<'d> {
     /// Derives it from the decisions about an event's effects. The cases are in order of precedence.
     pub fn of(
         effects: &'d [EffectDecision<'_>],
@@ -248,16 +251,18 @@ impl<'d> Outcome<'d> {
             reason,
             ignored_step: None,
         };
-        if find(Kind::Applied).is_some() || is_answered {
+        if find(DecisionKind::Applied).is_some() || is_answered {
             outcome(Status::Processed, comparison.reason())
-        } else if find(Kind::Unchanged).is_some() || effects.iter().any(|effect| effect.lacks_row) {
+        } else if find(DecisionKind::Unchanged).is_some()
+            || effects.iter().any(|effect| effect.lacks_row)
+        {
             outcome(
                 Status::Processed,
                 comparison.anomaly().or(Some(Reason::Unchanged)),
             )
         } else if effects.is_empty() {
             outcome(Status::IgnoredUnmatched, Some(Reason::NoEffect))
-        } else if let Some(ignored) = find(Kind::Ignored) {
+        } else if let Some(ignored) = find(DecisionKind::Ignored) {
             match &ignored.step {
                 Some(step) => Self {
                     ignored_step: Some(step),
@@ -266,7 +271,7 @@ impl<'d> Outcome<'d> {
                 // The payload names no state of the machine.
                 None => outcome(Status::IgnoredUnmatched, ignored.reason),
             }
-        } else if comparison.standing == Standing::Stale(Reason::AlreadyApplied) {
+        } else if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
             outcome(Status::Processed, Some(Reason::AlreadyApplied))
         } else {
             outcome(

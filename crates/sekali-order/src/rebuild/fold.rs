@@ -5,13 +5,15 @@
 
 use std::sync::Arc;
 
-use super::ranks::Ranks;
-use crate::event::{RowEffect, TableWrite};
+use super::ranks::EventRanks;
+use crate::event::{RowOperation, TableWrite};
 use crate::rules::guard::Guard;
 use crate::rules::row::{RowChange, RowOrigins};
-use crate::rules::states::{Merit, OwnOrder, Report, Reports, States};
+use crate::rules::states::{
+    ConfiguredTieBreakers, PaymentHistory, PaymentRank, PaymentUpdate, States,
+};
 use crate::stored::origin::Origin;
-use crate::stored::shared::{Child, Parents, SharedRow};
+use crate::stored::shared::{ListPosition, Parents, SharedRow};
 
 /// One write to the row. `V` is whatever gives the caller its values.
 #[derive(Clone)]
@@ -19,19 +21,19 @@ pub struct RowEvent<'w, V> {
     /// Its event.
     pub origin: Arc<Origin>,
     /// What it writes.
-    pub values: Values<'w, V>,
+    pub values: WriteValues<'w, V>,
 }
 
 /// What a write gives its row.
 #[derive(Clone)]
-pub enum Values<'w, V> {
+pub enum WriteValues<'w, V> {
     /// They can be computed again.
-    Computed(Computed<'w>, V),
+    Computed(WriteWithValues<'w>, V),
     /// Only the table has them.
-    Kept(Kept),
+    Kept(WriteWithoutValues),
 }
 
-impl<V: Copy> Values<'_, V> {
+impl<V: Copy> WriteValues<'_, V> {
     /// Returns the values, if they are known.
     pub fn computed(&self) -> Option<V> {
         match self {
@@ -43,9 +45,9 @@ impl<V: Copy> Values<'_, V> {
 
 /// An upsert, update or delete of a stored event.
 #[derive(Clone)]
-pub struct Computed<'w> {
+pub struct WriteWithValues<'w> {
     /// Its effect.
-    pub effect: RowEffect<'w>,
+    pub effect: RowOperation<'w>,
     /// The ordered columns that get a value.
     pub columns: Vec<&'w str>,
     /// The name of the list that it belongs to.
@@ -53,12 +55,12 @@ pub struct Computed<'w> {
     /// The digests of its values in columns that name a parent.
     pub parents: &'w Parents,
     /// What it reports, if its effect has `states`, and the tie-breakers of its source.
-    pub report: Option<(&'w Report, &'w States, OwnOrder)>,
+    pub report: Option<(&'w PaymentUpdate, &'w States, ConfiguredTieBreakers)>,
 }
 
 /// A write whose values only the table has.
 #[derive(Clone)]
-pub struct Kept {
+pub struct WriteWithoutValues {
     /// What it does.
     pub write: TableWrite,
     /// Whether it also replaced the values of newer events that were admitted before it.
@@ -68,22 +70,22 @@ pub struct Kept {
 }
 
 /// A row after all of its writes.
-pub struct Folded<'w, V> {
+pub struct FoldedRow<'w, V> {
     writes: Vec<RowEvent<'w, V>>,
     origins: RowOrigins<usize>,
     /// The newest write that may have set a version column.
     version: Option<usize>,
     /// Its place in a list, before the lists are compared with it.
-    pub child: Child,
+    pub child: ListPosition,
     /// What its events report, if its effects have `states`.
-    pub reports: Reports,
+    pub reports: PaymentHistory,
     /// The columns for which the payment attempts that the row does not show have a value.
     pub hidden_columns: Vec<String>,
 }
 
 /// What a rebuild must leave as it is, because of a [`Guard`].
 #[derive(Debug, PartialEq, Eq)]
-pub enum Guarded {
+pub enum ProtectedColumns {
     /// Nothing.
     Nothing,
     /// The guard's own column.
@@ -98,15 +100,15 @@ pub enum Guarded {
 pub fn fold<'w, V: Copy>(
     writes: Vec<RowEvent<'w, V>>,
     columns: &[String],
-    unreadable: Reports,
-    stored: &Child,
-    ranks: &Ranks,
-) -> Folded<'w, V> {
-    let mut folded = Folded {
+    unreadable: PaymentHistory,
+    stored: &ListPosition,
+    ranks: &EventRanks,
+) -> FoldedRow<'w, V> {
+    let mut folded = FoldedRow {
         writes,
         origins: RowOrigins::default(),
         version: None,
-        child: Child::default(),
+        child: ListPosition::default(),
         reports: unreadable,
         hidden_columns: Vec::new(),
     };
@@ -114,7 +116,7 @@ pub fn fold<'w, V: Copy>(
     // An unordered write comes last, so that no event that it has overwritten is compared after it.
     folded
         .writes
-        .sort_by_key(|write| matches!(&write.values, Values::Kept(kept) if kept.is_unordered));
+        .sort_by_key(|write| matches!(&write.values, WriteValues::Kept(kept) if kept.is_unordered));
     for index in 0..folded.writes.len() {
         folded.record(index, columns, ranks);
     }
@@ -122,12 +124,12 @@ pub fn fold<'w, V: Copy>(
     folded
 }
 
-impl<'w, V: Copy> Folded<'w, V> {
+impl<'w, V: Copy> FoldedRow<'w, V> {
     /// Adds the reports of the writes, and removes the writes that the row does not show.
-    fn choose_attempt(&mut self, ranks: &Ranks) {
+    fn choose_attempt(&mut self, ranks: &EventRanks) {
         let mut all = self.reports.0.clone();
         for write in &self.writes {
-            if let Values::Computed(computed, _) = &write.values
+            if let WriteValues::Computed(computed, _) = &write.values
                 && let Some((report, states, own_order)) = computed.report
             {
                 let report = report.with_origin(write.origin.clone());
@@ -137,53 +139,58 @@ impl<'w, V: Copy> Folded<'w, V> {
                 all.push(report);
             }
         }
-        let shown = self.reports.shown().map_or("", |report| &report.attempt);
+        let shown = self
+            .reports
+            .winning_update()
+            .map_or("", |report| &report.attempt);
         self.writes.retain(|write| {
-            let is_own = |report: &Report| report.origin.is(&write.origin);
+            let is_own = |report: &PaymentUpdate| report.origin.is(&write.origin);
             let is_of_other_effect =
-                matches!(&write.values, Values::Computed(write, _) if write.report.is_none());
-            is_of_other_effect || !all.iter().any(is_own) || self.reports.of(shown).any(is_own)
+                matches!(&write.values, WriteValues::Computed(write, _) if write.report.is_none());
+            is_of_other_effect
+                || !all.iter().any(is_own)
+                || self.reports.of_attempt(shown).any(is_own)
         });
         all.retain(|report| report.attempt != shown);
         self.hidden_columns = all.into_iter().flat_map(|report| report.columns).collect();
     }
 
-    fn record(&mut self, index: usize, columns: &[String], ranks: &Ranks) {
+    fn record(&mut self, index: usize, columns: &[String], ranks: &EventRanks) {
         let RowEvent { origin, values } = &self.writes[index];
         let (change, given) = match values {
-            Values::Computed(write, _) if write.effect.change == RowChange::Delete => (
+            WriteValues::Computed(write, _) if write.effect.change == RowChange::Delete => (
                 RowChange::Delete,
                 columns.iter().map(String::as_str).collect(),
             ),
-            Values::Computed(write, _) => (write.effect.change, write.columns.clone()),
-            Values::Kept(kept) => (kept.write.change, kept.write.among(columns)),
+            WriteValues::Computed(write, _) => (write.effect.change, write.columns.clone()),
+            WriteValues::Kept(kept) => (kept.write.change, kept.write.among(columns)),
         };
-        let is_unordered = matches!(values, Values::Kept(kept) if kept.is_unordered);
+        let is_unordered = matches!(values, WriteValues::Kept(kept) if kept.is_unordered);
         let overwrites = |other: &usize| {
             let other = &self.writes[*other].origin;
-            let is_newer = match (self.reports.place(origin), self.reports.place(other)) {
+            let is_newer = match (self.reports.index_of(origin), self.reports.index_of(other)) {
                 (Some(own), Some(theirs)) => own > theirs,
                 _ => ranks.is_newer(origin, other),
             };
             other.is(origin) || is_newer || (is_unordered && origin.seq > other.seq)
         };
-        let extent = self.origins.extent(overwrites, change, &given);
+        let extent = self.origins.allowed_changes(overwrites, change, &given);
         self.origins.record(&index, overwrites, &extent);
         let has_version = match values {
-            Values::Computed(write, _) => write.effect.version_column.is_some(),
-            Values::Kept(_) => change != RowChange::Update,
+            WriteValues::Computed(write, _) => write.effect.version_column.is_some(),
+            WriteValues::Kept(_) => change != RowChange::Update,
         };
         if has_version && self.version.as_ref().is_none_or(overwrites) {
             self.version = Some(index);
         }
-        if let Values::Computed(write, _) = values {
+        if let WriteValues::Computed(write, _) = values {
             self.child
                 .record(write.parents, write.list, write.effect.key.columns, &extent);
         }
     }
 
     /// Takes the row's list and parent from its stored place, as far as the write that decided them cannot be computed again.
-    fn keep_place(&mut self, stored: &Child) {
+    fn keep_place(&mut self, stored: &ListPosition) {
         let is_kept = |write: Option<&RowEvent<'_, V>>| {
             write.is_some_and(|write| write.values.computed().is_none())
         };
@@ -228,33 +235,34 @@ impl<'w, V: Copy> Folded<'w, V> {
         value: &str,
         computed: Option<&str>,
         stored: &SharedRow,
-    ) -> Guarded {
+    ) -> ProtectedColumns {
         let Some(write) = self.of_column(&guard.column) else {
-            return Guarded::Nothing;
+            return ProtectedColumns::Nothing;
         };
         let reports = &self.reports;
         let attempts = || reports.0.iter().map(|report| &*report.attempt);
         let written_by = stored.origins.of_column(&guard.column);
-        let written = written_by.and_then(|origin| stored.reports.find(origin));
+        let written = written_by.and_then(|origin| stored.payments.find(origin));
         let was_marked_paid = if attempts().any(|attempt| reports.was_paid(attempt)) {
             // The last state that a worker wrote was not paid, so this value came after it.
-            let is_unpaid = |report: &Report| !matches!(report.state, Some((_, Merit::Paid(_))));
-            guard.is_paid(value) && !reports.shows_payment() && written.is_some_and(is_unpaid)
+            let is_unpaid =
+                |report: &PaymentUpdate| !matches!(report.state, Some((_, PaymentRank::Paid(_))));
+            guard.is_paid(value) && !reports.is_winner_paid() && written.is_some_and(is_unpaid)
         } else {
             !reports.0.is_empty() && guard.stops_unpaid(value)
         };
         if was_marked_paid && computed != Some(value) {
             let columns = reports.0.iter().flat_map(|report| report.columns.clone());
-            return Guarded::Reported(columns.collect());
+            return ProtectedColumns::Reported(columns.collect());
         }
         // If a worker has written the reversal, the application's value came after it.
         let is_written = written_by.is_some_and(|origin| origin.is(&write.origin));
         if guard.keeps(value)
             && (is_written || !attempts().any(|attempt| reports.is_reversed(attempt)))
         {
-            Guarded::Column
+            ProtectedColumns::Column
         } else {
-            Guarded::Nothing
+            ProtectedColumns::Nothing
         }
     }
 
@@ -266,13 +274,13 @@ impl<'w, V: Copy> Folded<'w, V> {
             .keys()
             .filter_map(|column| self.of_column(column));
         writes.any(|write| match &write.values {
-            Values::Computed(write, _) => write.effect.change == RowChange::Update,
-            Values::Kept(_) => true,
+            WriteValues::Computed(write, _) => write.effect.change == RowChange::Update,
+            WriteValues::Kept(_) => true,
         })
     }
 
     /// Returns whether the row has left its list, given the events that had that list.
-    pub fn has_left(&self, lists: &[Arc<Origin>], ranks: &Ranks) -> bool {
+    pub fn has_left(&self, lists: &[Arc<Origin>], ranks: &EventRanks) -> bool {
         self.presence().is_some_and(|RowEvent { origin, .. }| {
             lists
                 .iter()
@@ -283,8 +291,8 @@ impl<'w, V: Copy> Folded<'w, V> {
     /// Returns its origins, unless one of them is only a guess.
     pub fn origins(&self) -> Option<RowOrigins<Arc<Origin>>> {
         let is_guess = |index: &usize| match &self.writes[*index].values {
-            Values::Kept(kept) => !kept.is_certain || kept.is_unordered,
-            Values::Computed(..) => false,
+            WriteValues::Kept(kept) => !kept.is_certain || kept.is_unordered,
+            WriteValues::Computed(..) => false,
         };
         let origin = |index: &usize| Some(self.writes[*index].origin.clone());
         (!self.origins.events().any(is_guess)).then(|| self.origins.map(origin))

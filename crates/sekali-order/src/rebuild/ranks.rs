@@ -6,13 +6,13 @@ use sekali_model::order::Position;
 use sekali_model::reason::{Reason, Status};
 
 use crate::decide::entity::tie::PositionedEvent;
-use crate::rules::compare::Standing;
+use crate::rules::compare::Freshness;
 use crate::schema::SourceRules;
 use crate::snapshot::facts::{EventSummary, Facts};
-use crate::snapshot::need::{Result, for_all};
+use crate::snapshot::missing::{Result, for_all};
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::origin::Origin;
-use crate::stored::origins::Origins;
+use crate::stored::origins::EntityOrigins;
 
 /// A stored event that counts.
 #[derive(Debug)]
@@ -29,22 +29,22 @@ pub struct RankedEvent {
 
 /// The places of the events of several entities.
 #[derive(Default)]
-pub struct Ranks {
-    by_seq: HashMap<i64, Rank>,
+pub struct EventRanks {
+    by_seq: HashMap<i64, EventRank>,
     entities: usize,
 }
 
-struct Rank {
+struct EventRank {
     entity: usize,
     place: usize,
     discarded_until: Option<i64>,
 }
 
-impl Ranks {
+impl EventRanks {
     /// Adds the events of one more entity, as [`rank`] returned them.
     pub fn add(&mut self, events: &[RankedEvent]) {
         for (place, ranked) in events.iter().enumerate() {
-            let rank = Rank {
+            let rank = EventRank {
                 entity: self.entities,
                 place,
                 discarded_until: ranked.discarded_until,
@@ -97,7 +97,7 @@ pub fn rank(
         .rposition(|event| event.precedes_reset)
         .map_or(0, |last| last + 1);
     let discarded: HashSet<i64> = events[..discarded].iter().map(|event| event.seq).collect();
-    let sorting = Sorting {
+    let sorting = RankSorter {
         source,
         key,
         last: state.position.as_ref(),
@@ -126,7 +126,7 @@ pub fn rank(
 /// Moves the events that arrived before the entity's last reset, and were applied after it, behind those that it discarded.
 fn revive(
     history: &[EventSummary],
-    origins: &Origins,
+    origins: &EntityOrigins,
     facts: &Facts<'_>,
 ) -> Result<Vec<EventSummary>> {
     let last = history.iter().rposition(|event| event.precedes_reset);
@@ -166,7 +166,7 @@ fn revive(
     Ok(events)
 }
 
-struct Sorting<'a> {
+struct RankSorter<'a> {
     source: &'a SourceRules<'a>,
     key: &'a EntityKey,
     /// The entity's position.
@@ -174,7 +174,7 @@ struct Sorting<'a> {
     facts: &'a Facts<'a>,
 }
 
-impl Sorting<'_> {
+impl RankSorter<'_> {
     /// Sorts events from oldest to newest. They are in arrival order, apart from what [`revive`] has moved.
     ///
     /// This is an insertion sort, because the workers' comparison prefers the earlier of two events with the same version.
@@ -244,11 +244,11 @@ impl Sorting<'_> {
         }
         Ok(
             match positioned.compare(Some(&other.position), self.facts)?.0 {
-                Standing::Stale(Reason::EqualVersion) => {
+                Freshness::Stale(Reason::EqualVersion) => {
                     event.status == Some(Status::Processed)
                         && other.status == Some(Status::IgnoredOutOfOrder)
                 }
-                standing => standing == Standing::Newer,
+                standing => standing == Freshness::Newer,
             },
         )
     }

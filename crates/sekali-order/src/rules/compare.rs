@@ -19,7 +19,7 @@ use sekali_model::reason::Reason;
 
 /// The result of comparing an event with its entity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Freshness {
     /// The event is newer than all that were applied.
     Newer,
     /// The event is not newer, for this reason.
@@ -54,7 +54,7 @@ pub const RULES: &[Rule] = &[
 ];
 
 impl Rule {
-    fn decide(self, event: &Position, entity: &Position, equal: EqualVersion) -> Option<Standing> {
+    fn decide(self, event: &Position, entity: &Position, equal: EqualVersion) -> Option<Freshness> {
         let (ordering, reason) = match self {
             Self::Versioned => (
                 event.version.is_some().cmp(&entity.version.is_some()),
@@ -65,7 +65,7 @@ impl Rule {
                 let is_ignored = equal == EqualVersion::Ignore
                     && event.version.is_some()
                     && event.version == entity.version;
-                return is_ignored.then_some(Standing::Stale(Reason::EqualVersion));
+                return is_ignored.then_some(Freshness::Stale(Reason::EqualVersion));
             }
             Self::Time => (
                 event.occurred_at.cmp(&entity.occurred_at),
@@ -78,8 +78,8 @@ impl Rule {
             ),
         };
         match ordering {
-            Ordering::Greater => Some(Standing::Newer),
-            Ordering::Less => Some(Standing::Stale(reason)),
+            Ordering::Greater => Some(Freshness::Newer),
+            Ordering::Less => Some(Freshness::Stale(reason)),
             Ordering::Equal => None,
         }
     }
@@ -91,15 +91,15 @@ pub fn compare(
     event: &Position,
     entity: Option<&Position>,
     equal: EqualVersion,
-) -> Standing {
+) -> Freshness {
     let Some(entity) = entity else {
-        return Standing::Newer;
+        return Freshness::Newer;
     };
     // Events without a version or time are ordered by arrival.
     if !event.is_placed() && !entity.is_placed() && event.event_id != entity.event_id {
-        return Standing::Newer;
+        return Freshness::Newer;
     }
-    let already_applied = Standing::Stale(Reason::AlreadyApplied);
+    let already_applied = Freshness::Stale(Reason::AlreadyApplied);
     if event == entity {
         return already_applied;
     }
@@ -186,16 +186,16 @@ mod tests {
         ];
         for (event, expected) in cases {
             let found = compare(RULES, &event, Some(&base), EqualVersion::TieBreak);
-            let expected = expected.map_or(Standing::Newer, Standing::Stale);
+            let expected = expected.map_or(Freshness::Newer, Freshness::Stale);
             assert_eq!(found, expected, "{event:?}");
         }
         assert_eq!(
             compare(RULES, &base, None, EqualVersion::Ignore),
-            Standing::Newer
+            Freshness::Newer
         );
         let (unordered, other) = (position(None, None, 1, "b"), position(None, None, 0, "a"));
         let found = compare(RULES, &other, Some(&unordered), EqualVersion::Ignore);
-        assert_eq!(found, Standing::Newer);
+        assert_eq!(found, Freshness::Newer);
     }
 
     #[test]
@@ -206,11 +206,11 @@ mod tests {
         );
         assert_eq!(
             compare(RULES, &second, Some(&first), EqualVersion::Ignore),
-            Standing::Stale(Reason::EqualVersion)
+            Freshness::Stale(Reason::EqualVersion)
         );
         assert_eq!(
             compare(RULES, &second, Some(&first), EqualVersion::TieBreak),
-            Standing::Newer
+            Freshness::Newer
         );
     }
 
@@ -238,7 +238,7 @@ mod tests {
             for arrival in [events, rotated] {
                 let mut entity: Option<Position> = None;
                 for event in arrival {
-                    if compare(RULES, &event, entity.as_ref(), EqualVersion::TieBreak) == Standing::Newer {
+                    if compare(RULES, &event, entity.as_ref(), EqualVersion::TieBreak) == Freshness::Newer {
                         entity = Some(event);
                     }
                 }

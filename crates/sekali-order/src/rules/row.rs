@@ -14,7 +14,7 @@
 //! | `e3`  | a delete                 | reset `email`        | `e4`             | `e3`              |
 //! | `e2`  | an upsert of both        | do nothing           | `e4`             | `e3`              |
 //!
-//! How two events are compared is the caller's business. [`Origins`](crate::Origins) stores the origins of an entity's own rows, and
+//! How two events are compared is the caller's business. [`EntityOrigins`](crate::EntityOrigins) stores the origins of an entity's own rows, and
 //! [`SharedRow`](crate::SharedRow) those of all other rows.
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ impl<O> Default for RowOrigins<O> {
 
 /// How much of a row one write may change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WriteExtent<'c> {
+pub struct AllowedChanges<'c> {
     /// What the write does.
     pub change: RowChange,
     /// Whether it creates or deletes the row. An upsert or delete that is late does not.
@@ -81,7 +81,7 @@ pub struct WriteExtent<'c> {
     pub(crate) takes_rest: bool,
 }
 
-impl WriteExtent<'_> {
+impl AllowedChanges<'_> {
     /// Returns whether newer events have replaced all that the write would do.
     pub fn is_superseded(&self) -> bool {
         !self.decides_presence && !self.is_newest && self.columns.is_empty()
@@ -131,19 +131,19 @@ impl<O: Clone> RowOrigins<O> {
     /// Decides how much of the row an event may write. `overwrites` returns whether the event may replace what another gave.
     ///
     /// `columns` are those that the write sets. For a delete they are those that it would reset if the row stays.
-    pub fn extent<'c>(
+    pub fn allowed_changes<'c>(
         &self,
         overwrites: impl Fn(&O) -> bool,
         change: RowChange,
         columns: &[&'c str],
-    ) -> WriteExtent<'c> {
+    ) -> AllowedChanges<'c> {
         let is_older = |origin: Option<&O>| origin.is_none_or(&overwrites);
         let allowed: Vec<&str> = columns
             .iter()
             .copied()
             .filter(|column| is_older(self.of_column(column)))
             .collect();
-        WriteExtent {
+        AllowedChanges {
             change,
             decides_presence: change != RowChange::Update && is_older(self.presence.as_ref()),
             is_newest: is_older(self.newest.as_ref()),
@@ -155,7 +155,12 @@ impl<O: Clone> RowOrigins<O> {
     }
 
     /// Records an event as the origin of what it wrote.
-    pub fn record(&mut self, event: &O, overwrites: impl Fn(&O) -> bool, extent: &WriteExtent<'_>) {
+    pub fn record(
+        &mut self,
+        event: &O,
+        overwrites: impl Fn(&O) -> bool,
+        extent: &AllowedChanges<'_>,
+    ) {
         if extent.is_newest {
             self.newest = Some(event.clone());
         }
@@ -234,7 +239,7 @@ mod tests {
         columns: &[&'c str],
     ) -> (bool, Vec<&'c str>) {
         let overwrites = |other: &u8| *other <= event;
-        let extent = row.extent(overwrites, change, columns);
+        let extent = row.allowed_changes(overwrites, change, columns);
         row.record(&event, overwrites, &extent);
         (extent.decides_presence, extent.columns)
     }

@@ -171,7 +171,7 @@ mod tests {
     use sekali_model::order::EqualVersion;
 
     use super::*;
-    use crate::{RULES, Standing, compare};
+    use crate::{Freshness, RULES, compare};
 
     fn key(position: Position, tie: TiePlace) -> SortKey {
         SortKey {
@@ -220,7 +220,7 @@ mod tests {
                 let standing = compare(RULES, one, Some(other), EqualVersion::TieBreak);
                 assert_eq!(
                     own_key > other_key,
-                    standing == Standing::Newer,
+                    standing == Freshness::Newer,
                     "{one:?} {other:?}"
                 );
             }

@@ -40,7 +40,7 @@ pub struct States {
 /// How good the state of a payment attempt is. The greater is the better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Merit {
+pub enum PaymentRank {
     /// The money will not arrive.
     Failed,
     /// It may still arrive.
@@ -51,7 +51,7 @@ pub enum Merit {
     Paid(Reverse<usize>),
 }
 
-impl Merit {
+impl PaymentRank {
     /// Returns whether money has arrived, even if it was returned.
     pub(crate) fn has_money(self) -> bool {
         matches!(self, Self::Paid(_) | Self::Refunded(_))
@@ -60,19 +60,25 @@ impl Merit {
 
 impl States {
     /// Returns the merit of a state. One that no list has is pending.
-    pub fn merit(&self, state: &str) -> Merit {
-        let paid = || find(&self.paid, state).map(|place| Merit::Paid(Reverse(place)));
-        let refunded = || find(&self.refunded, state).map(|place| Merit::Refunded(Reverse(place)));
-        let failed = || find(&self.failed, state).map(|_| Merit::Failed);
+    pub fn rank_of(&self, state: &str) -> PaymentRank {
+        let paid = || find(&self.paid, state).map(|place| PaymentRank::Paid(Reverse(place)));
+        let refunded =
+            || find(&self.refunded, state).map(|place| PaymentRank::Refunded(Reverse(place)));
+        let failed = || find(&self.failed, state).map(|_| PaymentRank::Failed);
         paid()
             .or_else(refunded)
             .or_else(failed)
-            .unwrap_or(Merit::Pending)
+            .unwrap_or(PaymentRank::Pending)
     }
 
     /// Returns whether `one` follows `other` in their payment attempt. Returns `None` if their times or the source's usual
     /// tie-breakers decide that.
-    pub fn follows(&self, one: &Report, other: &Report, own: OwnOrder) -> Option<bool> {
+    pub fn follows(
+        &self,
+        one: &PaymentUpdate,
+        other: &PaymentUpdate,
+        own: ConfiguredTieBreakers,
+    ) -> Option<bool> {
         let [this, that] = [one, other].map(|report| &report.origin.position);
         let is_one_entity = one.origin.has_entity_of(&other.origin);
         let times_differ =
@@ -86,7 +92,7 @@ impl States {
         } else if own.has_tie {
             return None;
         }
-        let stage = |report: &Report| Some(find(&self.order, &report.state.as_ref()?.0));
+        let stage = |report: &PaymentUpdate| Some(find(&self.order, &report.state.as_ref()?.0));
         let (this, that) = stage(one).zip(stage(other))?;
         (this != that).then_some(this > that)
     }
@@ -105,7 +111,7 @@ fn find(list: &[String], state: &str) -> Option<usize> {
 
 /// The tie-breakers that a source's configuration names itself. They win over states.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct OwnOrder {
+pub struct ConfiguredTieBreakers {
     /// Whether it has `rank`.
     pub has_rank: bool,
     /// Whether it has `tie`.
@@ -114,13 +120,13 @@ pub struct OwnOrder {
 
 /// What one event says about a payment attempt. `O` identifies the event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report<O = Arc<Origin>> {
+pub struct PaymentUpdate<O = Arc<Origin>> {
     /// The event.
     pub origin: O,
     /// A digest of the payment attempt's id. It is empty if the row has only one.
     pub attempt: String,
     /// The state, if the event has one.
-    pub state: Option<(String, Merit)>,
+    pub state: Option<(String, PaymentRank)>,
     /// Whether the event has a time or version of its own.
     pub is_timed: bool,
     /// Whether it replaces a report of its payment attempt that had money, and has none itself.
@@ -130,7 +136,7 @@ pub struct Report<O = Arc<Origin>> {
     pub columns: Vec<String>,
 }
 
-impl<O> Report<O> {
+impl<O> PaymentUpdate<O> {
     pub(crate) fn has_money(&self) -> bool {
         self.state
             .as_ref()
@@ -138,12 +144,12 @@ impl<O> Report<O> {
     }
 
     pub(crate) fn is_refund(&self) -> bool {
-        matches!(self.state, Some((_, Merit::Refunded(_))))
+        matches!(self.state, Some((_, PaymentRank::Refunded(_))))
     }
 
     /// Identifies the event in another way.
-    pub(crate) fn with_origin<P>(&self, origin: P) -> Report<P> {
-        Report {
+    pub(crate) fn with_origin<P>(&self, origin: P) -> PaymentUpdate<P> {
+        PaymentUpdate {
             origin,
             attempt: self.attempt.clone(),
             state: self.state.clone(),
@@ -156,27 +162,30 @@ impl<O> Report<O> {
 
 /// The reports of one row that still matter. Those of each payment attempt are in order, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Reports(pub Vec<Report>);
+pub struct PaymentHistory(pub Vec<PaymentUpdate>);
 
-impl Reports {
+impl PaymentHistory {
     /// Lists the reports of a payment attempt, oldest first.
-    pub fn of<'r>(&'r self, attempt: &'r str) -> impl DoubleEndedIterator<Item = &'r Report> {
+    pub fn of_attempt<'r>(
+        &'r self,
+        attempt: &'r str,
+    ) -> impl DoubleEndedIterator<Item = &'r PaymentUpdate> {
         self.0
             .iter()
             .filter(move |report| report.attempt == attempt)
     }
 
     /// Returns the place of an event's report.
-    pub fn place(&self, origin: &Origin) -> Option<usize> {
+    pub fn index_of(&self, origin: &Origin) -> Option<usize> {
         self.0.iter().position(|report| report.origin.is(origin))
     }
 
     /// Adds a report, or replaces that of the same event. `follows` returns whether it is newer than another of its payment attempt.
-    pub fn insert(&mut self, report: Report, follows: impl Fn(&Report) -> bool) {
+    pub fn insert(&mut self, report: PaymentUpdate, follows: impl Fn(&PaymentUpdate) -> bool) {
         let attempt = report.attempt.clone();
         let was_paid = report.has_money() || self.was_paid(&attempt);
         self.0.retain(|other| !other.origin.is(&report.origin));
-        let before = |other: &Report| other.attempt == report.attempt && follows(other);
+        let before = |other: &PaymentUpdate| other.attempt == report.attempt && follows(other);
         let place = self.0.iter().rposition(before).map_or(0, |place| place + 1);
         self.0.insert(place, report);
         // A report that gives neither the current state nor any value can never count again.
@@ -199,31 +208,33 @@ impl Reports {
     }
 
     /// Returns the report of an event.
-    pub(crate) fn find(&self, origin: &Origin) -> Option<&Report> {
+    pub(crate) fn find(&self, origin: &Origin) -> Option<&PaymentUpdate> {
         self.0.iter().find(|report| report.origin.is(origin))
     }
 
     /// Returns whether the attempt that the row shows is paid.
-    pub(crate) fn shows_payment(&self) -> bool {
-        let state = self.shown().and_then(|shown| self.state_of(&shown.attempt));
-        matches!(state, Some((_, Merit::Paid(_))))
+    pub(crate) fn is_winner_paid(&self) -> bool {
+        let state = self
+            .winning_update()
+            .and_then(|shown| self.state_of(&shown.attempt));
+        matches!(state, Some((_, PaymentRank::Paid(_))))
     }
 
     /// Returns whether a payment attempt was ever seen paid.
     pub(crate) fn was_paid(&self, attempt: &str) -> bool {
-        self.of(attempt)
+        self.of_attempt(attempt)
             .any(|report| report.has_money() || report.follows_payment)
     }
 
     /// Returns the current state of a payment attempt.
-    fn state_of<'r>(&'r self, attempt: &'r str) -> Option<&'r (String, Merit)> {
-        self.of(attempt)
+    fn state_of<'r>(&'r self, attempt: &'r str) -> Option<&'r (String, PaymentRank)> {
+        self.of_attempt(attempt)
             .rev()
             .find_map(|report| report.state.as_ref())
     }
 
     /// Returns whether a payment attempt has another state than `before`, or is seen paid for the first time.
-    pub(crate) fn has_news(&self, attempt: &str, before: &Self) -> bool {
+    pub(crate) fn has_changed(&self, attempt: &str, before: &Self) -> bool {
         self.state_of(attempt) != before.state_of(attempt)
             || self.was_paid(attempt) != before.was_paid(attempt)
     }
@@ -238,14 +249,14 @@ impl Reports {
     ///
     /// A refunded state is partial if its name has `part` in it. A void is a failed state of an attempt that was paid.
     pub(crate) fn is_reversed(&self, attempt: &str) -> bool {
-        let keeps_money = |report: &Report| match self.state_of(&report.attempt) {
-            Some((_, Merit::Paid(_))) => true,
-            Some((name, Merit::Refunded(_))) => name.to_ascii_lowercase().contains("part"),
-            Some((_, Merit::Pending | Merit::Failed)) | None => false,
+        let keeps_money = |report: &PaymentUpdate| match self.state_of(&report.attempt) {
+            Some((_, PaymentRank::Paid(_))) => true,
+            Some((name, PaymentRank::Refunded(_))) => name.to_ascii_lowercase().contains("part"),
+            Some((_, PaymentRank::Pending | PaymentRank::Failed)) | None => false,
         };
         matches!(
             self.state_of(attempt),
-            Some((_, Merit::Refunded(_) | Merit::Failed))
+            Some((_, PaymentRank::Refunded(_) | PaymentRank::Failed))
         ) && self.was_paid(attempt)
             && !self.0.iter().any(keeps_money)
     }
@@ -253,9 +264,9 @@ impl Reports {
     /// Adds the report of a stored event. If states do not order it and another, `is_newer` compares their events.
     pub fn add(
         &mut self,
-        report: &Report,
+        report: &PaymentUpdate,
         states: &States,
-        own: OwnOrder,
+        own: ConfiguredTieBreakers,
         is_newer: impl Fn(&Origin, &Origin) -> bool,
     ) {
         self.insert(report.clone(), |other| {
@@ -265,11 +276,11 @@ impl Reports {
     }
 
     /// Returns the newest report of the payment attempt that the row shows. Among equally good ones, that is the one with the latest event.
-    pub fn shown(&self) -> Option<&Report> {
+    pub fn winning_update(&self) -> Option<&PaymentUpdate> {
         let newest = self
             .0
             .iter()
-            .filter_map(|report| self.of(&report.attempt).next_back());
+            .filter_map(|report| self.of_attempt(&report.attempt).next_back());
         newest.max_by_key(|report| {
             let state = self.state_of(&report.attempt);
             let time = if report.is_timed {
@@ -278,7 +289,7 @@ impl Reports {
                 None
             };
             (
-                state.map_or(Merit::Pending, |(_, merit)| *merit),
+                state.map_or(PaymentRank::Pending, |(_, merit)| *merit),
                 time,
                 &report.attempt,
             )
@@ -287,8 +298,10 @@ impl Reports {
 
     /// Returns the event that gives a column its value in a payment attempt.
     pub fn origin_of<'r>(&'r self, attempt: &'r str, column: &str) -> Option<&'r Arc<Origin>> {
-        let gives = |report: &&Report| report.columns.iter().any(|own| own == column);
-        self.of(attempt).rfind(gives).map(|report| &report.origin)
+        let gives = |report: &&PaymentUpdate| report.columns.iter().any(|own| own == column);
+        self.of_attempt(attempt)
+            .rfind(gives)
+            .map(|report| &report.origin)
     }
 }
 
@@ -309,7 +322,7 @@ mod tests {
         }
     }
 
-    fn report(attempt: &str, state: &str, time: Option<i64>) -> Report {
+    fn report(attempt: &str, state: &str, time: Option<i64>) -> PaymentUpdate {
         let entity = EntityKey {
             source: "shop".into(),
             scope: String::new(),
@@ -321,7 +334,7 @@ mod tests {
             event_id: format!("{attempt} {state}"),
             ..Position::default()
         };
-        Report {
+        PaymentUpdate {
             origin: Arc::new(Origin {
                 entity,
                 position,
@@ -330,7 +343,7 @@ mod tests {
                 epoch: None,
             }),
             attempt: attempt.to_owned(),
-            state: Some((state.to_owned(), states().merit(state))),
+            state: Some((state.to_owned(), states().rank_of(state))),
             is_timed: time.is_some(),
             follows_payment: false,
             columns: vec!["status".to_owned()],
@@ -346,13 +359,26 @@ mod tests {
             if turn % 2 == 1 {
                 order.reverse();
             }
-            let mut reports = Reports::default();
+            let mut reports = PaymentHistory::default();
             for (attempt, state, time) in order {
                 let own = report(attempt, state, time);
-                reports.add(&own, &states(), OwnOrder::default(), Origin::is_newer);
+                reports.add(
+                    &own,
+                    &states(),
+                    ConfiguredTieBreakers::default(),
+                    Origin::is_newer,
+                );
             }
             assert!(reports.0.len() <= 2, "{reports:?}");
-            results.push(reports.shown().unwrap().origin.position.event_id.clone());
+            results.push(
+                reports
+                    .winning_update()
+                    .unwrap()
+                    .origin
+                    .position
+                    .event_id
+                    .clone(),
+            );
         }
         results.dedup();
         results.join(" or ")
@@ -393,7 +419,7 @@ mod tests {
 
     #[test]
     fn a_configured_tie_wins_over_states() {
-        let own = OwnOrder {
+        let own = ConfiguredTieBreakers {
             has_tie: true,
             has_rank: false,
         };

@@ -1,4 +1,4 @@
-//! What was read for one decision without a lock. Each map is filled by the [`Need`] of the same name.
+//! What was read for one decision without a lock. Each map is filled by the [`MissingFact`] of the same name.
 
 use std::hash::Hash;
 use std::ops::Range;
@@ -8,7 +8,7 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::Position;
 use sekali_model::reason::{Reason, Status};
 
-use super::need::{Need, Question, Result};
+use super::missing::{InboxQuery, MissingFact, Result};
 use super::past::PastEvent;
 use crate::event::RemappedEvent;
 use crate::ids::{EventRef, ListId, RowId};
@@ -26,28 +26,28 @@ pub type GuardedValues = Vec<Option<String>>;
 /// The answers to needs. They may go out of date, so they are dropped after each event.
 #[derive(Default)]
 pub struct Facts<'s> {
-    /// See [`Need::Row`].
+    /// See [`MissingFact::Row`].
     pub rows: HashMap<RowId, SharedRow>,
-    /// See [`Need::Entity`].
+    /// See [`MissingFact::Entity`].
     pub entities: HashMap<EntityKey, EntityState>,
-    /// See [`Need::History`].
+    /// See [`MissingFact::EntityHistories`].
     pub histories: HashMap<EntityKey, Vec<EventSummary>>,
-    /// See [`Need::Recent`].
+    /// See [`MissingFact::Recent`].
     pub recent: HashMap<(EntityKey, [Option<i64>; 2]), Vec<EventSummary>>,
     /// `None` if no such event waits.
     pub waiting_since: HashMap<(EntityKey, i64), Option<i64>>,
     /// `None` if the event is pruned.
-    pub admissions: HashMap<EventRef, Option<Admission>>,
-    /// See [`Need::Attempts`].
+    pub admissions: HashMap<EventRef, Option<AdmissionTime>>,
+    /// See [`MissingFact::Attempts`].
     pub attempts: HashMap<i64, Vec<PastAttempt>>,
     /// `None` if the event is pruned.
-    pub payloads: HashMap<i64, Option<Payload>>,
+    pub payloads: HashMap<i64, Option<PayloadFacts>>,
     /// `None` if the event's body is pruned or erased.
     pub past: HashMap<i64, Option<PastEvent<'s>>>,
     /// `None` if that cannot be told, because the attempts are pruned or one of those effects has another name by now.
     pub ran: HashMap<i64, Option<Vec<String>>>,
-    /// See [`Need::Answer`].
-    pub answers: HashMap<Question, bool>,
+    /// See [`MissingFact::Answer`].
+    pub answers: HashMap<InboxQuery, bool>,
     /// The error names a value that does not fit the column that it is compared with.
     pub found: HashMap<RowId, Result<bool, String>>,
     /// A value that does not fit counts as found.
@@ -62,7 +62,7 @@ pub struct Facts<'s> {
     pub states: HashMap<usize, Result<Option<String>, String>>,
     /// By plan. `None` if the row is absent.
     pub guarded: HashMap<usize, Option<GuardedValues>>,
-    /// See [`TableNeed::Children`](crate::TableNeed::Children).
+    /// See [`MissingTableFact::Children`](crate::MissingTableFact::Children).
     pub children: HashMap<ListId, Vec<RowId>>,
 }
 
@@ -70,14 +70,16 @@ pub struct Facts<'s> {
 pub(crate) fn known<'f, K: Hash + Eq, V>(
     facts: &'f HashMap<K, V>,
     key: &K,
-    need: impl FnOnce() -> Need,
+    need: impl FnOnce() -> MissingFact,
 ) -> Result<&'f V> {
     facts.get(key).ok_or_else(|| need().into())
 }
 
 impl<'s> Facts<'s> {
     pub(crate) fn history(&self, key: &EntityKey) -> Result<&[EventSummary]> {
-        Ok(known(&self.histories, key, || Need::History(key.clone()))?)
+        Ok(known(&self.histories, key, || {
+            MissingFact::History(key.clone())
+        })?)
     }
 
     /// Returns an entity's recent events. With `until`, they are those at or before a position.
@@ -87,17 +89,20 @@ impl<'s> Facts<'s> {
         until: Option<&Position>,
     ) -> Result<&[EventSummary]> {
         let bounds = until.map_or([None; 2], |at| [at.version, at.occurred_at]);
-        let need = || Need::Recent(key.clone(), bounds);
+        let need = || MissingFact::Recent(key.clone(), bounds);
         Ok(known(&self.recent, &(key.clone(), bounds), need)?)
     }
 
     pub(crate) fn waiting_since(&self, key: &EntityKey, version: i64) -> Result<Option<i64>> {
-        let need = || Need::WaitingSince(key.clone(), version);
+        let need = || MissingFact::WaitingSince(key.clone(), version);
         known(&self.waiting_since, &(key.clone(), version), need).copied()
     }
 
-    fn admission(&self, event: &EventRef) -> Result<Option<Admission>> {
-        known(&self.admissions, event, || Need::Admission(event.clone())).copied()
+    fn admission(&self, event: &EventRef) -> Result<Option<AdmissionTime>> {
+        known(&self.admissions, event, || {
+            MissingFact::Admission(event.clone())
+        })
+        .copied()
     }
 
     /// Returns the number of an entity's event, unless that is pruned.
@@ -115,7 +120,7 @@ impl<'s> Facts<'s> {
     ) -> Result<Origin> {
         // A pruned event was admitted long ago.
         let admission = self.admission(&EventRef::new(key, &position.event_id))?;
-        let Admission { seq, received_at } = admission.unwrap_or_default();
+        let AdmissionTime { seq, received_at } = admission.unwrap_or_default();
         Ok(Origin {
             epoch,
             ..Origin::new(key, position, seq, received_at)
@@ -123,21 +128,25 @@ impl<'s> Facts<'s> {
     }
 
     pub(crate) fn attempts(&self, seq: i64) -> Result<&[PastAttempt]> {
-        Ok(known(&self.attempts, &seq, || Need::Attempts(seq))?)
+        Ok(known(&self.attempts, &seq, || MissingFact::Attempts(seq))?)
     }
 
-    pub(crate) fn payload(&self, seq: i64) -> Result<Option<&Payload>> {
-        known(&self.payloads, &seq, || Need::Payload(seq)).map(Option::as_ref)
+    pub(crate) fn payload(&self, seq: i64) -> Result<Option<&PayloadFacts>> {
+        known(&self.payloads, &seq, || MissingFact::Payload(seq)).map(Option::as_ref)
     }
 
     /// Returns the payload of an entity's event, unless that is pruned.
-    pub(crate) fn payload_of(&self, key: &EntityKey, event_id: &str) -> Result<Option<&Payload>> {
+    pub(crate) fn payload_of(
+        &self,
+        key: &EntityKey,
+        event_id: &str,
+    ) -> Result<Option<&PayloadFacts>> {
         self.seq_of(key, event_id)?
             .map_or(Ok(None), |seq| self.payload(seq))
     }
 
     pub(crate) fn past(&self, seq: i64) -> Result<Option<&PastEvent<'s>>> {
-        known(&self.past, &seq, || Need::Past(seq)).map(Option::as_ref)
+        known(&self.past, &seq, || MissingFact::Past(seq)).map(Option::as_ref)
     }
 
     /// Returns the rows of an event, unless its body is pruned or erased.
@@ -146,30 +155,33 @@ impl<'s> Facts<'s> {
             .map_or(Ok(None), |admission| self.past(admission.seq))
     }
 
-    fn answer(&self, question: &Question) -> Result<bool> {
-        known(&self.answers, question, || Need::Answer(question.clone())).copied()
+    fn answer(&self, question: &InboxQuery) -> Result<bool> {
+        known(&self.answers, question, || {
+            MissingFact::Answer(question.clone())
+        })
+        .copied()
     }
 
     pub(crate) fn was_requeued(&self, seq: i64) -> Result<bool> {
-        self.answer(&Question::WasRequeued(seq))
+        self.answer(&InboxQuery::WasRequeued(seq))
     }
 
     pub(crate) fn has_gap(&self, key: &EntityKey, versions: Range<i64>) -> Result<bool> {
-        self.answer(&Question::HasGap(key.clone(), versions))
+        self.answer(&InboxQuery::HasGap(key.clone(), versions))
     }
 
     pub(crate) fn is_any_waiting(&self, key: &EntityKey, versions: Range<i64>) -> Result<bool> {
-        self.answer(&Question::IsAnyWaiting(key.clone(), versions))
+        self.answer(&InboxQuery::IsAnyWaiting(key.clone(), versions))
     }
 
     pub(crate) fn is_other_held(&self, key: &EntityKey, seq: i64) -> Result<bool> {
-        self.answer(&Question::IsOtherHeld(key.clone(), seq))
+        self.answer(&InboxQuery::IsOtherHeld(key.clone(), seq))
     }
 }
 
 /// When an event entered the inbox.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Admission {
+pub struct AdmissionTime {
     /// Its number there.
     pub seq: i64,
     /// The time, in milliseconds UTC.
@@ -219,7 +231,7 @@ impl PastAttempt {
 
 /// What a stored event says about the order.
 #[derive(Clone, Debug, Default)]
-pub struct Payload {
+pub struct PayloadFacts {
     /// Whether it has a version or a time.
     pub is_placed: bool,
     /// When it arrived, in milliseconds UTC.

@@ -4,9 +4,9 @@
 
 use sekali_model::event::EntityKey;
 
-use super::need::Result;
-use super::{Changes, Snapshot, origins_of};
-use crate::event::{Action, Event, Key, Plan};
+use super::missing::Result;
+use super::{OrderChanges, Snapshot, origins_of};
+use crate::event::{EffectKey, OrderEvent, Plan, PlanAction};
 use crate::ids::{ListId, RowId};
 use crate::rules::row::RowChange;
 use crate::stored::owner::{EntityOwner, ListOwner, Owner};
@@ -34,8 +34,12 @@ impl Locks<'_> {
 }
 
 impl Snapshot<'_> {
-    /// Returns the owner that a row shows, in case its table has none yet. That is its [writer](Event::possible_owner), or else a list.
-    pub fn infer_owner(&self, id: &RowId, writer: Option<(&EntityKey, &Key<'_>)>) -> Option<Owner> {
+    /// Returns the owner that a row shows, in case its table has none yet. That is its [writer](OrderEvent::possible_owner), or else a list.
+    pub fn infer_owner(
+        &self,
+        id: &RowId,
+        writer: Option<(&EntityKey, &EffectKey<'_>)>,
+    ) -> Option<Owner> {
         if let Some((entity, key)) = writer
             && let Some(constants) = key.constants
             && let Some(owner) = EntityOwner::infer(entity, &id.values, constants)
@@ -46,13 +50,16 @@ impl Snapshot<'_> {
     }
 
     /// Sorts the rows of a batch into own and shared ones. The owners of their tables must be loaded.
-    pub fn locks<'e>(&self, events: &[&'e Event<'_>]) -> Result<Locks<'e>> {
+    pub fn locks<'e>(&self, events: &[&'e OrderEvent<'_>]) -> Result<Locks<'e>> {
         let mut locks = Locks::default();
         for &event in events {
             for plan in &event.plans {
                 self.add_locks(&mut locks, event, plan)?;
             }
-            let orders = event.followed.iter().map(|followed| followed.entry.clone());
+            let orders = event
+                .handler_states
+                .iter()
+                .map(|followed| followed.entry.clone());
             locks.rows.extend(orders);
         }
         Ok(locks)
@@ -61,15 +68,15 @@ impl Snapshot<'_> {
     fn add_locks<'e>(
         &self,
         locks: &mut Locks<'e>,
-        event: &'e Event<'_>,
+        event: &'e OrderEvent<'_>,
         plan: &'e Plan<'_>,
     ) -> Result<()> {
         let mut is_shared = false;
         match &plan.action {
-            Action::List(list) => locks
+            PlanAction::List(list) => locks
                 .lists
                 .extend(list.values.iter().map(|list| list.id.clone())),
-            Action::Row(row) => {
+            PlanAction::Row(row) => {
                 is_shared = row.states.is_some();
                 if let Some(table) = self.schema.tables.get(&row.effect.key.shape.table) {
                     is_shared |= table.has_clearing_list();
@@ -79,7 +86,10 @@ impl Snapshot<'_> {
                     locks.lists.extend(self.lists_under(id)?);
                 }
             }
-            Action::Statements(_) | Action::Transition(_) | Action::Message | Action::Handler => {}
+            PlanAction::Statements(_)
+            | PlanAction::Transition(_)
+            | PlanAction::Message
+            | PlanAction::Handler => {}
         }
         for id in plan.rows() {
             let owner = self
@@ -116,16 +126,17 @@ impl Snapshot<'_> {
             .filter(|id| self.entries.row(id).is_none())
             .collect();
         let away = self.entries.rows_away_from_home();
-        let lists = away.filter_map(|(id, row)| self.schema.list_of(&id.shape.table, &row.child));
+        let lists =
+            away.filter_map(|(id, row)| self.schema.list_of(&id.shape.table, &row.list_position));
         (rows, lists.collect())
     }
 
     /// Moves what only its owner knows about a locked row into the row's entry. Returns `None` if there is nothing to move.
-    pub fn adopt(&self, id: &RowId) -> Result<Option<Changes>> {
+    pub fn adopt(&self, id: &RowId) -> Result<Option<OrderChanges>> {
         let Some(unrecorded) = self.unrecorded(id, None)? else {
             return Ok(None);
         };
-        let mut changes = Changes::default();
+        let mut changes = OrderChanges::default();
         changes.rows.insert(id.clone(), self.row(id)?);
         if !unrecorded.table.has_several_keys {
             let mut state = self.entity(&unrecorded.owner)?.clone();

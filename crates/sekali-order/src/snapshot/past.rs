@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use crate::event::{Action, Event, RowValues, StatementsPlan, TableWrite};
+use crate::event::{OrderEvent, PlanAction, RowValues, StatementsPlan, TableWrite};
 use crate::ids::{ListId, RowId, table_identity};
-use crate::rules::followed::Followed;
+use crate::rules::handler_states::HandlerStateUpdate;
 use crate::rules::row::RowChange;
-use crate::rules::states::Report;
+use crate::rules::states::PaymentUpdate;
 use crate::schema::OrderedTable;
 use crate::stored::origin::Origin;
 
@@ -19,9 +19,9 @@ pub struct PastEvent<'s> {
     /// Its writes to each row, in the order of its effects.
     rows: HashMap<RowId, Vec<PastWrite<'s>>>,
     /// What it reports about each row whose effect has `states`, and about each order that handlers follow.
-    reports: HashMap<RowId, Report>,
+    reports: HashMap<RowId, PaymentUpdate>,
     /// The orders that handlers follow.
-    pub(crate) followed: Vec<Followed>,
+    pub(crate) followed: Vec<HandlerStateUpdate>,
     /// The lists that it has in full, each with the name of its effect.
     lists: Vec<(ListId, &'s str)>,
     /// Its statements, each with the name of its effect.
@@ -49,20 +49,20 @@ pub struct PastValue {
 }
 
 /// What an effect of any kind does to a row.
-pub(crate) struct Written<'s> {
+pub(crate) struct WriteSummary<'s> {
     pub(crate) effect: &'s str,
     pub(crate) change: RowChange,
     pub(crate) columns: Vec<&'s str>,
 }
 
-impl<'s> From<Event<'s>> for PastEvent<'s> {
-    fn from(event: Event<'s>) -> Self {
+impl<'s> From<OrderEvent<'s>> for PastEvent<'s> {
+    fn from(event: OrderEvent<'s>) -> Self {
         let is_timed = event.is_timed();
         let mut past = Self {
             origin: Arc::new(event.origin()),
             rows: HashMap::default(),
             reports: HashMap::default(),
-            followed: event.followed,
+            followed: event.handler_states,
             lists: Vec::new(),
             statements: Vec::new(),
         };
@@ -73,20 +73,20 @@ impl<'s> From<Event<'s>> for PastEvent<'s> {
         for (index, plan) in event.plans.into_iter().enumerate() {
             match plan.action {
                 _ if plan.failure.is_some() => {}
-                Action::Row(row) => {
-                    let report = row.report(&past.origin, is_timed);
+                PlanAction::Row(row) => {
+                    let report = row.payment_update(&past.origin, is_timed);
                     past.reports.extend(row.values.id.clone().zip(report));
                     past.add(plan.name, index, row.effect.change, [row.values]);
                 }
-                Action::List(list) => {
+                PlanAction::List(list) => {
                     let Some(list) = list.values else { continue };
                     if !list.is_cut_short {
                         past.lists.push((list.id, plan.name));
                     }
                     past.add(plan.name, index, RowChange::Upsert, list.rows);
                 }
-                Action::Statements(statements) => past.statements.push((statements, plan.name)),
-                Action::Transition(_) | Action::Message | Action::Handler => {}
+                PlanAction::Statements(statements) => past.statements.push((statements, plan.name)),
+                PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {}
             }
         }
         past
@@ -114,7 +114,7 @@ impl<'s> PastEvent<'s> {
         }
     }
 
-    pub(crate) fn report(&self, id: &RowId) -> Option<&Report> {
+    pub(crate) fn report(&self, id: &RowId) -> Option<&PaymentUpdate> {
         self.reports.get(id)
     }
 
@@ -143,7 +143,7 @@ impl<'s> PastEvent<'s> {
         &'t self,
         table: &'t OrderedTable,
         id: Option<&RowId>,
-    ) -> Vec<Written<'t>> {
+    ) -> Vec<WriteSummary<'t>> {
         let identity = table_identity(&table.name);
         let of_table = || self.rows.keys().filter(|id| id.shape.table == identity);
         let rows = id.map_or_else(|| of_table().collect(), |id| vec![id]);
@@ -152,7 +152,7 @@ impl<'s> PastEvent<'s> {
             .filter(|id| !self.reports.contains_key(id))
             .flat_map(|id| self.writes(id));
         let mut written: Vec<_> = writes
-            .map(|write| Written {
+            .map(|write| WriteSummary {
                 effect: write.effect,
                 change: write.change,
                 columns: write.values.columns.clone(),
@@ -180,7 +180,7 @@ impl<'s> PastEvent<'s> {
             let Some(write) = write else { continue };
             let columns = write.among(&table.columns);
             if write.change != RowChange::Update || !columns.is_empty() {
-                written.push(Written {
+                written.push(WriteSummary {
                     effect,
                     change: write.change,
                     columns,

@@ -2,8 +2,8 @@
 
 use sekali_model::order::Position;
 
-use super::json::Undecodable;
-use super::origins::Origins;
+use super::json::DecodeError;
+use super::origins::EntityOrigins;
 use crate::schema::OrderedTable;
 
 /// An entity's stored state.
@@ -19,7 +19,7 @@ pub struct EntityState {
     pub is_shared: bool,
     /// Its state machine's current state, if that is stored in this row.
     pub machine_state: Option<String>,
-    /// Which events gave the columns their values, as [`Origins`] stores it.
+    /// Which events gave the columns their values, as [`EntityOrigins`] stores it.
     pub origins: Option<String>,
     /// Whether this transaction changed it, so that it must be saved.
     pub has_moved: bool,
@@ -27,8 +27,8 @@ pub struct EntityState {
 
 impl EntityState {
     /// Decodes its origins.
-    pub fn origins(&self) -> Result<Origins, Undecodable> {
-        let mut origins = Origins::decode(
+    pub fn origins(&self) -> Result<EntityOrigins, DecodeError> {
+        let mut origins = EntityOrigins::decode(
             self.origins.as_deref(),
             self.position.as_ref(),
             self.is_deleted,
@@ -38,7 +38,7 @@ impl EntityState {
     }
 
     /// Replaces its origins. `tables` are those that its source writes in order.
-    pub fn set_origins(&mut self, origins: Origins, tables: &[OrderedTable]) {
+    pub fn set_origins(&mut self, origins: EntityOrigins, tables: &[OrderedTable]) {
         let names = tables.iter().map(|table| &*table.name);
         self.origins = self
             .position

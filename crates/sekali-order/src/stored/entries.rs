@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 
-use super::json::Undecodable;
+use super::json::DecodeError;
 use super::shared::{AlikeRows, SharedList, SharedRow};
 use crate::ids::{KeyShape, KeyValues, ListId, RowId};
 
@@ -25,11 +25,11 @@ use crate::ids::{KeyShape, KeyValues, ListId, RowId};
 pub type EntryKey = (String, String);
 
 /// A row, with its home if it has one.
-pub type HomedRow<'r> = (&'r RowId, Option<Arc<ListId>>);
+pub type RowWithList<'r> = (&'r RowId, Option<Arc<ListId>>);
 
 /// The shared rows and lists that a transaction has locked.
 #[derive(Default)]
-pub struct Entries {
+pub struct LockedEntries {
     rows: HashMap<RowId, RowEntry>,
     lists: HashMap<ListId, ListEntry>,
     /// The lists that were read without a lock. They are never saved.
@@ -37,18 +37,18 @@ pub struct Entries {
 }
 
 /// A state, and whether it has to be saved.
-struct Entry<T> {
+struct LockedEntry<T> {
     state: T,
     has_changed: bool,
 }
 
 struct RowEntry {
-    row: Entry<SharedRow>,
+    row: LockedEntry<SharedRow>,
     home: Option<Arc<ListId>>,
 }
 
 struct ListEntry {
-    list: Entry<SharedList>,
+    list: LockedEntry<SharedList>,
     /// As they were stored when the transaction began.
     alike: Option<AlikeRows>,
     /// Whether it was never saved. Then none of the rows whose home it is has an entry either.
@@ -56,14 +56,14 @@ struct ListEntry {
 }
 
 /// An entry that has to be read.
-pub enum Unlocked<'r> {
+pub enum UnreadEntry<'r> {
     /// That of a row.
-    Row(HomedRow<'r>),
+    Row(RowWithList<'r>),
     /// That of a list.
     List(ListId),
 }
 
-impl<T: PartialEq> Entry<T> {
+impl<T: PartialEq> LockedEntry<T> {
     fn new(state: T) -> Self {
         Self {
             state,
@@ -78,13 +78,13 @@ impl<T: PartialEq> Entry<T> {
 }
 
 impl ListEntry {
-    fn decode(json: Option<&str>) -> Result<Self, Undecodable> {
+    fn decode(json: Option<&str>) -> Result<Self, DecodeError> {
         let (list, alike) = json
             .map(SharedList::decode)
             .transpose()?
             .unwrap_or_default();
         Ok(Self {
-            list: Entry::new(list),
+            list: LockedEntry::new(list),
             alike,
             is_new: json.is_none(),
         })
@@ -103,7 +103,7 @@ impl ListEntry {
     }
 }
 
-impl Entries {
+impl LockedEntries {
     /// Returns a locked row as its entry has it.
     pub fn row(&self, id: &RowId) -> Option<&SharedRow> {
         Some(&self.rows.get(id)?.row.state)
@@ -122,7 +122,7 @@ impl Entries {
     pub(crate) fn rows_away_from_home(&self) -> impl Iterator<Item = (&RowId, &SharedRow)> {
         let is_at_home = |RowEntry { row, home }: &RowEntry| {
             home.as_ref()
-                .is_some_and(|home| row.state.child.list.as_ref() == Some(&home.name))
+                .is_some_and(|home| row.state.list_position.list.as_ref() == Some(&home.name))
         };
         let away = self
             .rows
@@ -155,18 +155,18 @@ impl Entries {
     /// Returns the entries that lock these new rows and any of these lists. A row that has a home needs only that.
     pub fn to_lock<'r>(
         &self,
-        rows: &[HomedRow<'r>],
+        rows: &[RowWithList<'r>],
         lists: &[ListId],
-    ) -> BTreeMap<EntryKey, Unlocked<'r>> {
+    ) -> BTreeMap<EntryKey, UnreadEntry<'r>> {
         let mut wanted = BTreeMap::new();
         let homes = rows.iter().filter_map(|(_, home)| home.as_deref());
         for id in homes.chain(lists).collect::<BTreeSet<_>>() {
             if !self.lists.contains_key(id) {
-                wanted.insert(Self::list_key(id), Unlocked::List(id.clone()));
+                wanted.insert(Self::list_key(id), UnreadEntry::List(id.clone()));
             }
         }
         for (id, _) in rows.iter().filter(|(_, home)| home.is_none()) {
-            wanted.insert(Self::row_key(id), Unlocked::Row((id, None)));
+            wanted.insert(Self::row_key(id), UnreadEntry::Row((id, None)));
         }
         wanted
     }
@@ -174,14 +174,14 @@ impl Entries {
     /// Adds those of the rows whose state their locked home has. Returns the entries that the others with a home have to read.
     pub fn add_residents<'r>(
         &mut self,
-        rows: Vec<HomedRow<'r>>,
-    ) -> BTreeMap<EntryKey, Unlocked<'r>> {
+        rows: Vec<RowWithList<'r>>,
+    ) -> BTreeMap<EntryKey, UnreadEntry<'r>> {
         self.rows.reserve(rows.len());
         let mut unread = BTreeMap::new();
         for (id, home) in rows {
             match home.as_deref().map(|home| self.lists[home].state_of(id)) {
                 Some(Some(state)) => self.add_row((id, home), state),
-                Some(None) => drop(unread.insert(Self::row_key(id), Unlocked::Row((id, home)))),
+                Some(None) => drop(unread.insert(Self::row_key(id), UnreadEntry::Row((id, home)))),
                 None => {}
             }
         }
@@ -189,24 +189,24 @@ impl Entries {
     }
 
     /// Adds an entry that is locked now. `json` is `None` if it was never written.
-    pub fn add(&mut self, entry: Unlocked<'_>, json: Option<&str>) -> Result<(), Undecodable> {
+    pub fn add(&mut self, entry: UnreadEntry<'_>, json: Option<&str>) -> Result<(), DecodeError> {
         match entry {
-            Unlocked::Row(row) => {
+            UnreadEntry::Row(row) => {
                 let state = json.map(SharedRow::decode).transpose()?;
                 self.add_row(row, state.unwrap_or_default());
             }
-            Unlocked::List(id) => drop(self.lists.insert(id, ListEntry::decode(json)?)),
+            UnreadEntry::List(id) => drop(self.lists.insert(id, ListEntry::decode(json)?)),
         }
         Ok(())
     }
 
-    fn add_row(&mut self, (id, home): HomedRow<'_>, state: SharedRow) {
-        let row = Entry::new(state);
+    fn add_row(&mut self, (id, home): RowWithList<'_>, state: SharedRow) {
+        let row = LockedEntry::new(state);
         self.rows.insert(id.clone(), RowEntry { row, home });
     }
 
     /// Adds a list that was read without a lock.
-    pub fn add_peeked(&mut self, id: &ListId, json: Option<&str>) -> Result<(), Undecodable> {
+    pub fn add_peeked(&mut self, id: &ListId, json: Option<&str>) -> Result<(), DecodeError> {
         self.peeked.insert(id.clone(), ListEntry::decode(json)?);
         Ok(())
     }
@@ -238,7 +238,7 @@ impl Entries {
     /// Encodes the entries that have changed.
     pub fn changed(&self) -> Vec<(EntryKey, String)> {
         let mut changed = Vec::new();
-        let mut residents = HashMap::<_, Residents<'_>>::default();
+        let mut residents = HashMap::<_, RowsOfList<'_>>::default();
         for (id, RowEntry { row, home }) in &self.rows {
             match home {
                 Some(home) => drop(residents.entry(&**home).or_default().insert(id, row)),
@@ -257,14 +257,14 @@ impl Entries {
 }
 
 /// The rows of one home that were read.
-type Residents<'e> = BTreeMap<&'e RowId, &'e Entry<SharedRow>>;
+type RowsOfList<'e> = BTreeMap<&'e RowId, &'e LockedEntry<SharedRow>>;
 
 impl ListEntry {
     /// Encodes the list, and each of its rows that needs a new entry of its own.
     fn encode(
         &self,
         id: &ListId,
-        residents: &Residents<'_>,
+        residents: &RowsOfList<'_>,
         changed: &mut Vec<(EntryKey, String)>,
     ) {
         let list = &self.list.state;
@@ -277,7 +277,7 @@ impl ListEntry {
             if is_alike(row, &entry.state) {
                 alike.insert(&row.values);
             } else if entry.has_changed || self.state_if_alike(row).is_some() {
-                changed.push((Entries::row_key(row), entry.state.encode()));
+                changed.push((LockedEntries::row_key(row), entry.state.encode()));
             }
         }
         if let Some(former) = &self.alike {
@@ -295,18 +295,18 @@ impl ListEntry {
                 } else if is_alike(&row, &former.state) {
                     alike.insert(values);
                 } else {
-                    changed.push((Entries::row_key(&row), former.state.encode()));
+                    changed.push((LockedEntries::row_key(&row), former.state.encode()));
                 }
             }
         }
         changed.push((
-            Entries::list_key(id),
+            LockedEntries::list_key(id),
             list.encode(usual.map(|state| (state, &alike))),
         ));
     }
 
     /// Returns the state that most of its rows are likely to have: one that the list's newest event left.
-    fn usual_state<'e>(&'e self, residents: &Residents<'e>) -> Option<&'e SharedRow> {
+    fn usual_state<'e>(&'e self, residents: &RowsOfList<'e>) -> Option<&'e SharedRow> {
         let former = self.alike.as_ref().map(|alike| &alike.state);
         let is_from_newest = |state: &&SharedRow| {
             let pair = self

@@ -2,7 +2,7 @@
 
 /// A stored order is damaged, or has the format of a later version.
 #[derive(Debug, thiserror::Error)]
-pub enum Undecodable {
+pub enum DecodeError {
     /// It is not JSON, or has another shape. The parser's message is left out, because it may quote an id.
     #[error("unexpected JSON at byte {0}")]
     Json(usize),
@@ -11,7 +11,7 @@ pub enum Undecodable {
     UnknownEvent,
 }
 
-impl From<serde_json::Error> for Undecodable {
+impl From<serde_json::Error> for DecodeError {
     fn from(error: serde_json::Error) -> Self {
         Self::Json(error.column())
     }
@@ -21,10 +21,10 @@ impl From<serde_json::Error> for Undecodable {
 pub(super) fn check_indexes(
     mut origins: impl Iterator<Item = usize>,
     len: usize,
-) -> Result<(), Undecodable> {
+) -> Result<(), DecodeError> {
     if origins.all(|index| index < len) {
         Ok(())
     } else {
-        Err(Undecodable::UnknownEvent)
+        Err(DecodeError::UnknownEvent)
     }
 }

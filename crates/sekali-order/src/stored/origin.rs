@@ -6,7 +6,7 @@ use sekali_model::order::{EqualVersion, Position};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::EventRef;
-use crate::rules::compare::{RULES, Standing, compare, is_tied, is_tied_import};
+use crate::rules::compare::{Freshness, RULES, compare, is_tied, is_tied_import};
 
 /// An event that wrote a row, with all that is needed to order it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -96,7 +96,7 @@ impl Origin {
         {
             theirs.is_placed() == own.is_placed() && self.seq > other.seq
         } else {
-            compare(RULES, own, Some(theirs), EqualVersion::TieBreak) == Standing::Newer
+            compare(RULES, own, Some(theirs), EqualVersion::TieBreak) == Freshness::Newer
         }
     }
 }

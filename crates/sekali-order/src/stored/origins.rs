@@ -32,18 +32,18 @@ use std::sync::Arc;
 use sekali_model::order::Position;
 use serde::{Deserialize, Serialize};
 
-use super::json::{Undecodable, check_indexes};
-use crate::rules::row::{RowChange, RowOrigins, WriteExtent};
+use super::json::{DecodeError, check_indexes};
+use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
 
-/// The index of an event in [`Origins`], or `None` if no event gave the value.
-type Index = Option<usize>;
+/// The index of an event in [`EntityOrigins`], or `None` if no event gave the value.
+type EventIndex = Option<usize>;
 
 /// The entity's last event, which comes first in stored origins.
-const LAST: Index = Some(0);
+const LAST: EventIndex = Some(0);
 
 /// The origins of one entity's columns.
 #[derive(Clone, Debug, Default)]
-pub struct Origins {
+pub struct EntityOrigins {
     events: Vec<Position>,
     /// The row of each table that is not listed.
     unlisted: TableRow,
@@ -51,7 +51,7 @@ pub struct Origins {
     /// The tables whose rows have origins of their own, each with the newest event that wrote it before they had.
     ///
     /// An older node drops this field when it applies an event, so that all events up to its own count as unrecorded again.
-    shared: BTreeMap<String, Index>,
+    shared: BTreeMap<String, EventIndex>,
     /// When the entity was last reset.
     pub epoch: Option<i64>,
     /// The newest event that a sender has sent. It is only stored while the entity's last event is an imported object.
@@ -62,17 +62,17 @@ pub struct Origins {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct TableRow {
     /// The newest event that wrote or deleted the row.
-    newest: Index,
+    newest: EventIndex,
     /// The origins of the columns that `newest` did not set.
-    older: BTreeMap<Arc<str>, Index>,
-    presence: Index,
+    older: BTreeMap<Arc<str>, EventIndex>,
+    presence: EventIndex,
     is_deleted: bool,
     /// The newest delete. It is the origin of the columns that only other sources write.
-    wiped: Index,
+    wiped: EventIndex,
 }
 
 impl TableRow {
-    fn all_from(origin: Index, is_deleted: bool) -> Self {
+    fn all_from(origin: EventIndex, is_deleted: bool) -> Self {
         Self {
             newest: origin,
             older: BTreeMap::new(),
@@ -82,7 +82,7 @@ impl TableRow {
         }
     }
 
-    fn iter_mut(&mut self) -> impl Iterator<Item = &mut Index> {
+    fn iter_mut(&mut self) -> impl Iterator<Item = &mut EventIndex> {
         self.older
             .values_mut()
             .chain([&mut self.newest, &mut self.presence, &mut self.wiped])
@@ -94,13 +94,13 @@ impl TableRow {
 struct StoredOrigins {
     events: Vec<StoredPosition>,
     #[serde(rename = "rest")]
-    unlisted: Index,
+    unlisted: EventIndex,
     /// Whether the rows of unlisted tables are deleted, if the entity's tombstone does not say so.
     #[serde(skip_serializing_if = "Option::is_none")]
     rest_deleted: Option<bool>,
-    tables: BTreeMap<String, StoredRow>,
+    tables: BTreeMap<String, StoredOwnRow>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    shared: BTreeMap<String, Index>,
+    shared: BTreeMap<String, EventIndex>,
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -108,19 +108,19 @@ struct StoredOrigins {
 }
 
 #[derive(Serialize, Deserialize)]
-struct StoredRow {
-    newest: Index,
+struct StoredOwnRow {
+    newest: EventIndex,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    older: BTreeMap<Arc<str>, Index>,
+    older: BTreeMap<Arc<str>, EventIndex>,
     /// The newest upsert or delete, and whether it is a delete. By default it is `newest`, and the entity's tombstone decides.
     #[serde(skip_serializing_if = "Option::is_none")]
-    presence: Option<(Index, bool)>,
+    presence: Option<(EventIndex, bool)>,
     /// The newest delete, if the row was created again after it.
     #[serde(skip_serializing_if = "Option::is_none")]
-    wiped: Index,
+    wiped: EventIndex,
 }
 
-impl StoredRow {
+impl StoredOwnRow {
     fn of(row: TableRow, is_deleted: bool) -> Self {
         let usual = TableRow::all_from(row.newest, is_deleted);
         let presence = (row.presence, row.is_deleted);
@@ -173,7 +173,7 @@ struct Renumbering<'e> {
 }
 
 impl Renumbering<'_> {
-    fn renumber(&mut self, origin: Index) -> Index {
+    fn renumber(&mut self, origin: EventIndex) -> EventIndex {
         let event = self.old.get(origin?)?;
         let known = self.new.iter().position(|known| *known == event);
         known.or_else(|| {
@@ -198,13 +198,13 @@ impl IncomingEvent {
     }
 }
 
-impl Origins {
+impl EntityOrigins {
     /// Decodes the stored origins of an entity whose last event is `last`. `is_deleted` is its tombstone.
     pub fn decode(
         json: Option<&str>,
         last: Option<&Position>,
         is_deleted: bool,
-    ) -> Result<Self, Undecodable> {
+    ) -> Result<Self, DecodeError> {
         // A reset, or a node of an earlier release, changes the position without updating the origins.
         if let (Some(json), Some(last)) = (json, last) {
             let origins = Self::from_json(json, is_deleted)?;
@@ -219,7 +219,7 @@ impl Origins {
         })
     }
 
-    fn from_json(json: &str, is_deleted: bool) -> Result<Self, Undecodable> {
+    fn from_json(json: &str, is_deleted: bool) -> Result<Self, DecodeError> {
         let stored: StoredOrigins = serde_json::from_str(json)?;
         let mut tables: BTreeMap<_, _> = stored
             .tables
@@ -303,7 +303,7 @@ impl Origins {
             tables: self
                 .tables
                 .into_iter()
-                .map(|(table, row)| (table, StoredRow::of(row, is_deleted)))
+                .map(|(table, row)| (table, StoredOwnRow::of(row, is_deleted)))
                 .collect(),
             shared: self.shared,
             epoch: self.epoch,
@@ -354,12 +354,18 @@ impl Origins {
         }
     }
 
-    fn wiped(&self, table: &str) -> Index {
+    fn wiped(&self, table: &str) -> EventIndex {
         self.tables.get(table).unwrap_or(&self.unlisted).wiped
     }
 
     /// Replaces the origins of the row in a table. Only the `mapped` columns can have another origin than its newest event.
-    fn set_row(&mut self, table: &str, mapped: &[String], row: &RowOrigins<usize>, wiped: Index) {
+    fn set_row(
+        &mut self,
+        table: &str,
+        mapped: &[String],
+        row: &RowOrigins<usize>,
+        wiped: EventIndex,
+    ) {
         let origins = mapped
             .iter()
             .map(|column| (column, row.of_column(column).copied()));
@@ -377,15 +383,15 @@ impl Origins {
     }
 
     /// Decides how much of the row in a table an event may write.
-    pub fn extent<'c>(
+    pub fn allowed_changes<'c>(
         &self,
         event: &IncomingEvent,
         table: &str,
         change: RowChange,
         columns: &[&'c str],
-    ) -> WriteExtent<'c> {
+    ) -> AllowedChanges<'c> {
         self.row(table)
-            .extent(|origin| event.overwrites(origin), change, columns)
+            .allowed_changes(|origin| event.overwrites(origin), change, columns)
     }
 
     /// Records an event as the origin of what it wrote in a table. Returns whether it became the origin of anything.
@@ -394,7 +400,7 @@ impl Origins {
         event: &IncomingEvent,
         table: &str,
         mapped: &[String],
-        extent: &WriteExtent<'_>,
+        extent: &AllowedChanges<'_>,
     ) -> bool {
         let mut row = self.row(table);
         let overwrites = |origin: &usize| event.overwrites(origin);
@@ -407,7 +413,7 @@ impl Origins {
             row.record(
                 &event.origin(),
                 overwrites,
-                &WriteExtent {
+                &AllowedChanges {
                     columns: Vec::new(),
                     ..*extent
                 },
@@ -456,7 +462,7 @@ impl Origins {
     }
 
     /// Returns whether an event is newer than all of the entity's writes to a table that no row has recorded.
-    pub fn follows_unrecorded(&self, event: &IncomingEvent, table: &str) -> bool {
+    pub fn is_newer_than_entity_only_writes(&self, event: &IncomingEvent, table: &str) -> bool {
         let newest = self.tables.get(table).unwrap_or(&self.unlisted).newest;
         let unrecorded = self.shared.get(table).copied().unwrap_or(newest);
         unrecorded.is_none_or(|origin| event.overwrites(&origin))
@@ -480,17 +486,17 @@ mod tests {
     }
 
     fn write<'c>(
-        origins: &mut Origins,
+        origins: &mut EntityOrigins,
         event: &IncomingEvent,
         change: RowChange,
         columns: &[&'c str],
-    ) -> WriteExtent<'c> {
-        let extent = origins.extent(event, "people", change, columns);
+    ) -> AllowedChanges<'c> {
+        let extent = origins.allowed_changes(event, "people", change, columns);
         origins.record(event, "people", &mapped(), &extent);
         extent
     }
 
-    fn encode(origins: Origins, version: i64) -> Option<String> {
+    fn encode(origins: EntityOrigins, version: i64) -> Option<String> {
         origins.encode(&at(version), false, ["people"].into_iter())
     }
 
@@ -501,7 +507,7 @@ mod tests {
         change: RowChange,
         columns: &[&str],
     ) -> Option<String> {
-        let mut origins = Origins::decode(text, Some(&at(version - 1)), false).unwrap();
+        let mut origins = EntityOrigins::decode(text, Some(&at(version - 1)), false).unwrap();
         let event = origins.add(at(version), vec![true; origins.events().len()]);
         write(&mut origins, &event, change, columns);
         encode(origins, version)
@@ -525,12 +531,12 @@ mod tests {
     /// The example in the module's documentation.
     #[test]
     fn a_late_event_writes_the_columns_that_newer_ones_left_alone() {
-        let mut origins = Origins::decode(None, Some(&at(1)), false).unwrap();
+        let mut origins = EntityOrigins::decode(None, Some(&at(1)), false).unwrap();
         let newest = origins.add(at(3), vec![true]);
         assert!(write(&mut origins, &newest, RowChange::Upsert, &["name"]).is_whole);
         let stored = encode(origins, 3);
 
-        let mut origins = Origins::decode(stored.as_deref(), Some(&at(3)), false).unwrap();
+        let mut origins = EntityOrigins::decode(stored.as_deref(), Some(&at(3)), false).unwrap();
         assert_eq!(origins.events(), [at(3), at(1)]);
         let late = origins.add(at(2), vec![false, true]);
         let extent = write(&mut origins, &late, RowChange::Upsert, &["email", "name"]);
@@ -549,7 +555,7 @@ mod tests {
     #[test]
     fn an_update_is_stored_beside_the_upsert_before_it() {
         let stored = next(None, 2, RowChange::Update, &["email", "name"]);
-        let origins = Origins::decode(stored.as_deref(), Some(&at(2)), false).unwrap();
+        let origins = EntityOrigins::decode(stored.as_deref(), Some(&at(2)), false).unwrap();
         let row = origins
             .row("people")
             .map(|index| origins.events()[*index].version);
@@ -559,7 +565,7 @@ mod tests {
     #[test]
     fn origins_that_an_older_node_left_behind_are_dropped() {
         let stored = next(None, 2, RowChange::Upsert, &["name"]);
-        let origins = Origins::decode(stored.as_deref(), Some(&at(7)), false).unwrap();
+        let origins = EntityOrigins::decode(stored.as_deref(), Some(&at(7)), false).unwrap();
         assert_eq!(origins.events(), [at(7)]);
         assert_eq!(origins.row("people").of_column("email"), Some(&0));
     }

@@ -11,9 +11,9 @@ use sekali_model::event::EntityKey;
 use sekali_model::limits::MAX_KEY_BYTES;
 use serde::{Deserialize, Serialize};
 
-use super::entries::HomedRow;
+use super::entries::RowWithList;
 use crate::ids::{KeyShape, KeyValues, ListId, RowId, parent_digest};
-use crate::schema::Table;
+use crate::schema::TableRules;
 
 /// What keeps the origins of a table's rows, if the rows do not.
 #[derive(Serialize, Deserialize)]
@@ -48,8 +48,11 @@ impl TableOwners {
     }
 
     /// Returns rows with their homes.
-    pub fn with_homes<'r>(&self, rows: impl IntoIterator<Item = &'r RowId>) -> Vec<HomedRow<'r>> {
-        let mut homed: Vec<HomedRow<'r>> = Vec::new();
+    pub fn with_lists<'r>(
+        &self,
+        rows: impl IntoIterator<Item = &'r RowId>,
+    ) -> Vec<RowWithList<'r>> {
+        let mut homed: Vec<RowWithList<'r>> = Vec::new();
         for id in rows {
             let home = match (self.get(&id.shape), homed.last()) {
                 (Some(Owner::List(owner)), Some((last, home)))
@@ -77,7 +80,7 @@ pub struct ListOwner {
 
 impl ListOwner {
     /// Finds a list of the table whose key has this shape and includes its parent.
-    pub(crate) fn infer(table: &Table, shape: &KeyShape) -> Option<Self> {
+    pub(crate) fn infer(table: &TableRules, shape: &KeyShape) -> Option<Self> {
         let mut lists = table
             .lists
             .iter()

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::json::{Undecodable, check_indexes};
+use super::json::{DecodeError, check_indexes};
 use super::origin::Origin;
 use crate::ids::KeyValues;
-use crate::rules::followed::HighestKey;
-use crate::rules::row::{RowOrigins, WriteExtent};
-use crate::rules::states::{Report, Reports};
+use crate::rules::handler_states::HighestKey;
+use crate::rules::row::{AllowedChanges, RowOrigins};
+use crate::rules::states::{PaymentHistory, PaymentUpdate};
 
 /// What is known about a shared row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,9 +21,9 @@ pub struct SharedRow {
     /// The numbers of events that wait to write it. A new row may take values from them.
     pub waiting: BTreeSet<i64>,
     /// Its place in lists, if its table has any.
-    pub child: Child,
+    pub list_position: ListPosition,
     /// What its events reported, if its effects have `states`.
-    pub reports: Reports,
+    pub payments: PaymentHistory,
     /// Set if it is no row, but an order that handlers follow. The newest of its origins is then the event that has this key.
     pub highest_key: Option<HighestKey>,
 }
@@ -33,7 +33,7 @@ pub type Parents = Arc<BTreeMap<String, String>>;
 
 /// A row's place in its parent's list.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Child {
+pub struct ListPosition {
     /// The name of the `each` that wrote it, if one did.
     pub list: Option<Arc<str>>,
     /// The parents that its columns name.
@@ -43,7 +43,7 @@ pub struct Child {
     pub has_left: bool,
 }
 
-impl Child {
+impl ListPosition {
     /// Records a write: the parents that it sets, and the list that makes it. `keys` are the columns of the row's key.
     /// Returns whether the row may have moved to another list.
     pub(crate) fn record(
@@ -51,7 +51,7 @@ impl Child {
         parents: &Parents,
         list: Option<&Arc<str>>,
         keys: &[String],
-        extent: &WriteExtent<'_>,
+        extent: &AllowedChanges<'_>,
     ) -> bool {
         let is_written =
             |name: &str| keys.iter().any(|key| key == name) || extent.columns.contains(&name);
@@ -87,41 +87,42 @@ impl Child {
 
 /// The JSON of a [`SharedRow`]. Origins are indexes into `events`.
 #[derive(Serialize, Deserialize)]
-struct StoredRow {
+struct StoredSharedRow {
     events: Vec<Arc<Origin>>,
     row: RowOrigins<usize>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     waiting: BTreeSet<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    child: Option<Child>,
+    child: Option<ListPosition>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    reports: Vec<Report<usize>>,
+    reports: Vec<PaymentUpdate<usize>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     highest_key: Option<HighestKey>,
 }
 
-impl TryFrom<StoredRow> for SharedRow {
-    type Error = Undecodable;
+impl TryFrom<StoredSharedRow> for SharedRow {
+    type Error = DecodeError;
 
-    fn try_from(stored: StoredRow) -> Result<Self, Undecodable> {
+    fn try_from(stored: StoredSharedRow) -> Result<Self, DecodeError> {
         let reported = stored.reports.iter().map(|report| report.origin);
         check_indexes(
             stored.row.events().copied().chain(reported),
             stored.events.len(),
         )?;
-        let report =
-            |report: &Report<usize>| report.with_origin(stored.events[report.origin].clone());
+        let report = |report: &PaymentUpdate<usize>| {
+            report.with_origin(stored.events[report.origin].clone())
+        };
         Ok(Self {
-            reports: Reports(stored.reports.iter().map(report).collect()),
+            payments: PaymentHistory(stored.reports.iter().map(report).collect()),
             origins: stored.row.map(|index| stored.events.get(*index).cloned()),
             waiting: stored.waiting,
             highest_key: stored.highest_key,
-            child: stored.child.unwrap_or_default(),
+            list_position: stored.child.unwrap_or_default(),
         })
     }
 }
 
-impl From<&SharedRow> for StoredRow {
+impl From<&SharedRow> for StoredSharedRow {
     fn from(shared: &SharedRow) -> Self {
         let mut events = Vec::new();
         let mut index = |origin: &Arc<Origin>| {
@@ -135,7 +136,7 @@ impl From<&SharedRow> for StoredRow {
         };
         let row = shared.origins.map(|origin| Some(index(origin)));
         let reports = shared
-            .reports
+            .payments
             .0
             .iter()
             .map(|report| report.with_origin(index(&report.origin)))
@@ -146,7 +147,8 @@ impl From<&SharedRow> for StoredRow {
             reports,
             waiting: shared.waiting.clone(),
             highest_key: shared.highest_key,
-            child: (shared.child != Child::default()).then(|| shared.child.clone()),
+            child: (shared.list_position != ListPosition::default())
+                .then(|| shared.list_position.clone()),
         }
     }
 }
@@ -154,17 +156,17 @@ impl From<&SharedRow> for StoredRow {
 impl SharedRow {
     /// Returns whether Sekali has deleted it, or it has left its list.
     pub fn is_gone(&self) -> bool {
-        self.origins.is_deleted || self.child.has_left
+        self.origins.is_deleted || self.list_position.has_left
     }
 
     /// Decodes a row.
-    pub fn decode(json: &str) -> Result<Self, Undecodable> {
-        serde_json::from_str::<StoredRow>(json)?.try_into()
+    pub fn decode(json: &str) -> Result<Self, DecodeError> {
+        serde_json::from_str::<StoredSharedRow>(json)?.try_into()
     }
 
     /// Encodes it for `webhook_origins.origins`.
     pub fn encode(&self) -> String {
-        serde_json::to_string(&StoredRow::from(self)).unwrap_or_default()
+        serde_json::to_string(&StoredSharedRow::from(self)).unwrap_or_default()
     }
 }
 
@@ -201,7 +203,7 @@ struct StoredList<'l> {
     rows: Cow<'l, BTreeSet<KeyValues>>,
     /// The state of each of `rows` that is not in `unlike`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    alike: Option<StoredRow>,
+    alike: Option<StoredSharedRow>,
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     unlike: BTreeSet<KeyValues>,
 }
@@ -226,7 +228,7 @@ impl SharedList {
     }
 
     /// Decodes a list.
-    pub fn decode(json: &str) -> Result<(Self, Option<AlikeRows>), Undecodable> {
+    pub fn decode(json: &str) -> Result<(Self, Option<AlikeRows>), DecodeError> {
         let stored: StoredList<'_> = serde_json::from_str(json)?;
         let state = stored.alike.map(SharedRow::try_from).transpose()?;
         let alike = state.map(|state| AlikeRows {
@@ -258,7 +260,7 @@ impl SharedList {
 }
 
 /// Checks that JSON is that of a row or a list.
-pub fn check(json: &str) -> Result<(), Undecodable> {
+pub fn check(json: &str) -> Result<(), DecodeError> {
     SharedRow::decode(json)
         .map(drop)
         .or_else(|_| SharedList::decode(json).map(drop))
@@ -271,14 +273,14 @@ pub fn replace_origins(
     json: &str,
     replace: impl Fn(&Origin) -> Option<Origin>,
     forgets_rows: bool,
-) -> Result<Option<String>, Undecodable> {
+) -> Result<Option<String>, DecodeError> {
     let replace_all = |origins: &mut [Arc<Origin>]| {
         let replaced = origins
             .iter_mut()
             .filter_map(|origin| replace(origin).map(|new| *origin = Arc::new(new)));
         replaced.count() > 0
     };
-    if let Ok(mut row) = serde_json::from_str::<StoredRow>(json) {
+    if let Ok(mut row) = serde_json::from_str::<StoredSharedRow>(json) {
         let replaced = replace_all(&mut row.events).then(|| serde_json::to_string(&row));
         return Ok(replaced.transpose()?);
     }

@@ -6,7 +6,8 @@ use sekali_model::error::Failure;
 use sekali_model::order::{EffectOrder, EqualVersion, Tie};
 use sekali_model::reason::{Reason, Status};
 use sekali_order::{
-    Action, Gaps, Occasion, RowChange, Sequence, SequenceValue, Undecided, Verdict, decide,
+    DecisionMode, Disposition, GapRules, NoDecision, PlanAction, RowChange, SenderSequence,
+    SequenceValue, decide,
 };
 
 use crate::events::{Sent, at, e, row};
@@ -73,7 +74,7 @@ fn ranked(rank: i64, id: &str) -> Sent {
 
 fn in_sequence(number: i128, id: &str) -> Sent {
     at(1, id).upsert(NAME).with(|event| {
-        event.source.sequence = Some(Sequence::RisingValue);
+        event.source.sequence = Some(SenderSequence::RisingValue);
         event.sequence = Some(SequenceValue::Number(number));
     })
 }
@@ -91,7 +92,7 @@ fn chain() -> [Sent; 4] {
 
 fn cut_short(sent: Sent) -> Sent {
     sent.plan(|plan| {
-        if let Action::List(list) = &mut plan.action {
+        if let PlanAction::List(list) = &mut plan.action {
             list.values.as_mut().unwrap().is_cut_short = true;
         }
     })
@@ -208,7 +209,10 @@ fn nothing_lost() {
         ),
         (
             e(3).moves_to("shipped"),
-            Ended::Not(Verdict::Wait(Reason::WaitingForTransition, START + 10_002)),
+            Ended::Not(Disposition::Wait(
+                Reason::WaitingForTransition,
+                START + 10_002,
+            )),
         ),
     ];
     for (sent, expected) in cases {
@@ -219,7 +223,10 @@ fn nothing_lost() {
 #[test]
 fn delivered_at_least_once() {
     let mut world = World::after(&[e(2).upsert(NAME)]);
-    world.receive(e(1).upsert(NAME).does(EffectOrder::None, Action::Message));
+    world.receive(
+        e(1).upsert(NAME)
+            .does(EffectOrder::None, PlanAction::Message),
+    );
     assert_eq!(world.ran, ["e1"]);
 }
 
@@ -256,7 +263,7 @@ fn failures_are_isolated() {
     let mut world = World::after(&[e(2).upsert(BOTH)]);
     assert_eq!(
         world.receive(unreadable(e(4).upsert(EMAIL))),
-        Ended::Not(Verdict::Refuse(failure.clone()))
+        Ended::Not(Disposition::Refuse(failure.clone()))
     );
     // It could not have written anything.
     assert_eq!(world.receive(unreadable(e(1))), late(Reason::OlderTime));
@@ -279,7 +286,7 @@ fn a_statement_counts_as_writing_the_columns_that_it_sets() {
 
 #[test]
 fn a_handler_counts_as_writing_the_whole_row() {
-    let mut world = World::after(&[e(2).does(EffectOrder::None, Action::Handler)]);
+    let mut world = World::after(&[e(2).does(EffectOrder::None, PlanAction::Handler)]);
     assert_eq!(world.receive(e(1).upsert(BOTH)), late(Reason::OlderTime));
 }
 
@@ -318,7 +325,7 @@ fn the_order_survives_a_switch_of_revision() {
     let former = old.event.entity.clone();
     let mut world = World::after(&[old]);
     world.erase_body("e2");
-    let renamed = e(1).does(EffectOrder::LatestWins, Action::Message);
+    let renamed = e(1).does(EffectOrder::LatestWins, PlanAction::Message);
     assert_eq!(
         world.receive(renamed.with(|event| event.remapped.former_entities = vec![former])),
         late(Reason::OlderTime)
@@ -327,7 +334,7 @@ fn the_order_survives_a_switch_of_revision() {
 
 #[test]
 fn a_version_waits_for_the_one_before_it() {
-    let gaps = Gaps {
+    let gaps = GapRules {
         wait_ms: 5000,
         first_version: Some(1),
     };
@@ -340,7 +347,7 @@ fn a_version_waits_for_the_one_before_it() {
     let mut world = World::default();
     assert_eq!(
         world.receive(version(2)),
-        Ended::Not(Verdict::Wait(Reason::WaitingForVersion, START + 5001))
+        Ended::Not(Disposition::Wait(Reason::WaitingForVersion, START + 5001))
     );
     assert_eq!(world.receive(version(1)), DONE);
     assert_eq!(world.apply("e2"), DONE);
@@ -383,7 +390,7 @@ fn an_attempt_whose_payload_is_gone_cannot_be_shown_again() {
     world.erase_body("e1");
     let ended = world.receive(e(3).reports("y", "refunded"));
     assert!(
-        matches!(ended, Ended::Not(Verdict::Refuse(failure)) if failure.reason == Reason::PayloadMissing)
+        matches!(ended, Ended::Not(Disposition::Refuse(failure)) if failure.reason == Reason::PayloadMissing)
     );
 }
 
@@ -393,9 +400,9 @@ fn a_damaged_order_is_an_error() {
     world.damage();
     let late = e(2).upsert(BOTH).event;
     let decided = world.ask(&mut world.snapshot(), None, |snapshot| {
-        decide(&late, Occasion::Forward, snapshot)
+        decide(&late, DecisionMode::Forward, snapshot)
     });
-    assert!(matches!(decided, Err(Undecided::Undecodable(..))));
+    assert!(matches!(decided, Err(NoDecision::Undecodable(..))));
 }
 
 #[test]

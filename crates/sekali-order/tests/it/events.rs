@@ -27,14 +27,14 @@ fn strings(names: &[&str]) -> Vec<String> {
     names.iter().map(|&name| name.to_owned()).collect()
 }
 
-pub(crate) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
-    let mut schema = Schema::default();
+pub(crate) static SCHEMA: LazyLock<OrderSchema> = LazyLock::new(|| {
+    let mut schema = OrderSchema::default();
     let mut ordered = Vec::new();
     for (name, columns) in TABLES {
-        let table = Table {
+        let table = TableRules {
             columns: strings(&columns),
             has_deletes: ["people", "items"].contains(&name),
-            ..Table::default()
+            ..TableRules::default()
         };
         schema.tables.insert(name.to_owned(), table);
         ordered.push(OrderedTable {
@@ -46,12 +46,17 @@ pub(crate) static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     }
     let invoices = schema.tables.get_mut("invoices").unwrap();
     invoices.lookups.insert(("person".into(), "people".into()));
-    schema.tables.get_mut("items").unwrap().lists.push(List {
-        name: "items".into(),
-        parent: vec![("person".into(), "person".into())],
-        keys: [SHAPES["items"].clone(), SHAPES["items"].clone()],
-        deletes_unknown: true,
-    });
+    schema
+        .tables
+        .get_mut("items")
+        .unwrap()
+        .lists
+        .push(ListRules {
+            name: "items".into(),
+            parent: vec![("person".into(), "person".into())],
+            keys: [SHAPES["items"].clone(), SHAPES["items"].clone()],
+            deletes_unknown: true,
+        });
     schema.tables.get_mut("orders").unwrap().guards.push(Guard {
         refunded: vec!["refunded".into()],
         column: "status".into(),
@@ -97,9 +102,9 @@ pub(crate) fn row(table: &str, id: &str) -> RowId {
     }
 }
 
-fn key(table: &'static str) -> Key<'static> {
+fn key(table: &'static str) -> EffectKey<'static> {
     static ID: LazyLock<Vec<String>> = LazyLock::new(|| strings(&["id"]));
-    Key {
+    EffectKey {
         table,
         shape: &SHAPES[table],
         columns: &ID,
@@ -107,8 +112,8 @@ fn key(table: &'static str) -> Key<'static> {
     }
 }
 
-fn effect(table: &'static str, change: RowChange) -> RowEffect<'static> {
-    RowEffect {
+fn effect(table: &'static str, change: RowChange) -> RowOperation<'static> {
+    RowOperation {
         key: key(table),
         change,
         version_column: None,
@@ -127,7 +132,7 @@ fn values(table: &str, id: &str, columns: &[&'static str]) -> RowValues<'static>
 /// An event, and its payload if the order reads that.
 #[derive(Clone, Debug)]
 pub(crate) struct Sent {
-    pub(crate) event: Event<'static>,
+    pub(crate) event: OrderEvent<'static>,
     pub(crate) document: Option<String>,
 }
 
@@ -138,13 +143,13 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
         equal_version: EqualVersion::TieBreak,
         sequence: None,
         tie: Tie::Id,
-        own_order: OwnOrder::default(),
+        own_order: ConfiguredTieBreakers::default(),
         gaps: None,
         has_untimed: false,
         deletion_rank: None,
         tables: &SCHEMA.sources["shop"],
     };
-    let event = Event {
+    let event = OrderEvent {
         source,
         entity: EntityKey {
             source: "shop".into(),
@@ -158,7 +163,7 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
             event_id: id.to_owned(),
             ..Position::default()
         },
-        received_at: 0,
+        received_at_ms: 0,
         sequence: None,
         remapped: RemappedEvent::default(),
         is_accepted_variant: false,
@@ -166,7 +171,7 @@ pub(crate) fn at(second: i64, id: &str) -> Sent {
         has_waited_for_row: false,
         is_answered: false,
         needs_sort_key: true,
-        followed: Vec::new(),
+        handler_states: Vec::new(),
         plans: Vec::new(),
     };
     Sent {
@@ -181,7 +186,7 @@ pub(crate) fn e(number: i64) -> Sent {
 }
 
 impl Sent {
-    pub(crate) fn with(mut self, change: impl FnOnce(&mut Event<'static>)) -> Self {
+    pub(crate) fn with(mut self, change: impl FnOnce(&mut OrderEvent<'static>)) -> Self {
         change(&mut self.event);
         self
     }
@@ -199,10 +204,10 @@ impl Sent {
         self.document = Some(format!(
             r#"{{"previous": {{"v": "{from}"}}, "current": {{"v": "{to}"}}}}"#
         ));
-        self.with(|event| event.source.sequence = Some(Sequence::Follows(&CHANGE, None)))
+        self.with(|event| event.source.sequence = Some(SenderSequence::Follows(&CHANGE, None)))
     }
 
-    pub(crate) fn does(self, order: EffectOrder, action: Action<'static>) -> Self {
+    pub(crate) fn does(self, order: EffectOrder, action: PlanAction<'static>) -> Self {
         self.with(|event| {
             event.plans.push(Plan {
                 name: "effect",
@@ -221,7 +226,7 @@ impl Sent {
     /// Changes its last plan, which is that of a row.
     pub(crate) fn row_plan(self, change: impl FnOnce(&mut RowPlan<'static>)) -> Self {
         self.plan(|plan| match &mut plan.action {
-            Action::Row(row) => change(row),
+            PlanAction::Row(row) => change(row),
             other => panic!("{other:?} is no row"),
         })
     }
@@ -240,7 +245,7 @@ impl Sent {
             states: None,
             guards: SCHEMA.tables[table].guards.iter().collect(),
         };
-        self.does(EffectOrder::LatestWins, Action::Row(plan))
+        self.does(EffectOrder::LatestWins, PlanAction::Row(plan))
     }
 
     /// Upserts the person `a`.
@@ -277,7 +282,7 @@ impl Sent {
         let list = ListValues {
             id: SCHEMA.tables["items"].lists[0].of(&parents).unwrap(),
             parents: parents.into(),
-            parent: Parent::ForeignKey(row("people", person), "people".into()),
+            parent: ParentReference::ForeignKey(row("people", person), "people".into()),
             rows: ids
                 .iter()
                 .map(|id| values("items", id.as_ref(), &columns))
@@ -290,14 +295,14 @@ impl Sent {
             columns: columns.into(),
             values: Some(list),
         };
-        self.does(EffectOrder::LatestWins, Action::List(plan))
+        self.does(EffectOrder::LatestWins, PlanAction::List(plan))
     }
 
     /// Reports the state of a payment attempt of the order `o`.
     pub(crate) fn reports(self, attempt: &str, state: &str) -> Self {
         let planned = PlannedState {
             attempt: attempt.to_owned(),
-            state: Some((state.to_owned(), STATES.merit(state))),
+            state: Some((state.to_owned(), STATES.rank_of(state))),
         };
         self.of(attempt)
             .writes(RowChange::Upsert, "orders", "o", &["fee", "status"])
@@ -307,14 +312,15 @@ impl Sent {
     /// Gives its last report to handlers that follow states, too. Without an `order`, its entity is the order.
     pub(crate) fn followed(self, order: Option<&str>) -> Self {
         self.with(|event| {
-            let Action::Row(row) = &event.plans.last().unwrap().action else {
+            let PlanAction::Row(row) = &event.plans.last().unwrap().action else {
                 panic!("it reports nothing")
             };
             let (states, planned) = row.states.clone().unwrap();
             let order = order.map(|id| ("payment", id));
             let states = Arc::new(states.clone());
-            let followed = Followed::new("app".into(), &event.entity, order, states, planned);
-            event.followed.extend(followed);
+            let followed =
+                HandlerStateUpdate::new("app".into(), &event.entity, order, states, planned);
+            event.handler_states.extend(followed);
         })
     }
 
@@ -332,7 +338,7 @@ impl Sent {
             waits_for_row: false,
             lookups: Vec::new(),
         };
-        self.does(EffectOrder::LatestWins, Action::Statements(plan))
+        self.does(EffectOrder::LatestWins, PlanAction::Statements(plan))
     }
 
     /// Asks for a state of a machine that goes from `new` over `paid` to `shipped`. It waits for ten seconds.
@@ -344,6 +350,6 @@ impl Sent {
             row: None,
             on: None,
         };
-        self.does(EffectOrder::None, Action::Transition(plan))
+        self.does(EffectOrder::None, PlanAction::Transition(plan))
     }
 }

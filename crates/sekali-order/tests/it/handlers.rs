@@ -1,6 +1,6 @@
 //! A `latest` handler that follows states ends at the event that a row shows.
 
-use sekali_order::{Action, Resend};
+use sekali_order::{LatestResend, PlanAction};
 
 use crate::cases::worlds;
 use crate::events::{Sent, at, e};
@@ -29,7 +29,7 @@ fn story(steps: &[&str], spans_entities: bool) -> Vec<Sent> {
 }
 
 fn unfollowed(sent: &Sent) -> Sent {
-    sent.clone().with(|event| event.followed.clear())
+    sent.clone().with(|event| event.handler_states.clear())
 }
 
 #[test]
@@ -49,7 +49,10 @@ fn an_older_attempt_that_becomes_the_best_is_sent_again() {
     for spans_entities in ENTITIES {
         let events = story(&["a paid", "b paid", "b refunded"], spans_entities);
         let world = World::after(&events);
-        assert!(matches!(world.resent[..], [Resend::Event { seq: 1, .. }]));
+        assert!(matches!(
+            world.resent[..],
+            [LatestResend::Event { seq: 1, .. }]
+        ));
         for world in worlds(&events) {
             assert_eq!(world.latest("o"), "e1", "{}", world.story());
         }
@@ -61,13 +64,13 @@ fn an_older_attempt_without_its_body_is_reported_once() {
     let mut events = story(&["a paid", "b paid", "b refunded", "c expired"], true);
     // A row would make a dead letter of the refund.
     for sent in &mut events {
-        sent.event.plans[0].action = Action::Message;
+        sent.event.plans[0].action = PlanAction::Message;
     }
     let mut world = World::after(&events[..2]);
     world.erase_body("e1");
     world.receive(events[2].clone());
     world.receive(events[3].clone());
-    assert_eq!(world.resent, [Resend::Lost("e1".into())]);
+    assert_eq!(world.resent, [LatestResend::Lost("e1".into())]);
 }
 
 #[test]

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use sekali_order::rebuild::{Computed, Ranks, RowEvent, Values, fold, rank};
-use sekali_order::{Action, Child, Reports, RowChange, RowId};
+use sekali_order::rebuild::{EventRanks, RowEvent, WriteValues, WriteWithValues, fold, rank};
+use sekali_order::{ListPosition, PaymentHistory, PlanAction, RowChange, RowId};
 
 use crate::events::{SCHEMA, Sent, e, row};
 use crate::world::World;
@@ -101,7 +101,7 @@ fn a_rebuild_ends_in_the_rows_of_the_workers() {
     for (seed, mut rng) in seeds() {
         let mut world = shuffled(people(&mut rng).0, &mut rng);
         let events: Vec<_> = world.events().cloned().collect();
-        let mut ranks = Ranks::default();
+        let mut ranks = EventRanks::default();
         for (key, source) in
             BTreeMap::from_iter(events.iter().map(|event| (&event.entity, event.source)))
         {
@@ -115,10 +115,10 @@ fn a_rebuild_ends_in_the_rows_of_the_workers() {
         }
         let mut writes = BTreeMap::<_, Vec<_>>::new();
         for event in &events {
-            let Action::Row(plan) = &event.plans[0].action else {
+            let PlanAction::Row(plan) = &event.plans[0].action else {
                 continue;
             };
-            let computed = Computed {
+            let computed = WriteWithValues {
                 effect: plan.effect,
                 columns: plan.values.columns.clone(),
                 list: None,
@@ -130,7 +130,7 @@ fn a_rebuild_ends_in_the_rows_of_the_workers() {
                 .or_default()
                 .push(RowEvent {
                     origin: Arc::new(event.origin()),
-                    values: Values::Computed(computed, plan.effect.change),
+                    values: WriteValues::Computed(computed, plan.effect.change),
                 });
         }
         let columns = &SCHEMA.tables["people"].columns;
@@ -138,8 +138,8 @@ fn a_rebuild_ends_in_the_rows_of_the_workers() {
             let folded = fold(
                 writes,
                 columns,
-                Reports::default(),
-                &Child::default(),
+                PaymentHistory::default(),
+                &ListPosition::default(),
                 &ranks,
             );
             let is_value =

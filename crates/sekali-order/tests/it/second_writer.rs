@@ -2,7 +2,7 @@
 
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;
-use sekali_order::{Action, RowChange};
+use sekali_order::{PlanAction, RowChange};
 
 use crate::cases::{late, orders};
 use crate::events::{Sent, e, row};
@@ -232,7 +232,7 @@ fn a_late_event_loses_after_a_rename() {
 
 #[test]
 fn an_effect_that_was_added_later_holds_nothing_back() {
-    let message = || e(2).does(EffectOrder::None, Action::Message);
+    let message = || e(2).does(EffectOrder::None, PlanAction::Message);
     let mut world = World::after(&[message()]);
     world.replan(message().upsert(&["name"]).plan(|plan| plan.name = "new"));
     world.receive(e(1).upsert(&["name"]));

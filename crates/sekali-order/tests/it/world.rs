@@ -28,7 +28,7 @@ struct Stored {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     Applied(Status, Option<Reason>),
-    Not(Verdict),
+    Not(Disposition),
 }
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ pub(crate) struct World {
     /// The highest sort key that an application has had for each entity, and the id of its event.
     pub(crate) latest: BTreeMap<String, (String, String)>,
     /// What was due to be sent again for handlers that follow states.
-    pub(crate) resent: Vec<Resend>,
+    pub(crate) resent: Vec<LatestResend>,
     /// The ids of the events whose statements, messages and handlers have run.
     pub(crate) ran: Vec<String>,
     /// How often something was missing.
@@ -67,9 +67,9 @@ impl World {
     pub(crate) fn receive(&mut self, mut sent: Sent) -> Ended {
         self.elapsed_ms += 1;
         sent.event.seq = self.inbox.len() as i64 + 1;
-        sent.event.received_at = START + self.elapsed_ms;
+        sent.event.received_at_ms = START + self.elapsed_ms;
         if sent.event.remapped.is_untimed {
-            sent.event.position.occurred_at = Some(sent.event.received_at * 1_000_000);
+            sent.event.position.occurred_at = Some(sent.event.received_at_ms * 1_000_000);
         }
         let id = sent.event.position.event_id.clone();
         self.inbox.push(Stored {
@@ -94,26 +94,30 @@ impl World {
         let mut event = self.inbox[index].sent.event.clone();
         event.is_first_attempt = self.inbox[index].attempts.is_empty();
         let now = START + self.elapsed_ms;
-        let occasion = Occasion::Apply(Options {
-            now,
+        let occasion = DecisionMode::Apply(ApplyOptions {
+            now_ms: now,
             checks_rows_first: true,
             has_version_conflict: false,
         });
         let decision = self.transact(&event, occasion);
-        if decision.verdict != Verdict::Apply {
-            return Ended::Not(decision.verdict);
+        if decision.disposition != Disposition::Apply {
+            return Ended::Not(decision.disposition);
         }
-        for Successor { event, standing } in &decision.successors {
+        for Successor {
+            event,
+            freshness: standing,
+        } in &decision.successors
+        {
             self.transact(
                 &self.stored(event.seq).sent.event.clone(),
-                Occasion::Rewrite(*standing),
+                DecisionMode::Rewrite(*standing),
             );
         }
         if let Some(placement) = decision.placement {
             self.send(&event, placement);
         }
-        let Outcome { status, reason, .. } =
-            Outcome::of(&decision.effects, &decision.comparison, false);
+        let AppliedStatus { status, reason, .. } =
+            AppliedStatus::of(&decision.effects, &decision.comparison, false);
         self.inbox[index].status = status;
         self.inbox[index].attempts.push(PastAttempt {
             started_at: now,
@@ -128,17 +132,17 @@ impl World {
     /// Sends a stored event again, without applying it.
     pub(crate) fn replay_to_handlers(&mut self, id: &str) {
         let event = self.inbox[self.index_of(id)].sent.event.clone();
-        let placement = self.transact(&event, Occasion::Replay).placement;
+        let placement = self.transact(&event, DecisionMode::Replay).placement;
         self.send(&event, placement.unwrap());
     }
 
     /// Gives an application the keys that follow from an event. The only order with an id of its own is `o`.
-    fn send(&mut self, event: &Event<'_>, mut placement: Placement) {
+    fn send(&mut self, event: &OrderEvent<'_>, mut placement: Placement) {
         let id = event.position.event_id.clone();
         let mut sent = Vec::new();
         if let Some(by_states) = placement.by_states.pop() {
             sent.push((by_states.sort_key, id));
-            if let Some(Resend::Event { seq, sort_key }) = &by_states.resend {
+            if let Some(LatestResend::Event { seq, sort_key }) = &by_states.resend {
                 let shown = &self.stored(*seq).sent.event.position;
                 sent.push((sort_key.clone(), shown.event_id.clone()));
             }
@@ -164,7 +168,13 @@ impl World {
     pub(crate) fn reconfigure(&mut self, events: &[Sent]) {
         for Stored { sent, .. } in &mut self.inbox {
             let is_it = |other: &&Sent| other.event.position == sent.event.position;
-            sent.event.followed = events.iter().find(is_it).unwrap().event.followed.clone();
+            sent.event.handler_states = events
+                .iter()
+                .find(is_it)
+                .unwrap()
+                .event
+                .handler_states
+                .clone();
         }
     }
 
@@ -237,7 +247,7 @@ impl World {
                     ", rows {:?}",
                     Vec::from_iter(plan.rows().map(|id| &id.values[0]))
                 );
-                if let Action::Row(row) = &plan.action {
+                if let PlanAction::Row(row) = &plan.action {
                     story += &format!(": {:?} {:?}", row.effect.change, row.values.columns);
                 }
             }
@@ -250,7 +260,7 @@ impl World {
         &self.latest[entity_id].1
     }
 
-    pub(crate) fn events(&self) -> impl Iterator<Item = &Event<'static>> {
+    pub(crate) fn events(&self) -> impl Iterator<Item = &OrderEvent<'static>> {
         self.inbox.iter().map(|stored| &stored.sent.event)
     }
 
@@ -265,13 +275,17 @@ impl World {
     }
 
     /// Locks what an event needs, decides it, runs its writes, and saves the order.
-    fn transact(&mut self, event: &Event<'static>, occasion: Occasion) -> Decision<'static> {
+    fn transact(
+        &mut self,
+        event: &OrderEvent<'static>,
+        occasion: DecisionMode,
+    ) -> Decision<'static> {
         let mut snapshot = self.locked_for(event);
         let decision = self.ask(&mut snapshot, Some(event), |snapshot| {
             decide(event, occasion, snapshot)
         });
         let mut decision = decision.unwrap();
-        if decision.verdict == Verdict::Apply {
+        if decision.disposition == Disposition::Apply {
             for (plan, write) in &decision.writes {
                 self.write(event, *plan, write);
             }
@@ -292,7 +306,7 @@ impl World {
         snapshot
     }
 
-    fn locked_for(&mut self, event: &Event<'static>) -> Snapshot<'static> {
+    fn locked_for(&mut self, event: &OrderEvent<'static>) -> Snapshot<'static> {
         let mut snapshot = self.snapshot();
         for plan in &event.plans {
             let Some(id) = plan.rows().next() else {
@@ -334,7 +348,7 @@ impl World {
             snapshot.entities.entry(owner).or_insert(state).is_shared = true;
         }
         let rows = rows.iter().filter(|id| snapshot.entries.row(id).is_none());
-        let rows = snapshot.owners.as_ref().unwrap().with_homes(rows);
+        let rows = snapshot.owners.as_ref().unwrap().with_lists(rows);
         for (key, entry) in snapshot.entries.to_lock(&rows, lists) {
             snapshot
                 .entries
@@ -347,13 +361,13 @@ impl World {
     pub(crate) fn ask<T>(
         &mut self,
         snapshot: &mut Snapshot<'static>,
-        event: Option<&Event<'static>>,
-        question: impl Fn(&Snapshot<'static>) -> Result<T, Undecided>,
-    ) -> Result<T, Undecided> {
+        event: Option<&OrderEvent<'static>>,
+        question: impl Fn(&Snapshot<'static>) -> Result<T, NoDecision>,
+    ) -> Result<T, NoDecision> {
         let mut loaded = std::collections::HashSet::new();
         loop {
             let needs = match question(snapshot) {
-                Err(Undecided::Missing(needs)) => needs,
+                Err(NoDecision::Missing(needs)) => needs,
                 answer => return answer,
             };
             assert!(
@@ -368,30 +382,37 @@ impl World {
         }
     }
 
-    fn load(&self, snapshot: &mut Snapshot<'static>, event: Option<&Event<'static>>, need: Need) {
+    fn load(
+        &self,
+        snapshot: &mut Snapshot<'static>,
+        event: Option<&OrderEvent<'static>>,
+        need: MissingFact,
+    ) {
         let facts = &mut snapshot.facts;
         match need {
-            Need::LockRow(id) => self.lock(snapshot, &[id], &[]),
-            Need::LockList(id) => self.lock(snapshot, &[], &[id]),
-            Need::Grants => unreachable!("each snapshot starts with the owners"),
-            Need::ListParents => {
+            MissingFact::LockRow(id) => self.lock(snapshot, &[id], &[]),
+            MissingFact::LockList(id) => self.lock(snapshot, &[], &[id]),
+            MissingFact::Grants => unreachable!("each snapshot starts with the owners"),
+            MissingFact::ListParents => {
                 snapshot.list_parents = Some(vec![ListParent {
                     list: &SCHEMA.tables["items"].lists[0],
                     shape: SHAPES["people"].clone(),
                     columns: vec!["id".into()],
                 }]);
             }
-            Need::Row(id) => {
-                let json = self.entries.get(&Entries::row_key(&id));
+            MissingFact::Row(id) => {
+                let json = self.entries.get(&LockedEntries::row_key(&id));
                 facts.rows.insert(
                     id,
                     json.map(|json| SharedRow::decode(json).unwrap())
                         .unwrap_or_default(),
                 );
             }
-            Need::Entity(key) => _ = facts.entities.insert(key.clone(), self.entity(&key)),
-            Need::History(key) => _ = facts.histories.insert(key.clone(), self.history(&key)),
-            Need::Recent(key, bounds) => {
+            MissingFact::Entity(key) => _ = facts.entities.insert(key.clone(), self.entity(&key)),
+            MissingFact::History(key) => {
+                _ = facts.histories.insert(key.clone(), self.history(&key))
+            }
+            MissingFact::Recent(key, bounds) => {
                 let [version, time] = bounds.map(|bound| Some(bound.unwrap_or(i64::MAX)));
                 let mut events = self.history(&key);
                 events.retain(|event| {
@@ -401,65 +422,75 @@ impl World {
                 events.truncate(RECENT_EVENTS);
                 facts.recent.insert((key, bounds), events);
             }
-            Need::WaitingSince(key, version) => {
+            MissingFact::WaitingSince(key, version) => {
                 let waiting = self.with_versions(&key, version..i64::MAX, true);
                 let since = waiting.map(|event| event.received_at).min();
                 facts.waiting_since.insert((key, version), since);
             }
-            Need::Admission(name) => {
-                let Event {
-                    seq, received_at, ..
+            MissingFact::Admission(name) => {
+                let OrderEvent {
+                    seq,
+                    received_at_ms: received_at,
+                    ..
                 } = self.inbox[self.index_of(&name.event_id)].sent.event;
                 facts
                     .admissions
-                    .insert(name, Some(Admission { seq, received_at }));
+                    .insert(name, Some(AdmissionTime { seq, received_at }));
             }
-            Need::Attempts(seq) => {
+            MissingFact::Attempts(seq) => {
                 _ = facts
                     .attempts
                     .insert(seq, self.stored(seq).attempts.clone())
             }
-            Need::Payload(seq) => _ = facts.payloads.insert(seq, Some(self.stored(seq).payload())),
-            Need::Past(seq) => {
+            MissingFact::Payload(seq) => {
+                _ = facts.payloads.insert(seq, Some(self.stored(seq).payload()))
+            }
+            MissingFact::Past(seq) => {
                 let stored = self.stored(seq);
                 facts.past.insert(
                     seq,
                     stored.has_body.then(|| stored.sent.event.clone().into()),
                 );
             }
-            Need::Ran(seq) => _ = facts.ran.insert(seq, Some(self.stored(seq).ran.clone())),
-            Need::Answer(question) => {
+            MissingFact::Ran(seq) => _ = facts.ran.insert(seq, Some(self.stored(seq).ran.clone())),
+            MissingFact::Answer(question) => {
                 _ = facts
                     .answers
                     .insert(question.clone(), self.answer(question))
             }
-            Need::Table(index, need) => {
+            MissingFact::Table(index, need) => {
                 self.read_table(facts, &event.unwrap().plans[index], index, need)
             }
         }
     }
 
-    fn read_table(&self, facts: &mut Facts<'_>, plan: &Plan<'_>, index: usize, need: TableNeed) {
+    fn read_table(
+        &self,
+        facts: &mut Facts<'_>,
+        plan: &Plan<'_>,
+        index: usize,
+        need: MissingTableFact,
+    ) {
         let has = |id: &RowId| self.rows.contains_key(id);
         match need {
-            TableNeed::Found(ids) => facts
+            MissingTableFact::Found(ids) => facts
                 .found
                 .extend(ids.into_iter().map(|id| (id.clone(), Ok(has(&id))))),
-            TableNeed::FoundLater(id) => _ = facts.found_later.insert(id.clone(), has(&id)),
-            TableNeed::Exists(element) => {
+            MissingTableFact::FoundLater(id) => _ = facts.found_later.insert(id.clone(), has(&id)),
+            MissingTableFact::Exists(element) => {
                 _ = facts
                     .exists
                     .insert((index, element), has(plan.row(element).unwrap()))
             }
-            TableNeed::ParentExists => _ = facts.parent_exists.insert(index, false),
-            TableNeed::Required => _ = facts.required.insert(index, Vec::new()),
-            TableNeed::Guarded => {
+            MissingTableFact::ParentExists => _ = facts.parent_exists.insert(index, false),
+            MissingTableFact::Required => _ = facts.required.insert(index, Vec::new()),
+            MissingTableFact::Guarded => {
                 let row = self.rows.get(plan.row(0).unwrap());
                 facts
                     .guarded
                     .insert(index, row.map(|row| vec![row.get("status").cloned()]));
             }
-            TableNeed::Children(list, _) => {
+            MissingTableFact::Children(list, _) => {
                 let is_foreign = |row: &BTreeMap<String, String>| {
                     row.get("person").is_some_and(|person| person == "theirs")
                 };
@@ -468,17 +499,17 @@ impl World {
                     .children
                     .insert(list, rows.map(|(id, _)| id.clone()).collect());
             }
-            TableNeed::State => unreachable!("the machine keeps its state with the entity"),
+            MissingTableFact::State => unreachable!("the machine keeps its state with the entity"),
         }
     }
 
-    fn answer(&self, question: Question) -> bool {
+    fn answer(&self, question: InboxQuery) -> bool {
         match question {
-            Question::WasRequeued(_) | Question::IsOtherHeld(..) => false,
-            Question::HasGap(key, versions) => {
+            InboxQuery::WasRequeued(_) | InboxQuery::IsOtherHeld(..) => false,
+            InboxQuery::HasGap(key, versions) => {
                 self.with_versions(&key, versions.clone(), false).count() < versions.count()
             }
-            Question::IsAnyWaiting(key, versions) => {
+            InboxQuery::IsAnyWaiting(key, versions) => {
                 self.with_versions(&key, versions, true).count() > 0
             }
         }
@@ -505,17 +536,17 @@ impl World {
         })
     }
 
-    fn write(&mut self, event: &Event<'_>, plan: usize, write: &Write<'_>) {
+    fn write(&mut self, event: &OrderEvent<'_>, plan: usize, write: &PlannedWrite<'_>) {
         match write {
-            Write::Row(write) => self.write_row(event, &event.plans[plan], write),
-            Write::Leave(_, id) => _ = self.rows.remove(id),
-            Write::Statements(_) | Write::Transition(_) | Write::Run => {
+            PlannedWrite::Row(write) => self.write_row(event, &event.plans[plan], write),
+            PlannedWrite::Leave(_, id) => _ = self.rows.remove(id),
+            PlannedWrite::Statements(_) | PlannedWrite::Transition(_) | PlannedWrite::Run => {
                 self.ran.push(event.position.event_id.clone())
             }
         }
     }
 
-    fn write_row(&mut self, event: &Event<'_>, plan: &Plan<'_>, write: &RowWrite<'_>) {
+    fn write_row(&mut self, event: &OrderEvent<'_>, plan: &Plan<'_>, write: &RowWrite<'_>) {
         let (change, values) = values_of(plan, write.element);
         let id = values.id.clone().unwrap();
         if change == RowChange::Delete && !write.is_widened {
@@ -529,7 +560,7 @@ impl World {
             );
             return;
         }
-        let given_by = |event: &Event<'_>, change| {
+        let given_by = |event: &OrderEvent<'_>, change| {
             (change != RowChange::Delete).then(|| event.position.event_id.clone())
         };
         let mut columns: BTreeMap<_, _> = values
@@ -539,10 +570,10 @@ impl World {
             .collect();
         for (name, value) in &write.replaced {
             match *value {
-                Value::Keep => columns.remove(name),
-                Value::Default | Value::Null => columns.insert(name, None),
-                Value::Version(version) => columns.insert(name, Some(version.to_string())),
-                Value::Past(at) => {
+                Replacement::Keep => columns.remove(name),
+                Replacement::Default | Replacement::Null => columns.insert(name, None),
+                Replacement::Version(version) => columns.insert(name, Some(version.to_string())),
+                Replacement::Past(at) => {
                     let past = &self.stored(at.seq).sent.event;
                     columns.insert(
                         name,
@@ -563,8 +594,8 @@ impl World {
 
 fn values_of<'p>(plan: &'p Plan<'_>, element: usize) -> (RowChange, &'p RowValues<'p>) {
     match &plan.action {
-        Action::Row(row) => (row.effect.change, &row.values),
-        Action::List(list) => (
+        PlanAction::Row(row) => (row.effect.change, &row.values),
+        PlanAction::List(list) => (
             RowChange::Upsert,
             &list.values.as_ref().unwrap().rows[element],
         ),
@@ -583,18 +614,18 @@ impl Stored {
             seq: event.seq,
             event_type: String::new(),
             position,
-            received_at: event.received_at,
+            received_at: event.received_at_ms,
             status: Some(self.status),
             is_accepted_variant: event.is_accepted_variant,
             precedes_reset: self.precedes_reset,
         }
     }
 
-    fn payload(&self) -> Payload {
+    fn payload(&self) -> PayloadFacts {
         let event = &self.sent.event;
-        Payload {
+        PayloadFacts {
             is_placed: event.is_timed(),
-            received_at: event.received_at,
+            received_at: event.received_at_ms,
             remapped: event.remapped.clone(),
             has_body: self.has_body,
             sequence: event.sequence,

@@ -16,12 +16,12 @@ use super::ProviderApi;
 
 /// The header that authenticates a request.
 #[derive(Clone, PartialEq)]
-pub(super) struct Credential {
+pub(super) struct AuthHeader {
     pub(super) name: HeaderName,
     pub(super) value: HeaderValue,
 }
 
-impl Credential {
+impl AuthHeader {
     fn new(name: HeaderName, value: &str) -> Option<Self> {
         let mut value = HeaderValue::from_str(value).ok()?;
         value.set_sensitive(true);
@@ -34,7 +34,7 @@ impl Credential {
 }
 
 /// Reads the key. With OAuth, the result is for the token endpoint.
-pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<Credential> {
+pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<AuthHeader> {
     let error = |problem: &str| Error::config(format!("source.{}.api.key", api.source), problem);
     let key = (api.read_secret)(&api.key_reference).map_err(|problem| error(&problem))?;
     let key = String::from_utf8(key).map_err(|_| error("is not UTF-8"))?;
@@ -47,21 +47,21 @@ pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<Credential> {
         Auth::Basic | Auth::Oauth(_) => {
             let colon = if key.contains(':') { "" } else { ":" };
             let login = BASE64_STANDARD.encode(format!("{key}{colon}"));
-            Credential::new(AUTHORIZATION, &format!("Basic {login}"))
+            AuthHeader::new(AUTHORIZATION, &format!("Basic {login}"))
         }
         Auth::Header(name) => name
             .parse()
             .ok()
-            .and_then(|name| Credential::new(name, key)),
+            .and_then(|name| AuthHeader::new(name, key)),
         Auth::JwtIssuer(setting) => match api.values.get(setting) {
-            Some(issuer) => Credential::bearer(&jwt(key, issuer, now_ms).ok_or_else(|| {
+            Some(issuer) => AuthHeader::bearer(&jwt(key, issuer, now_ms).ok_or_else(|| {
                 error(&format!(
                     "must be an RSA private key in PEM, since api.settings.{setting} is set"
                 ))
             })?),
-            None => Credential::bearer(key),
+            None => AuthHeader::bearer(key),
         },
-        _ => Credential::bearer(key),
+        _ => AuthHeader::bearer(key),
     };
     credential.ok_or_else(|| error("cannot be sent in a header; it must be one line of text"))
 }

@@ -17,8 +17,8 @@ use sekali_model::retry_after::{self, Syntax};
 use sekali_verify::api::{Auth, RateHeaders};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::auth::{self, Credential};
-use super::item::{ApiRequest, Item};
+use super::auth::{self, AuthHeader};
+use super::item::{ApiRequest, ResponseItem};
 use super::state::{PauseApi, ReadApiPause};
 use super::{LIMITS, ProviderApi};
 
@@ -33,7 +33,7 @@ const MAX_PAUSES: u32 = 8;
 /// Limits the harm of a wrong header. The longest known rate window is an hour.
 const MAX_PAUSE: Duration = Duration::from_mins(65);
 
-pub(crate) type Response = http::Response<Bytes>;
+pub(crate) type ApiResponse = http::Response<Bytes>;
 
 /// Is told when a rate limit makes a client wait, and for how long.
 pub(crate) type OnPause<'a> = &'a (dyn Fn(Duration) + Sync);
@@ -47,7 +47,7 @@ pub(crate) struct Client<'r> {
     pub(crate) api: &'r ProviderApi,
     store: &'r Store,
     on_pause: OnPause<'r>,
-    credential: Option<Credential>,
+    credential: Option<AuthHeader>,
     /// How often a request is repeated after a server error or a lost connection.
     pub(crate) max_retries: u32,
     /// The headers of each request.
@@ -76,7 +76,7 @@ impl<'r> Client<'r> {
     }
 
     /// Sends a request, and returns the provider's final response, whatever its status.
-    pub(crate) async fn call(&mut self, request: &ApiRequest) -> Result<Response> {
+    pub(crate) async fn call(&mut self, request: &ApiRequest) -> Result<ApiResponse> {
         let target = if request.query.is_empty() {
             request.path.clone()
         } else {
@@ -102,8 +102,8 @@ impl<'r> Client<'r> {
     }
 
     /// Returns the JSON of a successful response.
-    pub(crate) fn json<'j>(&self, response: &'j Response) -> Result<Item<'j>> {
-        match Item::parse(response.body()) {
+    pub(crate) fn json<'j>(&self, response: &'j ApiResponse) -> Result<ResponseItem<'j>> {
+        match ResponseItem::parse(response.body()) {
             Some(json) if response.status().is_success() => Ok(json),
             _ => Err(self.failure(response.status())),
         }
@@ -128,7 +128,7 @@ impl<'r> Client<'r> {
         self.api.error(problem)
     }
 
-    async fn log_in(&mut self) -> Result<Credential> {
+    async fn log_in(&mut self) -> Result<AuthHeader> {
         let api = self.api;
         let mut credential = auth::credential(api, self.store.clock().now_ms())?;
         if let Auth::Oauth(path) = &api.access.auth {
@@ -140,7 +140,7 @@ impl<'r> Client<'r> {
             credential = self
                 .json(&response)?
                 .member("access_token")
-                .and_then(|token| Credential::bearer(&token.text()))
+                .and_then(|token| AuthHeader::bearer(&token.text()))
                 .ok_or_else(|| api.error("returned no access token"))?;
         }
         Ok(self.credential.insert(credential).clone())
@@ -151,8 +151,8 @@ impl<'r> Client<'r> {
         &mut self,
         target: &str,
         body: Option<(&str, &str)>,
-        credential: &Credential,
-    ) -> Result<Response> {
+        credential: &AuthHeader,
+    ) -> Result<ApiResponse> {
         let api = self.api;
         let request = self.build(body, credential)?;
         let (mut retries, mut pauses) = (0, 0);
@@ -186,7 +186,7 @@ impl<'r> Client<'r> {
     fn build(
         &self,
         body: Option<(&str, &str)>,
-        credential: &Credential,
+        credential: &AuthHeader,
     ) -> Result<http::Request<Full<Bytes>>> {
         let mut request = http::Request::builder().header(&credential.name, &credential.value);
         if let Some(name) = self.tenant_header
@@ -217,7 +217,7 @@ impl<'r> Client<'r> {
         &self,
         target: &str,
         request: http::Request<Full<Bytes>>,
-    ) -> Result<Response, FetchError> {
+    ) -> Result<ApiResponse, FetchError> {
         let ProviderApi {
             http,
             policy,
@@ -234,7 +234,7 @@ impl<'r> Client<'r> {
             .map_err(|_| FetchError::Timeout)??
             .into_parts();
         parts.extensions.insert(sent_at);
-        Ok(Response::from_parts(parts, body?))
+        Ok(ApiResponse::from_parts(parts, body?))
     }
 
     async fn wait_for_turn(&self) -> Result<()> {
@@ -251,7 +251,7 @@ impl<'r> Client<'r> {
     }
 
     /// Stores the pause that a response asks for. Returns whether a rate limit refused the request.
-    async fn record_pause(&self, response: &Response, backoff: Duration) -> Result<bool> {
+    async fn record_pause(&self, response: &ApiResponse, backoff: Duration) -> Result<bool> {
         let asked = requested_pause(
             response.headers(),
             self.api.access.rate.as_ref(),

@@ -10,9 +10,9 @@ use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use jiff::Timestamp;
 use sekali_db::Store;
-use sekali_engine::admit::identify::{ObjectEvent, Purpose};
+use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
 use sekali_engine::sources::effect::ObjectForm;
-use sekali_engine::sources::objects::{Object, State};
+use sekali_engine::sources::objects::{ObjectDescription, ObjectState};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::payloads;
 use sekali_model::clock::{Clock, millis};
@@ -23,19 +23,19 @@ use sekali_verify::{NumberUnit, Pointer, Settings, parse_any};
 use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::item::Item;
+use super::item::ResponseItem;
 
 /// A kind of object of one source.
-pub(crate) struct Kind {
+pub(crate) struct SourceObjectKind {
     pub(crate) source: Arc<Source>,
-    pub(crate) object: Object,
+    pub(crate) object: ObjectDescription,
     pub(crate) form: Arc<ObjectForm>,
 }
 
 /// An object as it was read.
 #[derive(Clone)]
-pub(crate) struct Read {
-    pub(crate) kind: Arc<Kind>,
+pub(crate) struct FetchedObject {
+    pub(crate) kind: Arc<SourceObjectKind>,
     /// Its id, or its place in a file.
     pub(crate) id: String,
     pub(crate) json: Arc<RawValue>,
@@ -57,8 +57,8 @@ pub(crate) struct StateTime {
     pub(crate) holds_now: bool,
 }
 
-impl Kind {
-    pub(crate) fn new(source: &Arc<Source>, object: Object) -> Arc<Self> {
+impl SourceObjectKind {
+    pub(crate) fn new(source: &Arc<Source>, object: ObjectDescription) -> Arc<Self> {
         let at = object.at();
         let volatile = object.volatile.iter().map(|field| format!("{at}{field}"));
         let members = object
@@ -87,8 +87,11 @@ impl Kind {
     }
 
     /// Lists the states that an object is in, latest first.
-    pub(crate) fn states(&self, item: Item<'_>) -> impl DoubleEndedIterator<Item = &State> {
-        let holds = move |state: &&State| {
+    pub(crate) fn states(
+        &self,
+        item: ResponseItem<'_>,
+    ) -> impl DoubleEndedIterator<Item = &ObjectState> {
+        let holds = move |state: &&ObjectState| {
             item.has_values(&state.when)
                 && state.total.as_ref().is_none_or(|at| item.amount(at) > 0.0)
         };
@@ -96,7 +99,7 @@ impl Kind {
     }
 
     /// Lists the types that the provider sends for an object in its state, best first.
-    pub(crate) fn types(&self, item: Item<'_>) -> Vec<String> {
+    pub(crate) fn types(&self, item: ResponseItem<'_>) -> Vec<String> {
         if self.is_deleted(item) {
             return Vec::from_iter(self.object.deleted_type.clone());
         }
@@ -111,7 +114,7 @@ impl Kind {
             .collect()
     }
 
-    pub(crate) fn is_deleted(&self, item: Item<'_>) -> bool {
+    pub(crate) fn is_deleted(&self, item: ResponseItem<'_>) -> bool {
         let flag = self
             .source
             .objects
@@ -122,14 +125,14 @@ impl Kind {
     }
 
     /// Returns the state that proves an object's payment, if it is paid.
-    pub(crate) fn paid_state(&self, item: Item<'_>) -> Option<&State> {
+    pub(crate) fn paid_state(&self, item: ResponseItem<'_>) -> Option<&ObjectState> {
         self.states(item).find(|state| !state.paid_at.is_empty())
     }
 }
 
-impl Read {
+impl FetchedObject {
     /// Stands for an object of which only the id is known.
-    pub(crate) fn only_id(kind: &Arc<Kind>, id: &str, tenant: &str) -> Self {
+    pub(crate) fn only_id(kind: &Arc<SourceObjectKind>, id: &str, tenant: &str) -> Self {
         let object = &kind.object;
         let json = serde_json::json!({ object.id_member(): id, "object": object.kind.as_ref().unwrap_or(&object.name) });
         Self {
@@ -147,8 +150,8 @@ impl Read {
         self.event(&self.as_import(&event_type), self.at, None)
     }
 
-    pub(crate) fn item(&self) -> Item<'_> {
-        Item(&self.json)
+    pub(crate) fn item(&self) -> ResponseItem<'_> {
+        ResponseItem(&self.json)
     }
 
     pub(crate) fn is_deleted(&self) -> bool {
@@ -247,7 +250,7 @@ impl Read {
     pub(crate) fn as_import(&self, event_type: &str) -> ObjectEvent {
         ObjectEvent {
             origin: EventOrigin::Api,
-            purpose: Purpose::Import,
+            purpose: ObjectPurpose::Import,
             event_id: Some(format!("{IMPORT_PREFIX}{:032x}", fastrand::u128(..))),
             event_type: event_type.to_owned(),
             tenant: self.tenant.clone(),
@@ -266,7 +269,7 @@ impl Read {
             .next()
             .unwrap_or_default();
         let own = ObjectEvent {
-            purpose: Purpose::Fact,
+            purpose: ObjectPurpose::Fact,
             event_id: None,
             ..self.as_import(&event_type)
         };

@@ -15,9 +15,9 @@ use serde_json::{Map, Value};
 
 /// A JSON value of a response.
 #[derive(Clone, Copy)]
-pub(crate) struct Item<'j>(pub(crate) &'j RawValue);
+pub(crate) struct ResponseItem<'j>(pub(crate) &'j RawValue);
 
-impl<'j> Item<'j> {
+impl<'j> ResponseItem<'j> {
     pub(crate) const NONE: Self = Self(RawValue::NULL);
 
     pub(crate) fn parse(json: &'j [u8]) -> Option<Self> {
@@ -148,10 +148,10 @@ impl<'j> Visitor<'j> for FindMember<'_> {
 
     fn visit_map<A: MapAccess<'j>>(self, mut members: A) -> Result<Self::Value, A::Error> {
         #[derive(serde::Deserialize)]
-        struct Name<'j>(#[serde(borrow)] Cow<'j, str>);
+        struct FieldName<'j>(#[serde(borrow)] Cow<'j, str>);
 
         let mut found = None;
-        while let Some(Name(name)) = members.next_key()? {
+        while let Some(FieldName(name)) = members.next_key()? {
             if name != self.0 {
                 members.next_value::<IgnoredAny>()?;
             } else if found.replace(members.next_value()?).is_some() {
@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn a_listed_value_stays_in_its_path_segment_and_keeps_its_digits() {
-        let item = Item::parse(br#"{"id": "../keys?x", "n": [9007199254740993.10]}"#).unwrap();
+        let item =
+            ResponseItem::parse(br#"{"id": "../keys?x", "n": [9007199254740993.10]}"#).unwrap();
         let call = toml::from_str("path = '/{hook}/{/id}'\nbody = { n = ['{/n/0}'] }").unwrap();
         let request = item
             .request(&call, &Settings::from_iter([("hook", "hooks/1")]))

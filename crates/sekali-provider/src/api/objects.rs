@@ -7,17 +7,17 @@ use http::StatusCode;
 use http::header::DATE;
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
-use sekali_engine::sources::objects::Object;
+use sekali_engine::sources::objects::ObjectDescription;
 use sekali_engine::sources::source::Source;
 use sekali_status::reports::ReadClock;
 use sekali_verify::api::Call;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
-use super::client::{Client, Response, SentAt};
-use super::envelope::{Kind, Read};
-use super::item::{ApiRequest, Item};
-use super::pages::Pages;
+use super::client::{ApiResponse, Client, SentAt};
+use super::envelope::{FetchedObject, SourceObjectKind};
+use super::item::{ApiRequest, ResponseItem};
+use super::pages::Pager;
 
 const SECOND_NS: i64 = 1_000_000_000;
 
@@ -32,9 +32,9 @@ pub(crate) struct ObjectReader<'r> {
 }
 
 /// The answer about one object.
-pub(crate) enum Answer {
+pub(crate) enum ObjectAnswer {
     /// The object, or each one that has the id.
-    Found(Vec<Read>),
+    Found(Vec<FetchedObject>),
     /// The provider does not know it. That is no deletion, since a wrong key gets the same answer.
     Unknown,
     /// The provider refuses this request, but may take others.
@@ -82,7 +82,7 @@ impl<'r> ObjectReader<'r> {
     /// Returns a time that is not after the state which a response shows.
     ///
     /// Webhooks have the provider's time. A source that fetches has only reads, several in a second, so it uses the database's clock.
-    fn date(&self, response: &Response) -> i64 {
+    fn date(&self, response: &ApiResponse) -> i64 {
         let header = response
             .headers()
             .get(DATE)
@@ -102,34 +102,39 @@ impl<'r> ObjectReader<'r> {
         ended_at - nanos(took + self.margin)
     }
 
-    fn request(&self, call: &Call, item: Item<'_>) -> Result<ApiRequest> {
+    fn request(&self, call: &Call, item: ResponseItem<'_>) -> Result<ApiRequest> {
         let api = self.client.api;
         item.request(call, &api.values)
             .ok_or_else(|| api.error(format!("has given no value for the request {}", call.path)))
     }
 
     /// Builds the request for one object.
-    pub(crate) fn request_for(&self, object: &Object, id: &str) -> Option<ApiRequest> {
+    pub(crate) fn request_for(&self, object: &ObjectDescription, id: &str) -> Option<ApiRequest> {
         let item = to_raw_value(&serde_json::json!({ "id": id })).ok()?;
-        Item(&item).request(object.one.as_ref()?, &self.client.api.values)
+        ResponseItem(&item).request(object.one.as_ref()?, &self.client.api.values)
     }
 
     /// Starts a list of objects. `item` has the values for its request.
-    pub(crate) fn list(&self, object: &Object, call: &Call, item: Item<'_>) -> Result<Pages<'r>> {
+    pub(crate) fn list(
+        &self,
+        object: &ObjectDescription,
+        call: &Call,
+        item: ResponseItem<'_>,
+    ) -> Result<Pager<'r>> {
         let api = self.client.api;
         let listing = object
             .pages
             .clone()
             .ok_or_else(|| api.error("is described without pages"))?;
-        Ok(Pages::new(api, listing, self.request(call, item)?))
+        Ok(Pager::new(api, listing, self.request(call, item)?))
     }
 
     /// Reads the next page of a list. It is empty after the last one.
     pub(crate) async fn page(
         &mut self,
-        kind: &Arc<Kind>,
-        pages: &mut Pages<'_>,
-    ) -> Result<Vec<Read>> {
+        kind: &Arc<SourceObjectKind>,
+        pages: &mut Pager<'_>,
+    ) -> Result<Vec<FetchedObject>> {
         match pages.next(&mut self.client).await? {
             Some(page) => {
                 self.reads(kind, page.items, self.date(&page.response))
@@ -140,26 +145,30 @@ impl<'r> ObjectReader<'r> {
     }
 
     /// Reads one object.
-    pub(crate) async fn one(&mut self, kind: &Arc<Kind>, id: &str) -> Result<Answer> {
+    pub(crate) async fn one(
+        &mut self,
+        kind: &Arc<SourceObjectKind>,
+        id: &str,
+    ) -> Result<ObjectAnswer> {
         let (Some(request), false) = (self.request_for(&kind.object, id), id.is_empty()) else {
-            return Ok(Answer::Unknown);
+            return Ok(ObjectAnswer::Unknown);
         };
         let response = self.client.call(&request).await?;
         let described = &self.source.objects;
-        let json = Item::parse(response.body()).unwrap_or(Item::NONE);
+        let json = ResponseItem::parse(response.body()).unwrap_or(ResponseItem::NONE);
         let found = described
             .one_at
             .as_ref()
             .map_or(Some(json), |at| json.at(at));
         let items = found.map(|found| found.elements().unwrap_or_else(|| vec![found]));
-        let has_id = |item: &Item<'_>| item.member(kind.object.id_member()).is_some();
+        let has_id = |item: &ResponseItem<'_>| item.member(kind.object.id_member()).is_some();
         let items = items.filter(|items| items.iter().all(has_id));
         let own_status = described
             .error_status
             .as_ref()
             .and_then(|at| json.at(at)?.text().parse().ok());
         // Midtrans gives an expired transaction the status of an error.
-        let is_object = |items: &[Item<'_>]| match own_status {
+        let is_object = |items: &[ResponseItem<'_>]| match own_status {
             Some(_) => items.iter().all(|item| !kind.types(*item).is_empty()),
             None => response.status().is_success(),
         };
@@ -168,18 +177,18 @@ impl<'r> ObjectReader<'r> {
                 items.filter(|items| is_object(items)),
                 own_status.unwrap_or(response.status()),
             ) {
-                (Some(items), _) if items.is_empty() => Answer::Unknown,
+                (Some(items), _) if items.is_empty() => ObjectAnswer::Unknown,
                 (Some(items), _) => {
                     let items = items.iter().map(|item| item.0.to_owned()).collect();
-                    Answer::Found(self.reads(kind, items, self.date(&response)).await?)
+                    ObjectAnswer::Found(self.reads(kind, items, self.date(&response)).await?)
                 }
-                (None, StatusCode::NOT_FOUND | StatusCode::GONE) => Answer::Unknown,
+                (None, StatusCode::NOT_FOUND | StatusCode::GONE) => ObjectAnswer::Unknown,
                 (
                     None,
                     status @ (StatusCode::BAD_REQUEST
                     | StatusCode::FORBIDDEN
                     | StatusCode::UNPROCESSABLE_ENTITY),
-                ) => Answer::Refused(self.client.failure(status)),
+                ) => ObjectAnswer::Refused(self.client.failure(status)),
                 (None, status) if status.is_success() => {
                     return Err(self
                         .client
@@ -193,20 +202,20 @@ impl<'r> ObjectReader<'r> {
 
     async fn reads(
         &mut self,
-        kind: &Arc<Kind>,
+        kind: &Arc<SourceObjectKind>,
         items: Vec<Box<RawValue>>,
         at: i64,
-    ) -> Result<Vec<Read>> {
+    ) -> Result<Vec<FetchedObject>> {
         let mut reads = Vec::with_capacity(items.len());
         for mut json in items {
             for (pointer, call) in &kind.object.inner {
                 json = self
-                    .with_whole_list(&kind.object, Item(&json), pointer, call)
+                    .with_whole_list(&kind.object, ResponseItem(&json), pointer, call)
                     .await?
                     .unwrap_or(json);
             }
             let member = kind.object.id_member();
-            let id = Item(&json)
+            let id = ResponseItem(&json)
                 .member(member)
                 .ok_or_else(|| {
                     self.client
@@ -214,7 +223,7 @@ impl<'r> ObjectReader<'r> {
                         .error(format!("listed an object without {member}"))
                 })?
                 .text();
-            reads.push(Read {
+            reads.push(FetchedObject {
                 kind: kind.clone(),
                 id,
                 json: json.into(),
@@ -228,8 +237,8 @@ impl<'r> ObjectReader<'r> {
     /// Returns an object with all of one of its lists, if that was cut short.
     async fn with_whole_list(
         &mut self,
-        object: &Object,
-        item: Item<'_>,
+        object: &ObjectDescription,
+        item: ResponseItem<'_>,
         pointer: &str,
         call: &Call,
     ) -> Result<Option<Box<RawValue>>> {
@@ -247,7 +256,7 @@ impl<'r> ObjectReader<'r> {
         }
         let ended = item.replacing(flag, "false");
         let whole = || {
-            let item = Item::parse(ended.as_bytes())?;
+            let item = ResponseItem::parse(ended.as_bytes())?;
             let first = item.find(pointer)?.at(&listing.items)?;
             // A list that ends early must delete no row.
             (all.len() > first.elements()?.len()).then_some(())?;

@@ -7,15 +7,15 @@ use std::collections::HashSet;
 use http::{HeaderMap, StatusCode};
 
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::Listing;
+use sekali_engine::sources::objects::ListFormat;
 use sekali_model::event::Hash;
 use sekali_verify::api::Paging;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use sha2::{Digest as _, Sha256};
 
-use super::client::{Client, Response};
-use super::item::{ApiRequest, Item};
+use super::client::{ApiResponse, Client};
+use super::item::{ApiRequest, ResponseItem};
 use super::{ProviderApi, host_of};
 
 /// A provider may filter after paging, so some pages are empty. More than this many in a row means that the list never ends.
@@ -35,15 +35,15 @@ pub(crate) struct PageCursor {
 }
 
 /// One page of a list.
-pub(crate) struct Page {
+pub(crate) struct ListPage {
     pub(crate) items: Vec<Box<RawValue>>,
-    pub(crate) response: Response,
+    pub(crate) response: ApiResponse,
 }
 
 /// The position of a reader in a list.
-pub(crate) struct Pages<'r> {
+pub(crate) struct Pager<'r> {
     api: &'r ProviderApi,
-    listing: Listing,
+    listing: ListFormat,
     offset: usize,
     first: ApiRequest,
     next: Option<ApiRequest>,
@@ -55,8 +55,8 @@ pub(crate) struct Pages<'r> {
     requested: HashSet<ApiRequest>,
 }
 
-impl<'r> Pages<'r> {
-    pub(crate) fn new(api: &'r ProviderApi, listing: Listing, first: ApiRequest) -> Self {
+impl<'r> Pager<'r> {
+    pub(crate) fn new(api: &'r ProviderApi, listing: ListFormat, first: ApiRequest) -> Self {
         Self {
             api,
             listing,
@@ -117,7 +117,7 @@ impl<'r> Pages<'r> {
     }
 
     /// Returns the next page, or `None` after the last one.
-    pub(crate) async fn next(&mut self, client: &mut Client<'_>) -> Result<Option<Page>> {
+    pub(crate) async fn next(&mut self, client: &mut Client<'_>) -> Result<Option<ListPage>> {
         let Some(request) = self.next.take() else {
             return Ok(None);
         };
@@ -172,18 +172,20 @@ impl<'r> Pages<'r> {
             }
         }
         let items = items.iter().map(|item| item.0.to_owned()).collect();
-        Ok(Some(Page { items, response }))
+        Ok(Some(ListPage { items, response }))
     }
 
     /// Returns the request for the page after this one, if there is one.
     fn after(
         &self,
-        page: Item<'_>,
-        last: Option<&Item<'_>>,
+        page: ResponseItem<'_>,
+        last: Option<&ResponseItem<'_>>,
         headers: &HeaderMap,
     ) -> Result<Option<ApiRequest>> {
-        let with_cursor = |parameter: &str, cursor: Option<Item<'_>>| {
-            let cursor = cursor.map(Item::text).filter(|cursor| !cursor.is_empty())?;
+        let with_cursor = |parameter: &str, cursor: Option<ResponseItem<'_>>| {
+            let cursor = cursor
+                .map(ResponseItem::text)
+                .filter(|cursor| !cursor.is_empty())?;
             Some(self.first.with(parameter, cursor.into()))
         };
         match &self.listing.next {
@@ -234,12 +236,12 @@ impl<'r> Pages<'r> {
 }
 
 /// Returns whether a response is an object that reports no error.
-fn is_plain_object(page: Item<'_>) -> bool {
+fn is_plain_object(page: ResponseItem<'_>) -> bool {
     let has = |name: &&str| page.member(name).is_some_and(|value| value.text() != "[]");
     page.members().is_some() && !["error", "errors", "message"].iter().any(has)
 }
 
-fn link_in_body(links: Item<'_>) -> Option<String> {
+fn link_in_body(links: ResponseItem<'_>) -> Option<String> {
     let link = match links.elements() {
         Some(all) => all
             .iter()

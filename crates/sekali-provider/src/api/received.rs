@@ -7,24 +7,24 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::import::{Candidate, ComparedRow, compare};
-use sekali_engine::sources::objects::Object;
+use sekali_engine::sources::objects::ObjectDescription;
 use sekali_engine::sources::source::{EnvironmentSetting, Source, Sources};
 use sekali_engine::store::{ReadPast, erased_at};
 use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_verify::Environment;
 
-use super::item::Item;
+use super::item::ResponseItem;
 
 /// The newest events of a source, which show its mode and its API version.
 #[derive(Default)]
-pub(crate) struct Received {
+pub(crate) struct SourceSample {
     /// Newest first.
     pub(crate) events: Vec<ClaimedEvent>,
     environments: BTreeSet<Environment>,
     pub(crate) api_version: Option<String>,
 }
 
-impl Received {
+impl SourceSample {
     /// Returns the source's environment, if it has one and that is not `other`.
     pub(crate) fn environment_unlike(&self, other: Environment) -> Option<Environment> {
         if self.environments.contains(&other) {
@@ -39,14 +39,14 @@ impl Received {
 pub(crate) struct ReadReceived(pub(crate) Arc<Source>);
 
 impl Transaction for ReadReceived {
-    type Output = Received;
+    type Output = SourceSample;
     const STEP: &'static str = "read the newest events of a source";
 
     fn within(&self) -> Duration {
         Duration::from_mins(1)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Received> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<SourceSample> {
         let source = &self.0;
         let mut seqs = Vec::new();
         for condition in [
@@ -64,9 +64,9 @@ impl Transaction for ReadReceived {
             }
         }
         let only = source.only_environment();
-        let mut received = Received {
+        let mut received = SourceSample {
             environments: only.into_iter().collect(),
-            ..Received::default()
+            ..SourceSample::default()
         };
         for past in (ReadPast { seqs }).run(conn).await?.0 {
             match source.environment_of(&past.event) {
@@ -75,9 +75,12 @@ impl Transaction for ReadReceived {
                 own => received.environments.extend(own),
             }
             let version = || {
-                Item::parse(past.event.body.as_ref()?)?.at(source.objects.api_version.as_ref()?)
+                ResponseItem::parse(past.event.body.as_ref()?)?
+                    .at(source.objects.api_version.as_ref()?)
             };
-            received.api_version = received.api_version.or_else(|| version().map(Item::text));
+            received.api_version = received
+                .api_version
+                .or_else(|| version().map(ResponseItem::text));
             received.events.push(past.event);
         }
         Ok(received)
@@ -115,9 +118,9 @@ impl Transaction for CompareRows {
 /// Counts those of the given events whose stored bodies show their object in a certain state.
 pub(crate) async fn count_showing(
     store: &Store,
-    object: &Object,
+    object: &ObjectDescription,
     seqs: Vec<i64>,
-    has_state: impl Fn(Item<'_>) -> bool,
+    has_state: impl Fn(ResponseItem<'_>) -> bool,
 ) -> Result<usize> {
     if seqs.is_empty() {
         return Ok(0);
@@ -125,7 +128,7 @@ pub(crate) async fn count_showing(
     let past = store.read(ReadPast { seqs }).await?.0;
     Ok(past
         .iter()
-        .filter_map(|past| Item::parse(past.event.body.as_deref()?)?.find(object.at()))
+        .filter_map(|past| ResponseItem::parse(past.event.body.as_deref()?)?.find(object.at()))
         .filter(|item| has_state(*item))
         .count())
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::clock::millis;
 use tokio::time::sleep;
@@ -53,7 +53,7 @@ impl RunLease {
         store: &Store,
         api_host: &str,
         on_wait: impl Fn(),
-    ) -> Result<Leased> {
+    ) -> Result<LeasedState> {
         loop {
             match self.take(store, api_host, Duration::ZERO).await? {
                 RunStart::Leased(leased) => return Ok(leased),
@@ -107,14 +107,14 @@ struct LeaseRun {
 
 /// The result of asking for the lease.
 pub(crate) enum RunStart {
-    Leased(Leased),
+    Leased(LeasedState),
     /// Ask again after this time.
     Wait(Duration),
 }
 
 /// What a run starts with.
 #[derive(Default)]
-pub(crate) struct Leased {
+pub(crate) struct LeasedState {
     pub(crate) now_ms: i64,
     /// The end of the last scheduled run's window.
     pub(crate) checked_until: Option<i64>,
@@ -136,7 +136,7 @@ static NEW_SOURCE: Insert = Insert::new(
 
 /// Creates or locks the row of a job.
 async fn lock_row(conn: &mut Conn<'_>, source: &str, api_host: &str) -> Result<()> {
-    let mut rows = Rows::with_capacity(2, 1);
+    let mut rows = ValueRows::with_capacity(2, 1);
     rows.push([source, api_host].map(Value::Text));
     conn.change(BulkWrite::insert(&NEW_SOURCE, rows))
         .await
@@ -156,12 +156,12 @@ impl Transaction for LeaseRun {
         let source = Value::Text(&self.lease.source);
         lock_row(conn, &self.lease.source, &self.api_host).await?;
         let now_ms = conn.now_ms().await.step(STEP)?;
-        let (lease_until, scheduled_at, leased): (i64, i64, Leased) = conn
+        let (lease_until, scheduled_at, leased): (i64, i64, LeasedState) = conn
             .query_one(STATE, &[source], |row| {
                 Ok((
                     row.get("lease_until")?,
                     row.get("scheduled_at")?,
-                    Leased {
+                    LeasedState {
                         now_ms,
                         checked_until: row.get("checked_until")?,
                         pruned_until: row.get("pruned_until")?,

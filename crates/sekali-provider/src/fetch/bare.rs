@@ -6,8 +6,8 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use sekali_db::error::Result;
-use sekali_engine::admit::identify::{ObjectEvent, Purpose};
-use sekali_engine::apply::side_paths::fetcher::Fetched;
+use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
+use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::BareNotices;
 use sekali_engine::store::IsStored;
 use sekali_model::error::chain;
@@ -16,10 +16,10 @@ use sekali_status::findings::unhandled::ReadSent;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Fetching, Notices, erased, gave};
-use crate::api::envelope::{Read, delivery};
-use crate::api::item::Item;
-use crate::api::objects::Answer;
+use super::{ClaimedNotices, ObjectFetch, erased, gave};
+use crate::api::envelope::{FetchedObject, delivery};
+use crate::api::item::ResponseItem;
+use crate::api::objects::ObjectAnswer;
 use crate::api::received::count_showing;
 use crate::api::state::ReadPruned;
 
@@ -28,23 +28,23 @@ const READ_AGAIN_AFTER: Duration = Duration::from_millis(250);
 /// How often a signed notice is tried before its id counts as unknown. It can come before the API has its object.
 const ATTEMPTS_IF_SIGNED: i64 = 4;
 
-impl Fetching<'_> {
+impl ObjectFetch<'_> {
     pub(super) async fn bare(
         &mut self,
         bare: &BareNotices,
-        notices: &Notices<'_>,
-    ) -> Result<Vec<Fetched>> {
+        notices: &ClaimedNotices<'_>,
+    ) -> Result<Vec<FetchResult>> {
         let id = &notices[0].1.id;
         sleep_until(self.take_turn(id)).await;
         let outcome = match self.reader.one(&self.kind, id).await? {
-            Answer::Found(reads) => self.admit_facts(&reads[0]).await?,
-            Answer::Unknown => Fetched::Unknown,
-            Answer::Refused(error) => Fetched::Unconfirmed(chain(&error)),
+            ObjectAnswer::Found(reads) => self.admit_facts(&reads[0]).await?,
+            ObjectAnswer::Unknown => FetchResult::Unknown,
+            ObjectAnswer::Refused(error) => FetchResult::Unconfirmed(chain(&error)),
         };
         let attempts = ATTEMPTS_IF_SIGNED.min(self.source.retry.max_attempts.into());
         let outcomes = notices.iter().map(|(event, _)| match &outcome {
-            Fetched::Unknown if !bare.unsigned && event.attempt < attempts => {
-                Fetched::Unconfirmed("the API does not know its object yet".to_owned())
+            FetchResult::Unknown if !bare.unsigned && event.attempt < attempts => {
+                FetchResult::Unconfirmed("the API does not know its object yet".to_owned())
             }
             outcome => outcome.clone(),
         });
@@ -64,7 +64,7 @@ impl Fetching<'_> {
     }
 
     /// A payment without a time counts from its object's creation, unless an earlier read has found it unpaid.
-    async fn was_paid_before_start(&self, read: &Read, event: &NewEvent) -> Result<bool> {
+    async fn was_paid_before_start(&self, read: &FetchedObject, event: &NewEvent) -> Result<bool> {
         let seems_older = read.paid_ms() < self.fetcher.start_ms;
         if !seems_older || read.paid_ms() != read.created_ms() {
             return Ok(seems_older);
@@ -73,13 +73,13 @@ impl Fetching<'_> {
         let sent = self.store.read(ReadSent(Vec::from_iter(entity))).await?;
         let seqs = sent.iter().flatten().map(|event| event.seq).collect();
         // A notice from before `fetch` was switched on shows no state at all.
-        let is_unpaid = |item: Item<'_>| {
+        let is_unpaid = |item: ResponseItem<'_>| {
             self.kind.states(item).next().is_some() && self.kind.paid_state(item).is_none()
         };
         Ok(count_showing(self.store, &self.kind.object, seqs, is_unpaid).await? == 0)
     }
 
-    async fn admit_facts(&self, read: &Read) -> Result<Fetched> {
+    async fn admit_facts(&self, read: &FetchedObject) -> Result<FetchResult> {
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let may_be_pruned = read.earliest_ms() < pruned_ms;
         let expand =
@@ -93,7 +93,7 @@ impl Fetching<'_> {
                 continue;
             };
             let own = ObjectEvent {
-                purpose: Purpose::Fact,
+                purpose: ObjectPurpose::Fact,
                 event_id: Some(id),
                 read_at,
                 ..read.as_import(&event_type)
@@ -103,7 +103,7 @@ impl Fetching<'_> {
                     return Ok(erased());
                 }
                 Ok(event) => event,
-                Err(problem) => return Ok(Fetched::Refused(problem)),
+                Err(problem) => return Ok(FetchResult::Refused(problem)),
             };
             let was_paid_before =
                 !state.paid_at.is_empty() && self.was_paid_before_start(read, &event).await?;
@@ -130,8 +130,8 @@ impl Fetching<'_> {
             return Ok(gave(&types));
         }
         Ok(match self.write_rows(read).await? {
-            _ if is_doubtful => Fetched::Refused("its payment is older than retention.keys, so its refund or chargeback may have run before; only rows were written, so check it by hand".to_owned()),
-            Fetched::Done(_) if !types.is_empty() => gave(&types),
+            _ if is_doubtful => FetchResult::Refused("its payment is older than retention.keys, so its refund or chargeback may have run before; only rows were written, so check it by hand".to_owned()),
+            FetchResult::Done(_) if !types.is_empty() => gave(&types),
             outcome => outcome,
         })
     }

@@ -2,7 +2,7 @@
 
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
-use sekali_engine::apply::side_paths::fetcher::Fetched;
+use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::Confirmation;
 use sekali_model::error::chain;
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
@@ -10,56 +10,59 @@ use sekali_model::pattern::matches_pattern;
 use sekali_verify::Settings;
 use serde_json::Value;
 
-use super::{Fetching, Notices, gave};
-use crate::api::envelope::Read;
-use crate::api::item::Item;
-use crate::api::objects::Answer;
+use super::{ClaimedNotices, ObjectFetch, gave};
+use crate::api::envelope::FetchedObject;
+use crate::api::item::ResponseItem;
+use crate::api::objects::ObjectAnswer;
 use crate::api::state::ReadPruned;
 
-impl Fetching<'_> {
+impl ObjectFetch<'_> {
     pub(super) async fn confirm(
         &mut self,
         rules: &Confirmation,
-        notices: &Notices<'_>,
-    ) -> Result<Vec<Fetched>> {
+        notices: &ClaimedNotices<'_>,
+    ) -> Result<Vec<FetchResult>> {
         let problem = match self.reader.one(&self.kind, &notices[0].1.id).await? {
-            Answer::Found(reads) => {
+            ObjectAnswer::Found(reads) => {
                 let mut outcomes = Vec::new();
                 for (notice, _) in notices {
                     outcomes.push(self.confirm_one(rules, notice, &reads[0]).await?);
                 }
                 return Ok(outcomes);
             }
-            Answer::Unknown => {
+            ObjectAnswer::Unknown => {
                 "the API does not know it; it may be forged, or api.url may be that of another mode"
                     .to_owned()
             }
-            Answer::Refused(error) => chain(&error),
+            ObjectAnswer::Refused(error) => chain(&error),
         };
-        Ok(vec![Fetched::Unconfirmed(problem); notices.len()])
+        Ok(vec![FetchResult::Unconfirmed(problem); notices.len()])
     }
 
     async fn confirm_one(
         &self,
         rules: &Confirmation,
         notice: &ClaimedEvent,
-        read: &Read,
-    ) -> Result<Fetched> {
+        read: &FetchedObject,
+    ) -> Result<FetchResult> {
         let (claimed, current) = match (
             announced_event(self.source, notice, self.store.clock().now_ms()),
             read.own_event(),
         ) {
             (Ok(claimed), Ok(current)) => (claimed, current),
-            (Err(problem), _) | (_, Err(problem)) => return Ok(Fetched::Refused(problem)),
+            (Err(problem), _) | (_, Err(problem)) => return Ok(FetchResult::Refused(problem)),
         };
         let body = claimed.body.clone();
-        let both = [Item::parse(&body).unwrap_or(Item::NONE), read.item()];
+        let both = [
+            ResponseItem::parse(&body).unwrap_or(ResponseItem::NONE),
+            read.item(),
+        ];
         if let Some(field) = rules
             .same
             .iter()
             .find(|field| !is_same(both.map(|item| item.at(field))))
         {
-            return Ok(Fetched::Refused(format!(
+            return Ok(FetchResult::Refused(format!(
                 "the API has another {field}, so it may be forged"
             )));
         }
@@ -79,13 +82,13 @@ impl Fetching<'_> {
             return Ok(gave(&self.admit(vec![event]).await?));
         }
         if !has_passed(rules, both) {
-            return Ok(Fetched::Unconfirmed(format!(
+            return Ok(FetchResult::Unconfirmed(format!(
                 "the API has the state {}, which does not confirm it; it may be forged",
                 current.event_type
             )));
         }
         if !is_usable || time.is_gt() {
-            return Ok(Fetched::Refused("it is unusable, or its time is later than that of the API's newer state, so it may be forged".to_owned()));
+            return Ok(FetchResult::Refused("it is unusable, or its time is later than that of the API's newer state, so it may be forged".to_owned()));
         }
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let mut events = vec![claimed];
@@ -107,7 +110,7 @@ impl Fetching<'_> {
     }
 
     /// Returns whether an event has the answer's value in each field that both have.
-    fn agrees(&self, [claimed, answer]: [Item<'_>; 2]) -> bool {
+    fn agrees(&self, [claimed, answer]: [ResponseItem<'_>; 2]) -> bool {
         let is_volatile = |name: &String| {
             self.kind
                 .object
@@ -122,13 +125,13 @@ impl Fetching<'_> {
             is_volatile(name)
                 || claimed
                     .get(name)
-                    .is_none_or(|own| is_same([Some(Item(own)), Some(Item(value))]))
+                    .is_none_or(|own| is_same([Some(ResponseItem(own)), Some(ResponseItem(value))]))
         })
     }
 }
 
 /// `10000.00` and `10000` are one amount, but `007` and `7` are two ids.
-fn is_same(both: [Option<Item<'_>>; 2]) -> bool {
+fn is_same(both: [Option<ResponseItem<'_>>; 2]) -> bool {
     let [one, other] = both.map(|item| {
         let text = item?.text();
         if text.contains('.') && text.parse::<f64>().is_ok() {
@@ -146,8 +149,8 @@ fn is_same(both: [Option<Item<'_>>; 2]) -> bool {
 }
 
 /// Returns whether the answer's state shows that the claimed one was passed.
-fn has_passed(rules: &Confirmation, both: [Item<'_>; 2]) -> bool {
-    let state = |item: Item<'_>| {
+fn has_passed(rules: &Confirmation, both: [ResponseItem<'_>; 2]) -> bool {
+    let state = |item: ResponseItem<'_>| {
         rules
             .state
             .iter()

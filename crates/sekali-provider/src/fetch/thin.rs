@@ -2,8 +2,8 @@
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
-use sekali_engine::admit::identify::{ObjectEvent, Purpose};
-use sekali_engine::apply::side_paths::fetcher::Fetched;
+use sekali_engine::admit::identify::{ObjectEvent, ObjectPurpose};
+use sekali_engine::apply::side_paths::fetcher::FetchResult;
 use sekali_engine::sources::objects::ThinEvents;
 use sekali_engine::sources::source::Notice;
 use sekali_engine::store::history;
@@ -12,22 +12,22 @@ use sekali_model::event::{ClaimedEvent, EntityKey};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 
-use super::{Fetching, Notices, erased, gave};
-use crate::api::envelope::Read;
-use crate::api::item::Item;
-use crate::api::objects::Answer;
+use super::{ClaimedNotices, ObjectFetch, erased, gave};
+use crate::api::envelope::FetchedObject;
+use crate::api::item::ResponseItem;
+use crate::api::objects::ObjectAnswer;
 
-impl<'f> Fetching<'f> {
+impl<'f> ObjectFetch<'f> {
     pub(super) async fn thin_without_read(
         &self,
         thin: &ThinEvents,
         event: &ClaimedEvent,
         notice: &Notice,
-    ) -> Result<Option<Fetched>> {
+    ) -> Result<Option<FetchResult>> {
         let object = &self.kind.object;
         let named = || {
             Some(
-                Item::parse(event.body.as_ref()?)?
+                ResponseItem::parse(event.body.as_ref()?)?
                     .at(thin.path.as_ref()?)?
                     .text(),
             )
@@ -38,7 +38,7 @@ impl<'f> Fetching<'f> {
             .map(|request| request.path);
         let decoded = |path: &str| percent_encoding::percent_decode_str(path).collect::<Vec<u8>>();
         if own.is_none_or(|own| named().is_some_and(|named| decoded(&named) != decoded(&own))) {
-            return Ok(Some(Fetched::Refused(format!(
+            return Ok(Some(FetchResult::Refused(format!(
                 "it names a path that is not that of its {}, so nothing was fetched",
                 object.name
             ))));
@@ -46,7 +46,7 @@ impl<'f> Fetching<'f> {
         if object.deleted_type.as_ref() == Some(&notice.event_type) {
             let json = json!({ object.id_member(): notice.id, "object": object.kind.as_ref().unwrap_or(&object.name), "deleted": true });
             let json = to_raw_value(&json).unwrap_or_default().into();
-            let read = Read {
+            let read = FetchedObject {
                 kind: self.kind.clone(),
                 id: notice.id.clone(),
                 json,
@@ -54,13 +54,13 @@ impl<'f> Fetching<'f> {
                 at: self.reader.now(),
             };
             return self
-                .complete(event, notice, &read, Purpose::Fact)
+                .complete(event, notice, &read, ObjectPurpose::Fact)
                 .await
                 .map(Some);
         }
         let is_wanted = self.source.effects_for(&notice.event_type).next().is_some();
         Ok((!is_wanted).then(|| {
-            Fetched::Done(format!(
+            FetchResult::Done(format!(
                 "no effect matches {}, so nothing was fetched",
                 notice.event_type
             ))
@@ -70,20 +70,20 @@ impl<'f> Fetching<'f> {
     pub(super) async fn thin(
         &mut self,
         thin: &'f ThinEvents,
-        notices: &Notices<'_>,
-    ) -> Result<Vec<Fetched>> {
+        notices: &ClaimedNotices<'_>,
+    ) -> Result<Vec<FetchResult>> {
         let (first, notice) = notices[0];
         let client = &mut self.reader.client;
         client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
         let outcome = match self.reader.one(&self.kind, &notice.id).await? {
-            Answer::Found(reads) if self.kind.is_deleted(reads[0].item()) => {
+            ObjectAnswer::Found(reads) if self.kind.is_deleted(reads[0].item()) => {
                 self.write_rows(&reads[0]).await?
             }
-            Answer::Found(mut reads) => {
+            ObjectAnswer::Found(mut reads) => {
                 let mut outcomes = Vec::new();
                 for (event, notice) in notices {
                     outcomes.push(
-                        self.complete(event, notice, &reads[0], Purpose::Thin)
+                        self.complete(event, notice, &reads[0], ObjectPurpose::Thin)
                             .await?,
                     );
                     // They show one state, so none of them should be late.
@@ -91,14 +91,14 @@ impl<'f> Fetching<'f> {
                 }
                 return Ok(outcomes);
             }
-            Answer::Unknown if self.is_deleted(first).await? => {
-                Fetched::Done("its object has been deleted since".to_owned())
+            ObjectAnswer::Unknown if self.is_deleted(first).await? => {
+                FetchResult::Done("its object has been deleted since".to_owned())
             }
-            Answer::Unknown => Fetched::Unconfirmed(
+            ObjectAnswer::Unknown => FetchResult::Unconfirmed(
                 "the API does not know its object; api.key may be of another mode or account"
                     .to_owned(),
             ),
-            Answer::Refused(error) => Fetched::Unconfirmed(chain(&error)),
+            ObjectAnswer::Refused(error) => FetchResult::Unconfirmed(chain(&error)),
         };
         Ok(vec![outcome; notices.len()])
     }
@@ -108,9 +108,9 @@ impl<'f> Fetching<'f> {
         &self,
         thin: &ClaimedEvent,
         notice: &Notice,
-        read: &Read,
-        purpose: Purpose,
-    ) -> Result<Fetched> {
+        read: &FetchedObject,
+        purpose: ObjectPurpose,
+    ) -> Result<FetchResult> {
         let own = ObjectEvent {
             purpose,
             event_id: Some(notice.event_id.clone()),
@@ -126,7 +126,7 @@ impl<'f> Fetching<'f> {
                 erased()
             }
             Ok(event) => gave(&self.admit(vec![event]).await?),
-            Err(problem) => Fetched::Refused(problem),
+            Err(problem) => FetchResult::Refused(problem),
         })
     }
 

@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::objects::FetchRules;
 use sekali_model::event::{ClaimedEvent, NewEvent};
 use sekali_model::pattern::matches_pattern;
 
 use super::kinds::{self, IdColumn};
 use super::run::{Run, refusal};
 use super::store::ReadIds;
-use crate::api::envelope::Kind;
-use crate::api::item::Item;
-use crate::api::objects::Answer;
+use crate::api::envelope::SourceObjectKind;
+use crate::api::item::ResponseItem;
+use crate::api::objects::ObjectAnswer;
 
 /// How many objects of events are asked for, and how many of each table.
 const SAMPLE_LEN: usize = 5;
@@ -38,7 +38,11 @@ impl Run<'_> {
     }
 
     /// Returns whether the first page of a kind has one of these ids. A proxy may pass on only the lists.
-    async fn lists_any(&mut self, kind: &Arc<Kind>, ids: &BTreeSet<String>) -> Result<bool> {
+    async fn lists_any(
+        &mut self,
+        kind: &Arc<SourceObjectKind>,
+        ids: &BTreeSet<String>,
+    ) -> Result<bool> {
         let (Some(reader), Some(call), None) = (
             &mut self.reader,
             kind.object.list.first(),
@@ -46,7 +50,7 @@ impl Run<'_> {
         ) else {
             return Ok(false);
         };
-        let mut pages = reader.list(&kind.object, call, Item::NONE)?;
+        let mut pages = reader.list(&kind.object, call, ResponseItem::NONE)?;
         Ok(reader
             .page(kind, &mut pages)
             .await?
@@ -99,9 +103,9 @@ impl Run<'_> {
         let mut unknown = 0;
         for (kind, id, tenant) in &sample {
             match self.ask(kind, id, tenant).await? {
-                Answer::Found(_) => return Ok(()),
-                Answer::Unknown => unknown += 1,
-                Answer::Refused(_) => {}
+                ObjectAnswer::Found(_) => return Ok(()),
+                ObjectAnswer::Unknown => unknown += 1,
+                ObjectAnswer::Refused(_) => {}
             }
         }
         if unknown < enough || self.lists_any(&sample[0].0, &seen).await? {
@@ -115,13 +119,17 @@ impl Run<'_> {
 }
 
 /// Returns the provider's id of an event's object, if that is of this kind.
-fn id_in(kind: &Kind, event: &ClaimedEvent) -> Option<String> {
+fn id_in(kind: &SourceObjectKind, event: &ClaimedEvent) -> Option<String> {
     kind.object
         .type_patterns()
         .find(|own| matches_pattern(own, &event.event_type))?;
     let pointer = match &kind.source.objects.fetch {
-        Some(Fetch::Confirm(confirmation)) => confirmation.id.0.first()?.to_string(),
+        Some(FetchRules::Confirm(confirmation)) => confirmation.id.0.first()?.to_string(),
         _ => format!("{}/{}", kind.object.at(), kind.object.id_member()),
     };
-    Some(Item::parse(event.body.as_ref()?)?.find(&pointer)?.text())
+    Some(
+        ResponseItem::parse(event.body.as_ref()?)?
+            .find(&pointer)?
+            .text(),
+    )
 }

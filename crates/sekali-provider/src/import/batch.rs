@@ -18,8 +18,8 @@ use super::plan::Planned;
 use super::run::Run;
 use super::store::{GiveUp, ReadMarks, ReadUnprocessed, WakeNodes};
 use super::{Difference, DifferenceKind, Progress};
-use crate::api::envelope::{Read, delivery, to_store};
-use crate::api::objects::Answer;
+use crate::api::envelope::{FetchedObject, delivery, to_store};
+use crate::api::objects::ObjectAnswer;
 use crate::api::received::{CompareRows, ReadErased};
 
 /// The most objects and bytes of one transaction.
@@ -31,7 +31,7 @@ type Unprocessed = (Status, Option<String>);
 
 impl Run<'_> {
     /// Counts and compares the objects of a page.
-    pub(super) async fn take(&mut self, reads: Vec<Read>) -> Result<()> {
+    pub(super) async fn take(&mut self, reads: Vec<FetchedObject>) -> Result<()> {
         let mut numbered = Vec::new();
         if self.state.round == Round::First {
             let counts = &mut self.state.report.objects;
@@ -48,7 +48,7 @@ impl Run<'_> {
     }
 
     /// Compares objects, each with its ordinal. A batch has one kind, since the next may need its rows.
-    pub(super) async fn compare(&mut self, mut reads: Vec<(Read, i64)>) -> Result<()> {
+    pub(super) async fn compare(&mut self, mut reads: Vec<(FetchedObject, i64)>) -> Result<()> {
         while let Some((first, _)) = reads.first() {
             let mut bytes = 0;
             let fitting = reads.iter().take(MAX_OBJECTS).take_while(|(read, _)| {
@@ -91,7 +91,7 @@ impl Run<'_> {
     }
 
     /// Makes the events of objects, and leaves out those that are unusable or erased.
-    async fn plan(&mut self, reads: Vec<(Read, i64)>) -> Result<Vec<Planned>> {
+    async fn plan(&mut self, reads: Vec<(FetchedObject, i64)>) -> Result<Vec<Planned>> {
         let planner = self.planner.clone();
         let plan_all = move || {
             Vec::from_iter(
@@ -296,7 +296,7 @@ impl Run<'_> {
             let answer = self.ask(&kind, id, &object.read.tenant).await?;
             known.insert(
                 id.clone(),
-                matches!(answer, Answer::Found(reads) if reads[0].is_deleted()),
+                matches!(answer, ObjectAnswer::Found(reads) if reads[0].is_deleted()),
             );
         }
         Ok(known[id])

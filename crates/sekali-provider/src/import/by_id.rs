@@ -17,8 +17,8 @@ use super::plan::Planned;
 use super::run::{Run, refusal};
 use super::store::{FindEntity, Mark, ReadIds, ReadMarks};
 use super::{Difference, DifferenceKind, Progress};
-use crate::api::envelope::{Kind, Read, delivery};
-use crate::api::objects::Answer;
+use crate::api::envelope::{FetchedObject, SourceObjectKind, delivery};
+use crate::api::objects::ObjectAnswer;
 use crate::api::received::ReadErased;
 use crate::reconcile::store::ListTenants;
 
@@ -47,9 +47,14 @@ pub(super) struct Doubt {
 }
 
 impl Run<'_> {
-    pub(super) async fn ask(&mut self, kind: &Arc<Kind>, id: &str, tenant: &str) -> Result<Answer> {
+    pub(super) async fn ask(
+        &mut self,
+        kind: &Arc<SourceObjectKind>,
+        id: &str,
+        tenant: &str,
+    ) -> Result<ObjectAnswer> {
         let Some(reader) = &mut self.reader else {
-            return Ok(Answer::Unknown);
+            return Ok(ObjectAnswer::Unknown);
         };
         tenant.clone_into(&mut reader.client.tenant);
         reader.one(kind, id).await
@@ -107,7 +112,11 @@ impl Run<'_> {
     }
 
     /// Keeps the ids that this round has to ask for: first those that it has not had, and then those that it has postponed.
-    async fn keep_open(&self, kinds: &[Arc<Kind>], ids: &mut Vec<String>) -> Result<()> {
+    async fn keep_open(
+        &self,
+        kinds: &[Arc<SourceObjectKind>],
+        ids: &mut Vec<String>,
+    ) -> Result<()> {
         let subjects_of = |id: &str| {
             Vec::from_iter(
                 kinds
@@ -138,7 +147,7 @@ impl Run<'_> {
     /// Asks for the next page of some ids.
     pub(super) async fn read_ids(
         &mut self,
-        kind: &Arc<Kind>,
+        kind: &Arc<SourceObjectKind>,
         ids: &BTreeSet<String>,
     ) -> Result<()> {
         let last = self.last_id();
@@ -162,10 +171,10 @@ impl Run<'_> {
     /// Asks for the object of a row, which is of one of these kinds. Reports the row if there is none.
     async fn read_row(
         &mut self,
-        kinds: &[Arc<Kind>],
+        kinds: &[Arc<SourceObjectKind>],
         id: &str,
         table: Option<&str>,
-    ) -> Result<Vec<Read>> {
+    ) -> Result<Vec<FetchedObject>> {
         let mut unknown = Difference {
             table: table.map(str::to_owned),
             ..Difference::new(DifferenceKind::NotAtProvider, &kinds[0].object.name, id)
@@ -179,7 +188,10 @@ impl Run<'_> {
             .map_or(0, |count| count.found);
         for kind in kinds {
             let tenant = self.tenant_of(kind, id).await?;
-            if self.is_gone(&Read::only_id(kind, id, &tenant)).await? {
+            if self
+                .is_gone(&FetchedObject::only_id(kind, id, &tenant))
+                .await?
+            {
                 self.state.report.skip(
                     unknown.place(),
                     "its object was deleted or erased, and your effects keep the row",
@@ -189,9 +201,9 @@ impl Run<'_> {
                 continue;
             }
             match self.ask(kind, id, &tenant).await? {
-                Answer::Found(reads) => return Ok(reads),
-                Answer::Unknown => {}
-                Answer::Refused(error) => {
+                ObjectAnswer::Found(reads) => return Ok(reads),
+                ObjectAnswer::Unknown => {}
+                ObjectAnswer::Refused(error) => {
                     unknown = Difference {
                         kind: DifferenceKind::Failed,
                         ..unknown.because(chain(&error))
@@ -204,7 +216,7 @@ impl Run<'_> {
     }
 
     /// Returns the tenant whose events have had an object, or else the first.
-    pub(super) async fn tenant_of(&self, kind: &Arc<Kind>, id: &str) -> Result<String> {
+    pub(super) async fn tenant_of(&self, kind: &Arc<SourceObjectKind>, id: &str) -> Result<String> {
         let needs_tenant = kind
             .object
             .envelope
@@ -217,7 +229,7 @@ impl Run<'_> {
             _ => self.tenants.clone(),
         };
         if tenants.len() > 1
-            && let Ok(event) = Read::only_id(kind, id, "").any_event()
+            && let Ok(event) = FetchedObject::only_id(kind, id, "").any_event()
             && let Some(entity) = delivery(self.source, event, self.store).entity()
         {
             let all = tenants
@@ -235,7 +247,7 @@ impl Run<'_> {
     }
 
     /// Returns whether an object was erased, or an event has deleted it. Its row may well be kept.
-    async fn is_gone(&self, named: &Read) -> Result<bool> {
+    async fn is_gone(&self, named: &FetchedObject) -> Result<bool> {
         let Ok(event) = named.any_event() else {
             return Ok(false);
         };
@@ -262,7 +274,7 @@ impl Run<'_> {
 
     /// Puts an object aside for a second look, and returns whether that is possible.
     pub(super) fn doubt(&mut self, object: &Planned) -> bool {
-        let Read {
+        let FetchedObject {
             kind, id, tenant, ..
         } = &object.read;
         if self.state.round == Round::SecondLook
@@ -304,7 +316,7 @@ impl Run<'_> {
         {
             let kind = kinds::named(self.source, &object).map_err(refusal)?;
             match self.ask(&kind, &id, &tenant).await? {
-                Answer::Found(mut reads) => {
+                ObjectAnswer::Found(mut reads) => {
                     if reads.len() > 1 {
                         reads.retain(|read| {
                             read.any_event()
@@ -314,11 +326,14 @@ impl Run<'_> {
                     self.compare(reads.into_iter().map(|read| (read, ordinal)).collect())
                         .await?;
                 }
-                Answer::Unknown if self.is_gone(&Read::only_id(&kind, &id, &tenant)).await? => {}
-                Answer::Unknown => {
+                ObjectAnswer::Unknown
+                    if self
+                        .is_gone(&FetchedObject::only_id(&kind, &id, &tenant))
+                        .await? => {}
+                ObjectAnswer::Unknown => {
                     self.found(Difference::new(DifferenceKind::NotAtProvider, &object, &id))
                 }
-                Answer::Refused(error) => self.found(
+                ObjectAnswer::Refused(error) => self.found(
                     Difference::new(DifferenceKind::Failed, &object, &id).because(chain(&error)),
                 ),
             }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::{Envelope, Object};
+use sekali_engine::sources::objects::{ObjectDescription, WebhookEnvelope};
 use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
 use sekali_verify::ValueSource;
@@ -20,8 +20,8 @@ use super::kinds;
 use super::run::{Run, refusal};
 use super::writers::Writers;
 use super::{Difference, DifferenceKind};
-use crate::api::envelope::{Kind, Read};
-use crate::api::item::Item;
+use crate::api::envelope::{FetchedObject, SourceObjectKind};
+use crate::api::item::ResponseItem;
 use crate::reconcile::store::ListTenants;
 
 /// How many lines are compared together.
@@ -52,11 +52,11 @@ struct FileKinds<'f> {
     /// The object or the event type that the user has named.
     name: Option<&'f str>,
     /// The described kinds that the lines may have.
-    described: Vec<Arc<Kind>>,
+    described: Vec<Arc<SourceObjectKind>>,
     /// The paths of which a body must have one.
     id_paths: Vec<String>,
     /// The kinds that were inferred so far, by the object's pointer and by that of its own type.
-    inferred: BTreeMap<(String, Option<String>), Arc<Kind>>,
+    inferred: BTreeMap<(String, Option<String>), Arc<SourceObjectKind>>,
 }
 
 impl Run<'_> {
@@ -86,7 +86,7 @@ impl Run<'_> {
         };
         self.needs_tenant = self.tenants.len() > 1 && !self.tenants.contains(&tenant);
         let mut seen = Vec::new();
-        let mut page: Vec<Read> = Vec::new();
+        let mut page: Vec<FetchedObject> = Vec::new();
         while let Some(line) = file.lines.recv().await {
             let Line { place, json } = line.map_err(refusal)?;
             let failed = Difference::new(DifferenceKind::Failed, "file", &place);
@@ -106,7 +106,7 @@ impl Run<'_> {
                     continue;
                 }
             };
-            let kind = match kinds.of(Item(&json))? {
+            let kind = match kinds.of(ResponseItem(&json))? {
                 Ok(kind) => kind,
                 Err(problem) => {
                     self.found(failed.because(problem));
@@ -117,15 +117,15 @@ impl Run<'_> {
                 seen.push(kind.clone());
                 self.writers = Writers::new(self.source, &seen);
             }
-            let id = Item(&json)
+            let id = ResponseItem(&json)
                 .find(&format!("/{}", kind.object.id_member()))
-                .map_or(place, Item::text);
+                .map_or(place, ResponseItem::text);
             // A second line of one object must see the row of the first.
             if page.len() == PAGE_LEN || page.iter().any(|read| read.id == id) {
                 self.take(std::mem::take(&mut page)).await?;
                 self.save(None).await?;
             }
-            page.push(Read {
+            page.push(FetchedObject {
                 kind,
                 id,
                 json,
@@ -185,7 +185,7 @@ impl<'f> FileKinds<'f> {
     }
 
     /// The outer error holds for the whole file, and the inner one for this line.
-    fn of(&mut self, line: Item<'_>) -> Result<Result<Arc<Kind>, String>> {
+    fn of(&mut self, line: ResponseItem<'_>) -> Result<Result<Arc<SourceObjectKind>, String>> {
         if !self.described.is_empty() {
             return self.described_kind(line);
         }
@@ -216,25 +216,28 @@ impl<'f> FileKinds<'f> {
                 Some(path) => vec![format!("{{{path}}}")],
                 None => self.types().map_err(refusal)?,
             };
-            let envelope = at.parse().ok().map(|pointer| Envelope {
+            let envelope = at.parse().ok().map(|pointer| WebhookEnvelope {
                 at: pointer,
                 members: self.members(at, line),
             });
-            let object = Object {
+            let object = ObjectDescription {
                 name: self.name.unwrap_or("object").to_owned(),
                 id: Some(id[1..].to_owned()),
                 types,
                 envelope,
-                ..Object::default()
+                ..ObjectDescription::default()
             };
             self.inferred
-                .insert(form.clone(), Kind::new(self.source, object));
+                .insert(form.clone(), SourceObjectKind::new(self.source, object));
         }
         Ok(Ok(self.inferred[&form].clone()))
     }
 
-    fn described_kind(&self, line: Item<'_>) -> Result<Result<Arc<Kind>, String>> {
-        let own = line.member("object").map(Item::text);
+    fn described_kind(
+        &self,
+        line: ResponseItem<'_>,
+    ) -> Result<Result<Arc<SourceObjectKind>, String>> {
+        let own = line.member("object").map(ResponseItem::text);
         let kind = match (own, &self.described[..]) {
             (Some(own), all) => match all
                 .iter()
@@ -325,7 +328,7 @@ impl<'f> FileKinds<'f> {
     }
 
     /// Lists the members and headers in which a webhook has its type, its id and its time, unless they are the object's.
-    fn members(&self, at: &str, line: Item<'_>) -> BTreeMap<String, String> {
+    fn members(&self, at: &str, line: ResponseItem<'_>) -> BTreeMap<String, String> {
         let mapping = &self.source.mapping;
         let (_, times) = mapping.position_places();
         let name = |place: &ValueSource| match place {

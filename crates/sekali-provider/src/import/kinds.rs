@@ -5,24 +5,24 @@ use std::sync::Arc;
 
 use sekali_db::{Cell, RowFinder, is_same_table};
 use sekali_engine::sources::effect::Effect;
-use sekali_engine::sources::objects::Object;
+use sekali_engine::sources::objects::ObjectDescription;
 use sekali_engine::sources::source::{Source, UnfinishedSettings};
 use sekali_model::pattern::patterns_overlap;
 use sekali_order::RowChange;
 
 use super::ImportOptions;
-use crate::api::envelope::{Kind, Read};
+use crate::api::envelope::{FetchedObject, SourceObjectKind};
 
 /// A column of the user's that has the ids of objects.
 pub(super) struct IdColumn {
     pub(super) finder: RowFinder,
     /// The literals of its table's key.
     pub(super) fixed: Vec<Cell>,
-    pub(super) kinds: Vec<Arc<Kind>>,
+    pub(super) kinds: Vec<Arc<SourceObjectKind>>,
 }
 
 /// Lists the effects that may write the rows of a kind.
-pub(super) fn effects_of(kind: &Kind) -> impl Iterator<Item = &Effect> {
+pub(super) fn effects_of(kind: &SourceObjectKind) -> impl Iterator<Item = &Effect> {
     kind.source.importing_effects().filter(|effect| {
         kind.object
             .type_patterns()
@@ -43,23 +43,23 @@ pub(super) fn effects_without_object(source: &Source) -> impl Iterator<Item = &E
         .filter(move |effect| !objects.is_empty() && !types().any(|own| effect.may_match(&own)))
 }
 
-pub(super) fn all(source: &Arc<Source>) -> impl Iterator<Item = Arc<Kind>> {
+pub(super) fn all(source: &Arc<Source>) -> impl Iterator<Item = Arc<SourceObjectKind>> {
     source
         .objects
         .objects
         .iter()
-        .map(|object| Kind::new(source, object.clone()))
+        .map(|object| SourceObjectKind::new(source, object.clone()))
 }
 
 /// Finds a kind by its name, which may be in the plural.
-pub(super) fn named(source: &Arc<Source>, name: &str) -> Result<Arc<Kind>, String> {
+pub(super) fn named(source: &Arc<Source>, name: &str) -> Result<Arc<SourceObjectKind>, String> {
     let spelled = name.replace(['-', '.'], "_");
     let spellings = [name, &spelled, spelled.trim_end_matches('s')];
     match spellings
         .iter()
         .find_map(|name| source.objects.object(name))
     {
-        Some(object) => Ok(Kind::new(source, object.clone())),
+        Some(object) => Ok(SourceObjectKind::new(source, object.clone())),
         None => Err(format!(
             "source {} has no object {name}; it has {}",
             source.id,
@@ -68,13 +68,13 @@ pub(super) fn named(source: &Arc<Source>, name: &str) -> Result<Arc<Kind>, Strin
     }
 }
 
-pub(super) fn names(kinds: impl IntoIterator<Item = Arc<Kind>>) -> String {
+pub(super) fn names(kinds: impl IntoIterator<Item = Arc<SourceObjectKind>>) -> String {
     Vec::from_iter(kinds.into_iter().map(|kind| kind.object.name.clone())).join(", ")
 }
 
 /// Lists the kinds that an effect or a handler takes.
-pub(super) fn wanted(source: &Arc<Source>, handler_types: &[String]) -> Vec<Arc<Kind>> {
-    let has_handler = |object: &Object| {
+pub(super) fn wanted(source: &Arc<Source>, handler_types: &[String]) -> Vec<Arc<SourceObjectKind>> {
+    let has_handler = |object: &ObjectDescription| {
         object.type_patterns().any(|own| {
             handler_types
                 .iter()
@@ -104,7 +104,7 @@ fn require_description(source: &Source) -> Result<(), String> {
 pub(super) fn to_read(
     source: &Arc<Source>,
     options: &ImportOptions,
-) -> Result<Vec<Arc<Kind>>, String> {
+) -> Result<Vec<Arc<SourceObjectKind>>, String> {
     require_description(source)?;
     let chosen = options
         .scope
@@ -112,7 +112,7 @@ pub(super) fn to_read(
         .iter()
         .map(|name| named(source, name))
         .collect::<Result<Vec<_>, _>>()?;
-    let is_findable = |kind: &Arc<Kind>| {
+    let is_findable = |kind: &Arc<SourceObjectKind>| {
         !kind.object.list.is_empty() || !id_columns(std::slice::from_ref(kind)).is_empty()
     };
     let mut kinds = wanted(source, &options.handler_types);
@@ -145,7 +145,7 @@ pub(super) fn to_read(
     }
     let mut ordered = Vec::new();
     while !kinds.is_empty() {
-        let is_ready = |kind: &Arc<Kind>| {
+        let is_ready = |kind: &Arc<SourceObjectKind>| {
             kinds
                 .iter()
                 .all(|other| !needs(kind, other) || needs(other, kind))
@@ -156,7 +156,10 @@ pub(super) fn to_read(
 }
 
 /// Lists the further kinds whose payment an effect awaits by name. The rows of a payment intent could hide that its checkout never ran.
-pub(super) fn only_awaited(source: &Arc<Source>, written: &[Arc<Kind>]) -> Vec<Arc<Kind>> {
+pub(super) fn only_awaited(
+    source: &Arc<Source>,
+    written: &[Arc<SourceObjectKind>],
+) -> Vec<Arc<SourceObjectKind>> {
     let writes_payments = written
         .iter()
         .any(|kind| kind.object.paid_types().next().is_some());
@@ -176,7 +179,7 @@ pub(super) fn only_awaited(source: &Arc<Source>, written: &[Arc<Kind>]) -> Vec<A
 }
 
 /// Returns whether one kind finds a row by a value that another writes.
-fn needs(kind: &Kind, other: &Kind) -> bool {
+fn needs(kind: &SourceObjectKind, other: &SourceObjectKind) -> bool {
     let provides = |table: &str, column: &str| {
         let mut rows = effects_of(other)
             .filter_map(Effect::row)
@@ -205,7 +208,7 @@ fn needs(kind: &Kind, other: &Kind) -> bool {
 pub(super) fn of_unfinished(
     source: &Arc<Source>,
     settings: &UnfinishedSettings,
-) -> Result<Arc<Kind>, String> {
+) -> Result<Arc<SourceObjectKind>, String> {
     require_description(source)?;
     let kind = match (
         &settings.object,
@@ -213,7 +216,7 @@ pub(super) fn of_unfinished(
         &wanted(source, &[])[..],
     ) {
         (Some(name), ..) => named(source, name)?,
-        (None, [only], _) => Kind::new(source, only.clone()),
+        (None, [only], _) => SourceObjectKind::new(source, only.clone()),
         (None, _, [only]) => only.clone(),
         _ => {
             return Err(format!(
@@ -232,11 +235,11 @@ pub(super) fn of_unfinished(
 }
 
 /// Lists the columns in which effects write the ids of these kinds.
-pub(super) fn id_columns(kinds: &[Arc<Kind>]) -> Vec<Arc<IdColumn>> {
+pub(super) fn id_columns(kinds: &[Arc<SourceObjectKind>]) -> Vec<Arc<IdColumn>> {
     let mut columns = BTreeMap::new();
     for kind in kinds {
         let path = format!("{}/{}", kind.object.at(), kind.object.id_member());
-        let is_entity = Read::only_id(kind, "1", "")
+        let is_entity = FetchedObject::only_id(kind, "1", "")
             .any_event()
             .is_ok_and(|event| event.entity_id == "1");
         for (finder, fixed) in

@@ -9,8 +9,8 @@ use tokio::sync::mpsc::{Sender, channel};
 use super::checkpoint::Place;
 use super::run::Run;
 use super::store::Mark;
-use crate::api::envelope::{Kind, Read};
-use crate::api::item::Item;
+use crate::api::envelope::{FetchedObject, SourceObjectKind};
+use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectReader;
 use crate::api::pages::PageCursor;
 
@@ -18,7 +18,7 @@ use crate::api::pages::PageCursor;
 const PAGES_AHEAD: usize = 4;
 
 pub(super) struct List {
-    pub(super) kind: Arc<Kind>,
+    pub(super) kind: Arc<SourceObjectKind>,
     pub(super) call: Call,
     pub(super) tenant: String,
     /// Whether it is only read for unhandled payments, so that the key need not allow it.
@@ -26,7 +26,7 @@ pub(super) struct List {
 }
 
 struct ListedPage {
-    reads: Vec<Read>,
+    reads: Vec<FetchedObject>,
     next: Option<PageCursor>,
     is_refused: bool,
 }
@@ -97,18 +97,21 @@ impl List {
         limit: u32,
         sender: Sender<ListedPage>,
     ) -> Result<()> {
-        let Kind { source, object, .. } = &*self.kind;
+        let SourceObjectKind { source, object, .. } = &*self.kind;
         reader.client.tenant.clone_from(&self.tenant);
         let parent = object
             .parent
             .as_ref()
             .and_then(|name| source.objects.object(name));
         let (listed, call) = match parent {
-            Some(parent) => (Kind::new(source, parent.clone()), &parent.list[0]),
+            Some(parent) => (
+                SourceObjectKind::new(source, parent.clone()),
+                &parent.list[0],
+            ),
             None => (self.kind.clone(), &self.call),
         };
         let mut pages = reader
-            .list(&listed.object, call, Item::NONE)?
+            .list(&listed.object, call, ResponseItem::NONE)?
             .starting_at(start);
         for _ in 0..limit {
             let mut reads = reader.page(&listed, &mut pages).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow, RowState};
-use sekali_engine::sources::effect::Narrowing;
+use sekali_engine::sources::effect::ImportWriteMask;
 
 use super::Difference;
 
@@ -22,7 +22,7 @@ pub(super) struct Narrowed {
     pub(super) lacks_row: bool,
     /// Whether a lookup or a foreign key finds none.
     pub(super) lacks_parent: bool,
-    pub(super) narrowing: Narrowing,
+    pub(super) narrowing: ImportWriteMask,
 }
 
 /// What an event does to one table. An event is narrowed by table, so the rows of a list are treated alike.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use sekali_engine::admit::identify::ObjectEvent;
 use sekali_engine::apply::side_paths::import::Candidate;
-use sekali_engine::sources::effect::{Effect, Narrowing, RowEffect, ValueDefinition};
+use sekali_engine::sources::effect::{Effect, ImportWriteMask, RowEffect, ValueDefinition};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::event::NewEvent;
 use sekali_model::facts::{AllowedEffects, EventOrigin};
@@ -17,7 +17,7 @@ use sekali_order::RowChange;
 
 use super::writers::value_of;
 use super::{Difference, DifferenceKind};
-use crate::api::envelope::{Kind, Read};
+use crate::api::envelope::{FetchedObject, SourceObjectKind};
 
 /// What is the same for all objects of a run.
 pub(super) struct Planner {
@@ -31,7 +31,7 @@ pub(super) struct Planner {
 
 /// An object on its way through a batch.
 pub(super) struct Planned {
-    pub(super) read: Read,
+    pub(super) read: FetchedObject,
     /// Its place among the objects of the run.
     pub(super) ordinal: i64,
     /// The types of its state, best first.
@@ -104,16 +104,20 @@ fn tables_of<'e>(effects: impl IntoIterator<Item = &'e Effect>) -> BTreeSet<Stri
 }
 
 fn skipping(tables: BTreeSet<String>) -> Option<String> {
-    Narrowing {
+    ImportWriteMask {
         skipped_tables: tables,
-        ..Narrowing::default()
+        ..ImportWriteMask::default()
     }
     .to_context()
 }
 
 impl Planner {
     /// Returns `None` if the provider has no event for the object's state. The error says why the object is unusable.
-    pub(super) fn plan(&self, read: &Read, ordinal: i64) -> Result<Option<Planned>, String> {
+    pub(super) fn plan(
+        &self,
+        read: &FetchedObject,
+        ordinal: i64,
+    ) -> Result<Option<Planned>, String> {
         let source = &read.kind.source;
         let types = read.kind.types(read.item());
         let Some(best) = types.first() else {
@@ -154,8 +158,12 @@ impl Planner {
         }))
     }
 
-    fn passes(&self, read: &Read, types: &[String]) -> Result<VecDeque<(Pass, Candidate)>, String> {
-        let Kind {
+    fn passes(
+        &self,
+        read: &FetchedObject,
+        types: &[String],
+    ) -> Result<VecDeque<(Pass, Candidate)>, String> {
+        let SourceObjectKind {
             source,
             object,
             form,
@@ -239,7 +247,12 @@ impl Planner {
     }
 
     /// The event is dated `before` nanoseconds earlier than the read, which orders the object's events.
-    fn event(&self, read: &Read, event_type: &str, before: i64) -> Result<NewEvent, String> {
+    fn event(
+        &self,
+        read: &FetchedObject,
+        event_type: &str,
+        before: i64,
+    ) -> Result<NewEvent, String> {
         let own = ObjectEvent {
             origin: self.origin,
             read_at: read.at - before,

@@ -7,12 +7,18 @@ use sekali_db::error::Result;
 use super::plan::Planned;
 use super::run::Run;
 use super::store::{Mark, ReadMarks, digest};
-use crate::api::envelope::Read;
-use crate::api::item::Item;
+use crate::api::envelope::FetchedObject;
+use crate::api::item::ResponseItem;
 
 /// Tells the objects of one id apart, such as the invoices of an order.
-fn own_digest(read: &Read) -> i64 {
-    digest(&read.item().member("id").map(Item::text).unwrap_or_default())
+fn own_digest(read: &FetchedObject) -> i64 {
+    digest(
+        &read
+            .item()
+            .member("id")
+            .map(ResponseItem::text)
+            .unwrap_or_default(),
+    )
 }
 
 impl Run<'_> {
@@ -37,7 +43,10 @@ impl Run<'_> {
     }
 
     /// Picks the objects that this step has postponed, each with its ordinal.
-    pub(super) async fn only_postponed(&mut self, reads: Vec<Read>) -> Result<Vec<(Read, i64)>> {
+    pub(super) async fn only_postponed(
+        &mut self,
+        reads: Vec<FetchedObject>,
+    ) -> Result<Vec<(FetchedObject, i64)>> {
         let subjects = Vec::from_iter(
             reads
                 .iter()

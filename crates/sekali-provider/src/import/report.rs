@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use sekali_engine::apply::side_paths::import::{ColumnDifference, ComparedRow};
 use sekali_model::text::counted;
-use sekali_status::findings::{Findings, Job};
+use sekali_status::findings::{JobFindings, ProviderJob};
 use serde::{Deserialize, Serialize};
 
-use crate::api::envelope::Read;
+use crate::api::envelope::FetchedObject;
 
 /// What a run is doing.
 #[derive(Clone, Debug)]
@@ -117,11 +117,11 @@ impl Difference {
         }
     }
 
-    pub(super) fn of(kind: DifferenceKind, read: &Read) -> Self {
+    pub(super) fn of(kind: DifferenceKind, read: &FetchedObject) -> Self {
         Self::new(kind, &read.kind.object.name, &read.id)
     }
 
-    pub(super) fn of_row(kind: DifferenceKind, read: &Read, row: &ComparedRow) -> Self {
+    pub(super) fn of_row(kind: DifferenceKind, read: &FetchedObject, row: &ComparedRow) -> Self {
         Self {
             table: Some(row.table.clone()),
             columns: row.differences.clone(),
@@ -240,11 +240,11 @@ impl Report {
     }
 
     /// Returns what remains for the verdict.
-    pub(super) fn findings(&self, job: Job) -> Findings {
-        let mut findings = Findings {
+    pub(super) fn findings(&self, job: ProviderJob) -> JobFindings {
+        let mut findings = JobFindings {
             failure: self.incomplete.clone(),
             requests: self.requests,
-            ..Findings::default()
+            ..JobFindings::default()
         };
         for (place, kind, count) in self.all_counts() {
             let left = count.found - count.written;
@@ -253,7 +253,7 @@ impl Report {
                 // Each of these is stored, and is a problem of its own.
                 DifferenceKind::Unhandled => {}
                 // A buyer may have left before the provider heard of the order.
-                DifferenceKind::NotAtProvider if job == Job::Unfinished => {
+                DifferenceKind::NotAtProvider if job == ProviderJob::Unfinished => {
                     findings.note = Some(format!(
                         "the provider of source {} does not know {}",
                         self.source,

@@ -24,9 +24,9 @@ use super::store::{Mark, ProbeTables, ReadUnfinished};
 use super::writers::Writers;
 use super::{Difference, ImportOptions, Importer, Input, OnProgress, Progress, Report, narrow};
 use crate::api::client::{Client, OnPause};
-use crate::api::envelope::{Kind, Read};
+use crate::api::envelope::{FetchedObject, SourceObjectKind};
 use crate::api::objects::ObjectReader;
-use crate::api::received::{ReadReceived, Received};
+use crate::api::received::{ReadReceived, SourceSample};
 use crate::api::state::RunLease;
 use crate::reconcile::tenants;
 
@@ -45,7 +45,7 @@ enum Step {
     List(List),
     /// Looks for the ids of a column that no list has had.
     Column(Arc<IdColumn>),
-    Ids(Arc<Kind>, BTreeSet<String>),
+    Ids(Arc<SourceObjectKind>, BTreeSet<String>),
 }
 
 pub(super) struct Run<'r> {
@@ -61,7 +61,7 @@ pub(super) struct Run<'r> {
     pub(super) pages: u32,
     pub(super) stepper: Stepper,
     pub(super) planner: Arc<Planner>,
-    pub(super) received: Received,
+    pub(super) received: SourceSample,
     pub(super) payments: Payments,
     /// Asks for single objects. `None` for a file.
     pub(super) reader: Option<ObjectReader<'r>>,
@@ -71,7 +71,7 @@ pub(super) struct Run<'r> {
     pub(super) is_for_unfinished: bool,
     pub(super) writers: Writers,
     /// The postponed objects of a file, each with its ordinal.
-    pub(super) postponed_lines: Vec<(Read, i64)>,
+    pub(super) postponed_lines: Vec<(FetchedObject, i64)>,
     /// The marks that are not stored yet.
     pub(super) marks: Vec<Mark>,
     /// When the last object was put aside.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 use sekali_engine::store::entities::read_entities;
 use sekali_model::event::EntityKey;
@@ -83,7 +83,7 @@ impl Transaction for ReadMarks {
             "run = {0} and subject = {1}",
             &[Kind::Key, Kind::Int],
         );
-        let mut rows = Rows::with_capacity(2, self.1.len());
+        let mut rows = ValueRows::with_capacity(2, self.1.len());
         self.1
             .iter()
             .for_each(|subject| rows.push([Value::Text(&self.0), Value::Int(*subject)]));
@@ -135,7 +135,7 @@ impl Transaction for SaveProgress {
         {
             return Err(RunLease::lost());
         }
-        let mut rows = Rows::with_capacity(5, self.marks.len());
+        let mut rows = ValueRows::with_capacity(5, self.marks.len());
         for mark in &self.marks {
             rows.push_both(
                 [Value::Text(&self.run)],

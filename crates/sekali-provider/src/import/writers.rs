@@ -9,7 +9,7 @@ use sekali_engine::sources::source::Source;
 use sekali_order::RowChange;
 
 use super::kinds::effects_of;
-use crate::api::envelope::Kind;
+use crate::api::envelope::SourceObjectKind;
 
 /// The writers of a source's tables, as one run sees them.
 #[derive(Default)]
@@ -30,7 +30,7 @@ pub(super) fn value_of<'e>(effect: &'e RowEffect, column: &str) -> Option<&'e Va
 }
 
 impl Writers {
-    pub(super) fn new(source: &Source, kinds: &[Arc<Kind>]) -> Self {
+    pub(super) fn new(source: &Source, kinds: &[Arc<SourceObjectKind>]) -> Self {
         let mut writers = Self::default();
         for (index, effect) in source.effects.iter().enumerate() {
             if kinds

@@ -11,17 +11,17 @@ use sekali_model::text::counted;
 use sekali_status::outages::SettleCompared;
 use tokio::time::Instant;
 
-use super::evidence::Evidence;
-use super::listed::{EntryReader, FirstEntry, Listed};
+use super::checkpoint::{ReadLimits, ReconcileCheckpoint};
+use super::evidence::AccountEvidence;
+use super::listed::{EntryReader, FirstEntry, ListedEvent};
 use super::log::LogReader;
 use super::obstacles::safe_from;
-use super::rest::{Limits, Rest};
 use super::{Obstacle, OnProgress, Progress, Reconciler, Report, RunOptions};
 use crate::api::ProviderApi;
 use crate::api::client::Client;
-use crate::api::state::Leased;
+use crate::api::state::LeasedState;
 use crate::reconcile::store::{
-    EventKey, FindStatuses, HasTenants, ListTenants, SaveMissing, StoredEvent,
+    FindStatuses, InboxMatch, KeyInSource, ListTenants, SaveMissing, SourceHasTenants,
 };
 
 /// Logs list the newest events first, so missing ones are collected and filled oldest first. Beyond these limits they
@@ -32,7 +32,7 @@ const MAX_COLLECTED_BYTES: usize = 64 << 20;
 const MAX_SAVED: usize = 10_000;
 
 /// The state of a run.
-pub(super) struct Run<'r> {
+pub(super) struct ReconcileRun<'r> {
     pub(super) reconciler: &'r Reconciler,
     pub(super) store: &'r Store,
     pub(super) client: Client<'r>,
@@ -40,16 +40,16 @@ pub(super) struct Run<'r> {
     pub(super) reader: EntryReader<'r>,
     pub(super) report: Report,
     pub(super) options: &'r RunOptions,
-    pub(super) limits: Limits,
+    pub(super) limits: ReadLimits,
     pub(super) log_start_ms: i64,
     /// See [`safe_from`].
     pub(super) safe_from_ms: Option<i64>,
-    pub(super) evidence: Evidence,
-    pub(super) seen: HashMap<EventKey, FirstEntry>,
+    pub(super) evidence: AccountEvidence,
+    pub(super) seen: HashMap<KeyInSource, FirstEntry>,
     /// The missing events that are not judged yet.
-    collected: Vec<Listed>,
+    collected: Vec<ListedEvent>,
     collected_bytes: usize,
-    /// See [`Rest::has_passed_over`].
+    /// See [`ReconcileCheckpoint::has_passed_over`].
     has_passed_over: bool,
     /// The tenants whose logs the key may not read.
     refused: BTreeSet<String>,
@@ -60,10 +60,10 @@ pub(super) async fn run(
     reconciler: &Reconciler,
     store: &Store,
     options: &RunOptions,
-    leased: &Leased,
-    rest: Option<Rest>,
+    leased: &LeasedState,
+    rest: Option<ReconcileCheckpoint>,
     progress: OnProgress<'_>,
-) -> Result<(Report, Option<Rest>)> {
+) -> Result<(Report, Option<ReconcileCheckpoint>)> {
     let (
         Reconciler {
             source,
@@ -73,7 +73,7 @@ pub(super) async fn run(
         },
         now_ms,
     ) = (reconciler, leased.now_ms);
-    if api.omits_tenant && store.read(HasTenants(source.id.clone())).await? {
+    if api.omits_tenant && store.read(SourceHasTenants(source.id.clone())).await? {
         let problem = "this source has tenants, but the provider's log does not name them, so its events cannot be compared";
         return Err(Error::config(format!("source.{}.api", source.id), problem));
     }
@@ -89,7 +89,7 @@ pub(super) async fn run(
         |rest| (rest.since, rest.until),
     );
     let on_pause = |pause| progress(Progress::RateLimited(pause));
-    let mut run = Run {
+    let mut run = ReconcileRun {
         reconciler,
         store,
         client: Client::new(&reconciler.provider, store, &on_pause),
@@ -109,13 +109,13 @@ pub(super) async fn run(
             ..Report::default()
         },
         options,
-        limits: Limits {
+        limits: ReadLimits {
             pages: options.max_pages.unwrap_or(settings.max_pages),
             time: options.max_time.unwrap_or(settings.max_time.0),
         },
         log_start_ms,
         safe_from_ms: safe_from(reconciler, store, since, now_ms, leased.pruned_until).await?,
-        evidence: Evidence::read(reconciler, store, &(since..=until), now_ms).await?,
+        evidence: AccountEvidence::read(reconciler, store, &(since..=until), now_ms).await?,
         seen: HashMap::new(),
         collected: Vec::new(),
         collected_bytes: 0,
@@ -143,7 +143,7 @@ pub(super) async fn run(
     }
     run.settle_collected().await?;
     let report = run.finish(left.is_some(), is_continued.then_some(missing_before));
-    let left = left.map(|left| Rest {
+    let left = left.map(|left| ReconcileCheckpoint {
         is_confirmed: run.evidence.is_confirmed,
         has_passed_over: run.has_passed_over,
         missing: missing_before + report.missing.len() - report.filled(),
@@ -195,7 +195,7 @@ async fn save(
         .take(MAX_SAVED);
     let events = open.map(|event| {
         (
-            EventKey {
+            KeyInSource {
                 scope: event.scope.clone(),
                 event_id: event.event_id.clone(),
             },
@@ -240,9 +240,13 @@ fn gap(since_ms: i64, log_start_ms: i64) -> Option<String> {
         .then(|| format!("the provider's log only goes back to {start}, so events that were lost before then cannot be found"))
 }
 
-impl Run<'_> {
+impl ReconcileRun<'_> {
     /// Reads the log of each tenant. Returns where it stopped, if it reached a limit.
-    async fn read_logs(&mut self, tenants: &[String], rest: Option<Rest>) -> Result<Option<Rest>> {
+    async fn read_logs(
+        &mut self,
+        tenants: &[String],
+        rest: Option<ReconcileCheckpoint>,
+    ) -> Result<Option<ReconcileCheckpoint>> {
         let (since, until, began) = (self.report.since, self.report.until, Instant::now());
         let (first, mut page) = rest
             .map(|rest| (rest.tenant, rest.page))
@@ -261,7 +265,7 @@ impl Run<'_> {
                 if count >= self.limits.pages || (count > 0 && began.elapsed() >= self.limits.time)
                 {
                     let (tenant, page, fill) = (tenant.clone(), Some(cursor), self.options.fill);
-                    return Ok(Some(Rest {
+                    return Ok(Some(ReconcileCheckpoint {
                         since,
                         until,
                         fill,
@@ -315,7 +319,7 @@ impl Run<'_> {
         ) = (0, 0, 0);
     }
 
-    async fn compare(&mut self, mut listed: Vec<Listed>) -> Result<()> {
+    async fn compare(&mut self, mut listed: Vec<ListedEvent>) -> Result<()> {
         listed.retain(|event| {
             let is_new = !self.seen.contains_key(&event.keys[0]);
             let first = self
@@ -340,7 +344,7 @@ impl Run<'_> {
     }
 
     /// Counts the stored events and returns the others. Drops types that the endpoint does not subscribe to.
-    async fn keep_missing(&mut self, mut listed: Vec<Listed>) -> Result<Vec<Listed>> {
+    async fn keep_missing(&mut self, mut listed: Vec<ListedEvent>) -> Result<Vec<ListedEvent>> {
         listed.retain(|event| {
             event
                 .event_type()
@@ -359,7 +363,7 @@ impl Run<'_> {
         Ok(missing)
     }
 
-    fn warn_of_version(&mut self, event: &Listed) {
+    fn warn_of_version(&mut self, event: &ListedEvent) {
         if let Some(version) = self
             .other_version(event)
             .filter(|_| self.report.other_version.is_none())
@@ -373,7 +377,7 @@ impl Run<'_> {
         }
     }
 
-    pub(super) async fn statuses(&self, listed: &[Listed]) -> Result<Vec<Option<StoredEvent>>> {
+    pub(super) async fn statuses(&self, listed: &[ListedEvent]) -> Result<Vec<Option<InboxMatch>>> {
         let mut statuses = Vec::with_capacity(listed.len());
         for batch in listed.chunks(100) {
             let events = batch.iter().map(|event| event.keys.clone()).collect();
@@ -390,7 +394,7 @@ impl Run<'_> {
     }
 
     /// Fetches a payload that the log leaves out. Its mapping may yield another key, so it is looked up again.
-    async fn with_detail(&mut self, event: Listed) -> Result<Vec<Listed>> {
+    async fn with_detail(&mut self, event: ListedEvent) -> Result<Vec<ListedEvent>> {
         // Whether a redelivery is too old shows only later.
         let entry = FirstEntry {
             is_redelivery: false,

@@ -14,9 +14,9 @@ use sekali_verify::Environment;
 use sekali_verify::api::LogKind;
 
 use super::Reconciler;
-use super::listed::Listed;
-use super::log::Window;
-use crate::api::item::Item;
+use super::listed::ListedEvent;
+use super::log::TimeWindow;
+use crate::api::item::ResponseItem;
 
 /// How many stored events are read to learn the endpoint's mode and API version.
 const SAMPLE_LEN: usize = 20;
@@ -29,7 +29,7 @@ const DELAY_MS: i64 = 3_600_000;
 
 /// What the inbox and the log have shown so far.
 #[derive(Default)]
-pub(super) struct Evidence {
+pub(super) struct AccountEvidence {
     /// Whether the log has an event that the endpoint received.
     pub(super) is_confirmed: bool,
     /// How many received events the log must have, as far as they were read.
@@ -45,12 +45,12 @@ pub(super) struct Evidence {
     has_unnamed: bool,
 }
 
-impl Evidence {
+impl AccountEvidence {
     /// Reads what the endpoint has received: in the window, or else at any time.
     pub(super) async fn read(
         reconciler: &Reconciler,
         store: &Store,
-        window: &Window,
+        window: &TimeWindow,
         now_ms: i64,
     ) -> Result<Self> {
         let (source, log) = (&reconciler.source, &reconciler.api.log);
@@ -89,8 +89,8 @@ impl Evidence {
                 own => evidence.environments.extend(own),
             }
             let version =
-                || Item::parse(past.event.body.as_ref()?)?.at(log.api_version.as_ref()?);
-            evidence.versions.extend(version().map(Item::text));
+                || ResponseItem::parse(past.event.body.as_ref()?)?.at(log.api_version.as_ref()?);
+            evidence.versions.extend(version().map(ResponseItem::text));
         }
         Ok(evidence)
     }
@@ -99,7 +99,7 @@ impl Evidence {
     pub(super) fn note(
         &mut self,
         reconciler: &Reconciler,
-        event: &Listed,
+        event: &ListedEvent,
         origin: Option<EventOrigin>,
     ) {
         if self.is_confirmed {

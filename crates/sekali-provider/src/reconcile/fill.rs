@@ -14,8 +14,8 @@ use sekali_model::reason::Outcome;
 use sekali_verify::api::{Log, Resend};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::compare::Run;
-use super::listed::{EntryReader, Listed};
+use super::compare::ReconcileRun;
+use super::listed::{EntryReader, ListedEvent};
 use super::log::LogReader;
 use super::{MissingEvent, Progress, Recovery};
 use crate::reconcile::store::AdmitListed;
@@ -26,9 +26,9 @@ const RESEND_FOR: Duration = Duration::from_mins(5);
 const BATCH_LEN: usize = 100;
 const BATCH_BYTES: usize = 1 << 20;
 
-impl Run<'_> {
+impl ReconcileRun<'_> {
     /// Fills in events, which are sorted by time.
-    pub(super) async fn fill(&mut self, mut events: Vec<Listed>) -> Result<()> {
+    pub(super) async fn fill(&mut self, mut events: Vec<ListedEvent>) -> Result<()> {
         if let (Some(resend), None) = (&self.reconciler.api.resend, &self.report.resend_problem) {
             let mut asked = Vec::new();
             if let Err(error) = self.ask_to_resend(resend, &mut events, &mut asked).await {
@@ -54,7 +54,7 @@ impl Run<'_> {
     async fn ask_to_resend(
         &mut self,
         resend: &Resend,
-        events: &mut [Listed],
+        events: &mut [ListedEvent],
         asked: &mut Vec<usize>,
     ) -> Result<()> {
         if let Some(log) = &resend.log {
@@ -104,7 +104,7 @@ impl Run<'_> {
     }
 
     /// Replaces each event's resend request with the one for its entry in a log of deliveries.
-    async fn find_deliveries(&mut self, log: &Log, events: &mut [Listed]) -> Result<()> {
+    async fn find_deliveries(&mut self, log: &Log, events: &mut [ListedEvent]) -> Result<()> {
         let Some(oldest) = events.first() else {
             return Ok(());
         };
@@ -135,9 +135,9 @@ impl Run<'_> {
     /// Waits a while for the events at the indexes `asked`, and returns all that are still missing.
     async fn await_deliveries(
         &mut self,
-        events: Vec<Listed>,
+        events: Vec<ListedEvent>,
         asked: &[usize],
-    ) -> Result<Vec<Listed>> {
+    ) -> Result<Vec<ListedEvent>> {
         let began = Instant::now();
         for index in asked {
             while began.elapsed() < self.reconciler.settings.resend_wait.0
@@ -156,7 +156,7 @@ impl Run<'_> {
         Ok(missing)
     }
 
-    async fn admit(&mut self, events: &[Listed]) -> Result<()> {
+    async fn admit(&mut self, events: &[ListedEvent]) -> Result<()> {
         // They arrive now, not when they were listed. Searches by time rely on arrival times that rise.
         let (received_at, started) = (self.store.clock().now_ms(), std::time::Instant::now());
         let deliveries = events
@@ -188,7 +188,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn record(&mut self, event: &Listed, recovery: Recovery) {
+    fn record(&mut self, event: &ListedEvent, recovery: Recovery) {
         self.report.missing.push(MissingEvent {
             recovery: Some(recovery),
             ..event.as_missing(None)

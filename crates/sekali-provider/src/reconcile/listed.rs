@@ -16,18 +16,18 @@ use sha2::{Digest as _, Sha256};
 
 use super::log::LogEntry;
 use super::{MissingEvent, Obstacle, Reconciler};
-use crate::api::item::{ApiRequest, Item};
-use crate::reconcile::store::EventKey;
+use crate::api::item::{ApiRequest, ResponseItem};
+use crate::reconcile::store::KeyInSource;
 
 /// Starts the id of an event that may only write rows. A later delivery of it is then new and runs all effects. The
 /// parenthesis sorts below letters and digits, so that delivery also wins a tie.
 const ROWS_ONLY_PREFIX: &str = "(reconciled)";
 
 /// An event that the provider listed.
-pub(super) struct Listed {
+pub(super) struct ListedEvent {
     pub(super) at_ms: i64,
     /// The keys that it may be stored under. There is at least one, and it would get the first.
-    pub(super) keys: Vec<EventKey>,
+    pub(super) keys: Vec<KeyInSource>,
     /// `None` if the entry has no usable payload.
     pub(super) delivery: Option<Delivery>,
     /// Whether its id is certainly that of its webhook.
@@ -41,7 +41,7 @@ pub(super) struct Listed {
     pub(super) resend: Option<ApiRequest>,
 }
 
-impl Listed {
+impl ListedEvent {
     pub(super) fn entry(&self) -> FirstEntry {
         FirstEntry {
             at_ms: self.at_ms,
@@ -60,7 +60,7 @@ impl Listed {
     }
 
     pub(super) fn as_missing(&self, obstacle: Option<Obstacle>) -> MissingEvent {
-        let EventKey { scope, event_id } = self.keys[0].clone();
+        let KeyInSource { scope, event_id } = self.keys[0].clone();
         MissingEvent {
             event_id,
             scope,
@@ -86,17 +86,17 @@ pub(super) struct EntryReader<'r> {
 
 impl EntryReader<'_> {
     /// Returns the events of an entry. A delivery can carry several.
-    pub(super) fn read(self, entry: &LogEntry) -> Vec<Listed> {
-        let (item, values) = (Item(&entry.json), &self.reconciler.provider.values);
+    pub(super) fn read(self, entry: &LogEntry) -> Vec<ListedEvent> {
+        let (item, values) = (ResponseItem(&entry.json), &self.reconciler.provider.values);
         let key_at = |pointer: &Option<Pointer>| {
             let text = item.at(pointer.as_ref()?)?.text();
             (text.len() <= MAX_KEY_BYTES && !text.contains(char::is_control)).then_some(text)
         };
         let id = key_at(&self.log.id);
-        let bare = Listed {
+        let bare = ListedEvent {
             at_ms: entry.at_ms,
             has_id: id.is_some(),
-            keys: vec![EventKey {
+            keys: vec![KeyInSource {
                 scope: key_at(&self.log.tenant).unwrap_or_else(|| self.tenant.to_owned()),
                 event_id: id.unwrap_or_else(|| hex::encode(Sha256::digest(entry.json.get()))),
             }],
@@ -125,7 +125,11 @@ impl EntryReader<'_> {
     }
 
     /// Returns the events in `item`'s payload, or `bare` if there is no usable payload.
-    pub(super) fn with_payload(self, bare: Listed, item: Item<'_>) -> Vec<Listed> {
+    pub(super) fn with_payload(
+        self,
+        bare: ListedEvent,
+        item: ResponseItem<'_>,
+    ) -> Vec<ListedEvent> {
         let log = self.log;
         let is_placeholder = log
             .placeholder
@@ -135,7 +139,7 @@ impl EntryReader<'_> {
             .payload
             .as_ref()
             .map_or(Some(item), |pointer| item.at(pointer));
-        let Some(payload) = payload.filter(|_| !is_placeholder).map(Item::text) else {
+        let Some(payload) = payload.filter(|_| !is_placeholder).map(ResponseItem::text) else {
             return vec![bare];
         };
         let redacted = log
@@ -145,8 +149,8 @@ impl EntryReader<'_> {
         let api_version = log
             .api_version
             .as_ref()
-            .and_then(|pointer| Item::parse(payload.as_bytes())?.at(pointer))
-            .map(Item::text);
+            .and_then(|pointer| ResponseItem::parse(payload.as_bytes())?.at(pointer))
+            .map(ResponseItem::text);
         let headers = self.headers(item);
         let now_ms = self.clock.now_ms();
         let Some(events) = self.identify(headers.clone(), payload.into(), now_ms) else {
@@ -177,11 +181,11 @@ impl EntryReader<'_> {
                 }
                 ids.insert(0, event.event_id.clone());
                 ids.dedup();
-                Listed {
+                ListedEvent {
                     at_ms: bare.at_ms,
                     keys: ids
                         .into_iter()
-                        .map(|event_id| EventKey {
+                        .map(|event_id| KeyInSource {
                             scope: event.scope.clone(),
                             event_id,
                         })
@@ -226,7 +230,7 @@ impl EntryReader<'_> {
         })
     }
 
-    fn headers(self, item: Item<'_>) -> HeaderMap {
+    fn headers(self, item: ResponseItem<'_>) -> HeaderMap {
         let logged = self
             .log
             .headers
@@ -235,7 +239,7 @@ impl EntryReader<'_> {
         let logged = logged
             .iter()
             .flatten()
-            .map(|(name, value)| (name, Some(Item(value).text())));
+            .map(|(name, value)| (name, Some(ResponseItem(value).text())));
         let described = self.log.header.iter().map(|(name, template)| {
             (
                 name,

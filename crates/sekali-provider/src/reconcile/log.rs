@@ -4,18 +4,18 @@ use std::ops::RangeInclusive;
 
 use jiff::Timestamp;
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::Listing;
+use sekali_engine::sources::objects::ListFormat;
 use sekali_verify::api::Log;
 use sekali_verify::{NumberUnit, Settings, parse_any};
 use serde_json::value::RawValue;
 
 use crate::api::ProviderApi;
 use crate::api::client::Client;
-use crate::api::item::Item;
-use crate::api::pages::{PageCursor, Pages};
+use crate::api::item::ResponseItem;
+use crate::api::pages::{PageCursor, Pager};
 
 /// A span of time in milliseconds UTC.
-pub(super) type Window = RangeInclusive<i64>;
+pub(super) type TimeWindow = RangeInclusive<i64>;
 
 /// An item of a log.
 pub(super) struct LogEntry {
@@ -26,8 +26,8 @@ pub(super) struct LogEntry {
 /// The position of a reader in a log.
 pub(super) struct LogReader<'r> {
     log: &'r Log,
-    window: Window,
-    pub(super) pages: Pages<'r>,
+    window: TimeWindow,
+    pub(super) pages: Pager<'r>,
 }
 
 impl<'r> LogReader<'r> {
@@ -35,17 +35,17 @@ impl<'r> LogReader<'r> {
     pub(super) fn new(
         api: &'r ProviderApi,
         log: &'r Log,
-        window: Window,
+        window: TimeWindow,
         cursor: Option<PageCursor>,
     ) -> Result<Self> {
-        let first = Item::NONE
+        let first = ResponseItem::NONE
             .request(&log.request, &with_window(&api.values, &window))
             .ok_or_else(|| {
                 api.error(
                     "is described wrongly: the request for a log cannot use a value of an item",
                 )
             })?;
-        let listing = Listing {
+        let listing = ListFormat {
             next: log.next.clone(),
             has_more: log.has_more.clone(),
             items: log.items.clone(),
@@ -54,7 +54,7 @@ impl<'r> LogReader<'r> {
         Ok(Self {
             log,
             window,
-            pages: Pages::new(api, listing, first).starting_at(cursor),
+            pages: Pager::new(api, listing, first).starting_at(cursor),
         })
     }
 
@@ -66,7 +66,7 @@ impl<'r> LogReader<'r> {
         let log = self.log;
         let mut entries = Vec::new();
         let mut is_past_window = false;
-        for item in page.items.iter().map(|json| Item(json)) {
+        for item in page.items.iter().map(|json| ResponseItem(json)) {
             let at_ms = item
                 .at(&log.time)
                 .and_then(|time| parse_any(&time.text(), NumberUnit::Auto, None))
@@ -99,7 +99,7 @@ impl<'r> LogReader<'r> {
 
 /// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses fractions. They are a
 /// second wider, since some providers exclude them.
-pub(super) fn with_window(values: &Settings, window: &Window) -> Settings {
+pub(super) fn with_window(values: &Settings, window: &TimeWindow) -> Settings {
     let mut values = values.clone();
     for (name, second) in [
         ("since", window.start() / 1000 - 1),

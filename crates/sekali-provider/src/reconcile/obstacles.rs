@@ -8,8 +8,8 @@ use sekali_model::event::{ClaimedEvent, Delivery};
 use sekali_model::headers;
 use sekali_verify::api::LogKind;
 
-use super::compare::Run;
-use super::listed::{FirstEntry, Listed};
+use super::compare::ReconcileRun;
+use super::listed::{FirstEntry, ListedEvent};
 use super::log::LogReader;
 use super::{Obstacle, Reconciler};
 use crate::api::state::PRUNED_SKEW_MS;
@@ -50,13 +50,13 @@ pub(super) async fn safe_from(
     Ok(start.map(|start| (start / 1000 * 1000).max(expired_until).max(pruned_until)))
 }
 
-impl Run<'_> {
+impl ReconcileRun<'_> {
     /// Reads the log before the window, if one of these events may have had its first attempt when it was not safe.
-    pub(super) async fn find_first_entries(&mut self, events: &[Listed]) -> Result<()> {
+    pub(super) async fn find_first_entries(&mut self, events: &[ListedEvent]) -> Result<()> {
         let (api, Some(safe_from)) = (&self.reconciler.api, self.safe_from_ms) else {
             return Ok(());
         };
-        let is_doubtful = |event: &Listed| match api.log.redelivery {
+        let is_doubtful = |event: &ListedEvent| match api.log.redelivery {
             Some(_) => {
                 self.first_entry(event).is_redelivery && self.is_too_old(self.first_entry(event))
             }
@@ -92,7 +92,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    pub(super) fn first_entry(&self, event: &Listed) -> FirstEntry {
+    pub(super) fn first_entry(&self, event: &ListedEvent) -> FirstEntry {
         self.seen
             .get(&event.keys[0])
             .copied()
@@ -113,7 +113,7 @@ impl Run<'_> {
         self.safe_from_ms.is_none_or(|safe| first_ms < safe) && !self.includes(Obstacle::Older)
     }
 
-    pub(super) async fn obstacle(&self, event: &Listed) -> Result<Option<Obstacle>> {
+    pub(super) async fn obstacle(&self, event: &ListedEvent) -> Result<Option<Obstacle>> {
         if self.is_too_old(self.first_entry(event)) {
             return Ok(Some(Obstacle::Older));
         }
@@ -137,7 +137,7 @@ impl Run<'_> {
     }
 
     /// Returns an event's API version, if the received events have others.
-    pub(super) fn other_version<'e>(&self, event: &'e Listed) -> Option<&'e str> {
+    pub(super) fn other_version<'e>(&self, event: &'e ListedEvent) -> Option<&'e str> {
         let own = &self.evidence.versions;
         event
             .api_version

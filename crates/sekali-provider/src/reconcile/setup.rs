@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::Result;
-use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::objects::FetchRules;
 use sekali_engine::sources::source::{Source, SourceDefinition};
 use sekali_verify::api::Log;
 
 use super::log::with_window;
 use super::{ReadSecret, Reconciler};
-use crate::api::{Access, ProviderApi, first_unset, require_settings, templates_of};
+use crate::api::{ApiAccess, ProviderApi, first_unset, require_settings, templates_of};
 
 impl Reconciler {
     /// Validates the settings. `keys_kept_ms` is the retention of the source's keys.
@@ -24,10 +24,10 @@ impl Reconciler {
         let mut api = config.log_api().cloned().ok_or_else(|| {
             config.error("api", "Sekali knows no log of events for this provider; if it has one, write api.description")
         })?;
-        if let Some(Fetch::Thin(_)) = source.fetch() {
+        if let Some(FetchRules::Thin(_)) = source.fetch() {
             return Err(config.error("fetch", "the provider's log has no thin events, so it cannot be reconciled; `sekali import` finds wrong rows"));
         }
-        let provider = ProviderApi::new(&source, config, Access::of_log(&api), read_secret)?;
+        let provider = ProviderApi::new(&source, config, ApiAccess::of_log(&api), read_secret)?;
         let mut settings = config.reconcile.clone().unwrap_or_default();
         settings.types = source.mapping.rules.with_actions(&settings.types);
         if settings.max_pages == 0 {

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Kind, Rows, Select};
+use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
 pub(in crate::erasure::customer) use sekali_status::customers::bodies::{
-    Budget, EventBody, Reads, Scan,
+    BodyScan, EventBody, ScanBudget, ScannedEvents,
 };
 use sekali_status::customers::customers_of;
 
 use super::SCAN_TIMEOUT;
-use super::plan::{Plan, Selection, StoredEvent, entity_of, plan};
+use super::plan::{ErasurePlan, ErasureSelection, EventToErase, entity_of, plan};
 
 const STEP: &str = "find a customer's events";
 
@@ -32,21 +32,21 @@ pub async fn select_customer(
     store: &Store,
     sources: &Sources,
     customer: &CustomerKey,
-) -> Result<(Selection, Vec<i64>)> {
+) -> Result<(ErasureSelection, Vec<i64>)> {
     let (all, wanted) = (sources.clone(), customer.clone());
     let find =
         move |event: &EventBody| (event.customer_in_body(&all)? == wanted).then_some(event.seq);
-    let scan = Scan {
-        reads: Reads::All,
+    let scan = BodyScan {
+        reads: ScannedEvents::All,
         ..scan_tenant(sources, customer)
     };
-    let scanned = scan.run(store, Budget::UNLIMITED, find).await?;
-    let mut selection = Selection {
+    let scanned = scan.run(store, ScanBudget::UNLIMITED, find).await?;
+    let mut selection = ErasureSelection {
         entities: store.read(MarkedWith(customer.clone())).await?,
         customer: Some(customer.clone()),
         events: scanned.found,
         words: BTreeSet::from([customer.id.clone()]),
-        ..Selection::default()
+        ..ErasureSelection::default()
     };
     let named = named_by_variants(store, sources, customer).await?;
     let customers = customers_of(store, sources, &named).await?;
@@ -74,7 +74,7 @@ pub async fn select_customer(
     let mut others = customers_of(store, sources, &seqs).await?;
     others.retain(|_, other| other != customer);
     let of_others = rest.iter().filter(|event| others.contains_key(&event.seq));
-    selection.shared = of_others.filter_map(StoredEvent::entity).collect();
+    selection.shared = of_others.filter_map(EventToErase::entity).collect();
     selection.entities = &selection.entities - &selection.shared;
     Ok((selection, scanned.damaged))
 }
@@ -152,7 +152,7 @@ impl Transaction for VariantsAfter {
 pub async fn other_events(
     store: &Store,
     sources: &Sources,
-    plan: &Plan,
+    plan: &ErasurePlan,
 ) -> Result<BTreeMap<CustomerKey, Vec<i64>>> {
     let seqs: Vec<i64> = plan.events.iter().map(|event| event.seq).collect();
     let known = customers_of(store, sources, &seqs).await?;
@@ -160,7 +160,7 @@ pub async fn other_events(
         .events
         .iter()
         .filter(|event| known.contains_key(&event.seq));
-    let attributed: BTreeSet<EntityKey> = with_customer.filter_map(StoredEvent::entity).collect();
+    let attributed: BTreeSet<EntityKey> = with_customer.filter_map(EventToErase::entity).collect();
     // A customer's own entity outlives its events. A number is no evidence, since order 301 is not customer 301.
     let namesakes = plan
         .entities
@@ -189,7 +189,7 @@ pub async fn other_events(
                 .then_some((customer, event.seq))
         };
         let scan = scan_tenant(sources, &of_tenant[0]);
-        events.extend(scan.run(store, Budget::UNLIMITED, find).await?.found);
+        events.extend(scan.run(store, ScanBudget::UNLIMITED, find).await?.found);
     }
     for customer in customers {
         let indexed = store.read(Indexed(customer.clone())).await?;
@@ -204,14 +204,14 @@ pub async fn other_events(
 }
 
 /// Returns a scan of the events without a stored id in a customer's tenant. It is empty if the source maps no customer.
-pub(super) fn scan_tenant(sources: &Sources, customer: &CustomerKey) -> Scan {
+pub(super) fn scan_tenant(sources: &Sources, customer: &CustomerKey) -> BodyScan {
     let source = sources
         .get(&customer.source)
         .filter(|source| source.mapping.has_customers());
-    Scan {
+    BodyScan {
         sources: Vec::from_iter(source.map(|source| source.id.to_string())),
         scope: Some(customer.scope.clone()),
-        reads: Reads::Unknown,
+        reads: ScannedEvents::Unknown,
         seqs: 0..i64::MAX,
     }
 }
@@ -220,7 +220,7 @@ pub(super) fn scan_tenant(sources: &Sources, customer: &CustomerKey) -> Scan {
 struct Indexed(CustomerKey);
 
 impl Transaction for Indexed {
-    type Output = Vec<StoredEvent>;
+    type Output = Vec<EventToErase>;
     const STEP: &'static str = STEP;
 
     fn within(&self) -> Duration {
@@ -228,7 +228,7 @@ impl Transaction for Indexed {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        StoredEvent::of_customer(conn, &self.0).await
+        EventToErase::of_customer(conn, &self.0).await
     }
 }
 
@@ -365,7 +365,7 @@ impl Transaction for CustomerIdsLeft {
         );
         let mut left = Vec::new();
         for seqs in self.0.chunks(SEQS_PER_QUERY) {
-            let rows: Rows<'_> = seqs.iter().copied().collect();
+            let rows: ValueRows<'_> = seqs.iter().copied().collect();
             let found = conn.select_all(&LEFT, &rows, |index, _| Ok(seqs[index]));
             left.extend(found.await.step(STEP)?);
         }

@@ -4,21 +4,21 @@ use std::collections::{BTreeSet, HashSet};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::admit::identify::Subject;
+use sekali_engine::admit::identify::ClaimedSubject;
 use sekali_engine::sources::source::Sources;
 use sekali_model::erased::parts;
 use sekali_model::event::EntityKey;
-use sekali_status::matching::{Hits, is_whole, readings};
+use sekali_status::matching::{SearchHits, is_whole, readings};
 use sekali_status::reports::FindRejected;
 
-use super::plan::Selection;
+use super::plan::ErasureSelection;
 use super::words::{Words, is_distinctive};
 use crate::corrections::overwrite_deleted;
 use crate::refusals::subjects_of;
 
 /// The kept requests that concern an erasure, by number.
 #[derive(Default)]
-pub(super) struct Kept {
+pub(super) struct KeptRequests {
     pub(super) to_delete: Vec<i64>,
     /// The batches that also have other people's events, which would be lost with them.
     pub(super) shared: Vec<i64>,
@@ -28,15 +28,15 @@ pub(super) struct Kept {
 pub(super) async fn find_kept(
     store: &Store,
     sources: &Sources,
-    selection: &Selection,
+    selection: &ErasureSelection,
     entities: &BTreeSet<EntityKey>,
-) -> Result<Kept> {
-    let wanted = Wanted::new(selection, entities)?;
-    let mut kept = Kept::default();
+) -> Result<KeptRequests> {
+    let wanted = SearchTerms::new(selection, entities)?;
+    let mut kept = KeptRequests::default();
     for request in store.read(ReadKept).await? {
         let whole = [request.head.as_bytes(), &request.body].concat();
         let search = selection.search.as_ref();
-        if search.is_some_and(|(text, matching)| matching.takes(&Hits::find(&whole, text))) {
+        if search.is_some_and(|(text, matching)| matching.takes(&SearchHits::find(&whole, text))) {
             kept.to_delete.push(request.id);
             continue;
         }
@@ -61,8 +61,8 @@ pub(super) async fn find_kept(
 }
 
 /// What an erasure looks for in kept requests.
-struct Wanted<'s> {
-    selection: &'s Selection,
+struct SearchTerms<'s> {
+    selection: &'s ErasureSelection,
     entities: &'s BTreeSet<EntityKey>,
     /// The distinctive ids in lower case, each after its source and tenant.
     ids: Vec<(&'s str, &'s str, String)>,
@@ -70,8 +70,8 @@ struct Wanted<'s> {
     words: Words,
 }
 
-impl<'s> Wanted<'s> {
-    fn new(selection: &'s Selection, entities: &'s BTreeSet<EntityKey>) -> Result<Self> {
+impl<'s> SearchTerms<'s> {
+    fn new(selection: &'s ErasureSelection, entities: &'s BTreeSet<EntityKey>) -> Result<Self> {
         let tenant = selection
             .tenant
             .iter()
@@ -98,7 +98,7 @@ impl<'s> Wanted<'s> {
     }
 
     /// Decides about one event of a request. For customer `2`, it takes `{"buyer": 2}` and leaves `{"buyer": 9, "quantity": 2}`.
-    fn takes(&self, subject: &Subject, head: &str) -> bool {
+    fn takes(&self, subject: &ClaimedSubject, head: &str) -> bool {
         let (source, scope) = (&*subject.entity.source, &*subject.entity.scope);
         if let (Some(customer), Some(id)) = (&self.selection.customer, &subject.customer_id) {
             return (&*customer.source, &*customer.scope, &customer.id) == (source, scope, id);

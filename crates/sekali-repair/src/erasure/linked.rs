@@ -10,20 +10,20 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 pub(in crate::erasure::linked) use sekali_status::customers::bodies::{
-    Budget, EventBody, Reads, Scan,
+    BodyScan, EventBody, ScanBudget, ScannedEvents,
 };
 use sekali_status::customers::customers_of;
 
 use super::customer::scan_tenant;
-use super::plan::{Plan, StoredEvent};
+use super::plan::{ErasurePlan, EventToErase};
 use super::words::{Words, is_distinctive};
 
 /// Returns the events without a customer that have the id of a plan's customers, or of their entities. Call it before erasing.
 pub async fn linked_events(
     store: &Store,
     sources: &Sources,
-    plan: &Plan,
-) -> Result<Vec<StoredEvent>> {
+    plan: &ErasurePlan,
+) -> Result<Vec<EventToErase>> {
     let seqs: Vec<i64> = plan.events.iter().map(|event| event.seq).collect();
     let customers = customers_of(store, sources, &seqs).await?;
     let mut tenants = BTreeMap::<_, (&CustomerKey, BTreeSet<&str>)>::new();
@@ -49,11 +49,11 @@ pub async fn linked_events(
             let has_id = ids.find(&body).next().is_some();
             (has_id && event.customer(&all).is_none()).then_some(event.seq)
         };
-        let scan = Scan {
-            reads: Reads::WithoutId,
+        let scan = BodyScan {
+            reads: ScannedEvents::WithoutId,
             ..scan_tenant(sources, customer)
         };
-        linked.extend(scan.run(store, Budget::UNLIMITED, find).await?.found);
+        linked.extend(scan.run(store, ScanBudget::UNLIMITED, find).await?.found);
     }
     linked.retain(|seq| !plan.has_event(*seq));
     linked.sort_unstable();
@@ -63,10 +63,10 @@ pub async fn linked_events(
 struct ReadLinked(Vec<i64>);
 
 impl Transaction for ReadLinked {
-    type Output = Vec<StoredEvent>;
+    type Output = Vec<EventToErase>;
     const STEP: &'static str = "find the events that refer to a customer's";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        StoredEvent::by_seq(conn, &self.0).await
+        EventToErase::by_seq(conn, &self.0).await
     }
 }

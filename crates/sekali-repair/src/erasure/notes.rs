@@ -9,52 +9,52 @@ use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MIN_NAME_LEN;
 use sekali_model::event::EntityKey;
 
-use super::plan::StoredEvent;
+use super::plan::EventToErase;
 use super::words::Words;
 use super::{BATCH_LEN, SCAN_TIMEOUT};
 use crate::corrections::overwrite_deleted;
 
 /// A table with texts that may mention an id.
-struct Notes {
+struct NotesTable {
     table: &'static str,
     key: &'static str,
-    read_key: fn(&NamedRow<'_>) -> Result<RowId, DbError>,
+    read_key: fn(&NamedRow<'_>) -> Result<NoteId, DbError>,
     columns: &'static [&'static str],
     /// Leaves out the rows that cannot mention one.
     condition: &'static str,
 }
 
 /// What operators have written or asked for.
-static OF_OPERATORS: [Notes; 2] = [
-    Notes {
+static OF_OPERATORS: [NotesTable; 2] = [
+    NotesTable {
         table: "webhook_audit",
         key: "id",
-        read_key: |row| row.get("id").map(RowId::Number),
+        read_key: |row| row.get("id").map(NoteId::Number),
         columns: &["subject", "why"],
         condition: "true",
     },
-    Notes {
+    NotesTable {
         table: "webhook_replays",
         key: "id",
-        read_key: |row| row.get("id").map(RowId::Text),
+        read_key: |row| row.get("id").map(NoteId::Text),
         columns: &["reason", "filter", "payload_filter"],
         condition: "true",
     },
 ];
 
 /// A late event names the newer one, which may be about another entity.
-static OF_EVENTS: [Notes; 2] = [
-    Notes {
+static OF_EVENTS: [NotesTable; 2] = [
+    NotesTable {
         table: "webhook_attempts",
         key: "id",
-        read_key: |row| row.get("id").map(RowId::Number),
+        read_key: |row| row.get("id").map(NoteId::Number),
         columns: &["decisions", "message"],
         condition: "message is not null or decisions like '%note%'",
     },
-    Notes {
+    NotesTable {
         table: "webhook_inbox",
         key: "seq",
-        read_key: |row| row.get("seq").map(RowId::Number),
+        read_key: |row| row.get("seq").map(NoteId::Number),
         columns: &["error_message"],
         condition: "error_message is not null",
     },
@@ -65,10 +65,10 @@ pub(super) async fn scrub_notes(
     store: &Store,
     key: &ErasureKey,
     entities: &BTreeSet<EntityKey>,
-    events: &[StoredEvent],
+    events: &[EventToErase],
     words: &BTreeSet<String>,
 ) -> Result<()> {
-    let is_masked = |event: &&StoredEvent| {
+    let is_masked = |event: &&EventToErase| {
         entities.contains(&event.about)
             && key.event_of(&event.about, &event.event_id) != event.event_id
     };
@@ -91,7 +91,7 @@ pub(super) async fn scrub_notes(
     scrub(store, &OF_EVENTS, addresses.chain(event_ids).collect()).await
 }
 
-async fn scrub(store: &Store, places: &'static [Notes], mut ids: Vec<&str>) -> Result<()> {
+async fn scrub(store: &Store, places: &'static [NotesTable], mut ids: Vec<&str>) -> Result<()> {
     ids.retain(|id| id.len() >= MIN_NAME_LEN);
     if ids.is_empty() {
         return Ok(());
@@ -109,21 +109,21 @@ async fn scrub(store: &Store, places: &'static [Notes], mut ids: Vec<&str>) -> R
 }
 
 #[derive(Clone)]
-enum RowId {
+enum NoteId {
     Number(i64),
     Text(String),
 }
 
 #[derive(Clone)]
 struct NoteEdit {
-    place: &'static Notes,
+    place: &'static NotesTable,
     column: &'static str,
-    id: RowId,
+    id: NoteId,
     text: String,
 }
 
 struct FindNotes {
-    places: &'static [Notes],
+    places: &'static [NotesTable],
     words: Words,
 }
 
@@ -138,7 +138,7 @@ impl Transaction for FindNotes {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let mut edits = Vec::new();
         for place in self.places {
-            let Notes {
+            let NotesTable {
                 table,
                 key,
                 columns,
@@ -184,15 +184,15 @@ impl Transaction for EditNotes {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         overwrite_deleted(conn).await?;
         for NoteEdit {
-            place: Notes { table, key, .. },
+            place: NotesTable { table, key, .. },
             column,
             id,
             text,
         } in &self.0
         {
             let id = match id {
-                RowId::Number(id) => Value::Int(*id),
-                RowId::Text(id) => Value::Text(id),
+                NoteId::Number(id) => Value::Int(*id),
+                NoteId::Text(id) => Value::Text(id),
             };
             conn.execute(
                 &format!("update {table} set {column} = ? where {key} = ?"),

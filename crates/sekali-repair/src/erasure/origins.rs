@@ -17,7 +17,7 @@ use crate::corrections::overwrite_deleted;
 
 /// What happens to the keys that a list of an erased entity remembers.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Lists {
+pub(super) enum ListKeyHandling {
     /// The next list still deletes the rows that it lacks.
     Keep,
     /// They are values of the entity, too.
@@ -99,11 +99,11 @@ pub(super) async fn mask_origins(
     store: &Store,
     key: &ErasureKey,
     entities: &BTreeSet<EntityKey>,
-    lists: Lists,
+    lists: ListKeyHandling,
     mut changed: impl FnMut(&str),
 ) -> Result<()> {
     let mut entities = entities.clone();
-    if lists == Lists::Forget {
+    if lists == ListKeyHandling::Forget {
         // An entity that was hidden before has kept its lists.
         entities.extend(
             entities
@@ -136,7 +136,7 @@ struct MaskOrigins {
     key: ErasureKey,
     entities: Arc<BTreeSet<EntityKey>>,
     entries: Vec<OriginsKey>,
-    lists: Lists,
+    lists: ListKeyHandling,
 }
 
 impl Transaction for MaskOrigins {
@@ -176,8 +176,9 @@ impl Transaction for MaskOrigins {
                 .await
                 .step(Self::STEP)?;
             let Some(json) = json.flatten() else { continue };
-            let masked = shared::replace_origins(&json, mask, self.lists == Lists::Forget)
-                .map_err(|cause| undecodable::entry(entry, &cause))?;
+            let masked =
+                shared::replace_origins(&json, mask, self.lists == ListKeyHandling::Forget)
+                    .map_err(|cause| undecodable::entry(entry, &cause))?;
             if let Some(masked) = masked {
                 conn.execute(WRITE, &[&masked, table, row].map(|text| Value::Text(text)))
                     .await

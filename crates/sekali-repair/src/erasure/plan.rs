@@ -11,7 +11,7 @@ use sekali_engine::store::erasures::ErasureKey;
 use sekali_model::erased::MASK_PREFIX;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
-pub(in crate::erasure::plan) use sekali_status::matching::{Hits, Matching};
+pub(in crate::erasure::plan) use sekali_status::matching::{MatchMode, SearchHits};
 
 use super::SCAN_TIMEOUT;
 use super::kept::find_kept;
@@ -30,7 +30,7 @@ const EVENTS: &str = "select seq, source, scope, event_id, entity_type, entity_i
 
 /// What to erase.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct ErasureSelection {
     pub(super) entities: BTreeSet<EntityKey>,
     /// A source and one of its tenants.
     pub(super) tenant: Option<(String, String)>,
@@ -42,12 +42,12 @@ pub struct Selection {
     /// The numbers of events that have no entity, or a shared one.
     pub(super) events: Vec<i64>,
     /// The text by which the rest was found.
-    pub(super) search: Option<(String, Matching)>,
+    pub(super) search: Option<(String, MatchMode)>,
     /// That text, and the addresses and ids that it matched.
     pub(super) words: BTreeSet<String>,
 }
 
-impl Selection {
+impl ErasureSelection {
     /// Selects entities.
     pub fn of_entities(entities: BTreeSet<EntityKey>) -> Self {
         Self {
@@ -65,9 +65,9 @@ impl Selection {
     }
 
     /// Selects what a search for `text` has found.
-    pub fn of_search(text: &str, found: &super::Found, matching: Matching) -> Self {
+    pub fn of_search(text: &str, found: &super::TextHolder, matching: MatchMode) -> Self {
         let mut words = BTreeSet::from([text.to_owned()]);
-        let mut take = |hits: &Hits| {
+        let mut take = |hits: &SearchHits| {
             let is_taken = matching.takes(hits);
             if is_taken {
                 words.extend(hits.words().iter().cloned());
@@ -97,7 +97,7 @@ impl Selection {
 /// An event, with what an erasure has to know about it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
-pub struct StoredEvent {
+pub struct EventToErase {
     /// Its number in the inbox.
     pub seq: i64,
     /// The sender's id of it.
@@ -114,7 +114,7 @@ pub struct StoredEvent {
     pub variants: usize,
 }
 
-impl StoredEvent {
+impl EventToErase {
     /// Returns its entity, unless it has none or that is masked.
     pub fn entity(&self) -> Option<EntityKey> {
         (!is_absent_or_masked(&self.about.entity_id)).then(|| self.about.clone())
@@ -187,11 +187,11 @@ pub(super) fn entity_of(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
 /// What an erasure removes.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Plan {
+pub struct ErasurePlan {
     /// The entities.
     pub entities: BTreeSet<EntityKey>,
     /// The events, oldest first.
-    pub events: Vec<StoredEvent>,
+    pub events: Vec<EventToErase>,
     /// The numbers of the kept requests.
     pub kept_requests: Vec<i64>,
     /// The numbers of the kept requests that stay, because they are batches with other people's events too.
@@ -202,7 +202,7 @@ pub struct Plan {
     versions: BTreeMap<EntityKey, i64>,
 }
 
-impl Plan {
+impl ErasurePlan {
     /// Returns whether it removes the event with this number.
     pub fn has_event(&self, seq: i64) -> bool {
         self.events
@@ -251,25 +251,29 @@ impl Plan {
 
 /// Finds what erasing a selection would remove. It reads all events of the sources concerned, since queued and imported events
 /// are in no index by entity.
-pub async fn plan(store: &Store, sources: &Sources, selection: &Selection) -> Result<Plan> {
+pub async fn plan(
+    store: &Store,
+    sources: &Sources,
+    selection: &ErasureSelection,
+) -> Result<ErasurePlan> {
     let mut plan = store.read(ReadPlan(selection.clone())).await?;
     let kept = find_kept(store, sources, selection, &plan.entities).await?;
     (plan.kept_requests, plan.shared_requests) = (kept.to_delete, kept.shared);
     Ok(plan)
 }
 
-struct ReadPlan(Selection);
+struct ReadPlan(ErasureSelection);
 
 impl Transaction for ReadPlan {
-    type Output = Plan;
+    type Output = ErasurePlan;
     const STEP: &'static str = STEP;
 
     fn within(&self) -> Duration {
         SCAN_TIMEOUT
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Plan> {
-        let Selection {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<ErasurePlan> {
+        let ErasureSelection {
             entities,
             tenant,
             customer,
@@ -277,10 +281,10 @@ impl Transaction for ReadPlan {
             events,
             ..
         } = &self.0;
-        let mut plan = Plan {
+        let mut plan = ErasurePlan {
             tenant: tenant.clone(),
             customer: customer.clone(),
-            ..Plan::default()
+            ..ErasurePlan::default()
         };
         let mut conditions = Vec::new();
         if let Some((source, scope)) = tenant {
@@ -316,7 +320,7 @@ impl Transaction for ReadPlan {
         }
         for (condition, values) in &conditions {
             plan.events
-                .extend(StoredEvent::read(conn, condition, values).await?);
+                .extend(EventToErase::read(conn, condition, values).await?);
             let sql = format!(
                 "select source, scope, entity_type, entity_id, version from webhook_entities where {condition}"
             );
@@ -333,10 +337,11 @@ impl Transaction for ReadPlan {
                 plan.add(entity, version);
             }
         }
-        plan.events.extend(StoredEvent::by_seq(conn, events).await?);
+        plan.events
+            .extend(EventToErase::by_seq(conn, events).await?);
         if let Some(customer) = customer {
             plan.events
-                .extend(StoredEvent::of_customer(conn, customer).await?);
+                .extend(EventToErase::of_customer(conn, customer).await?);
         }
         plan.events.sort_unstable_by_key(|event| event.seq);
         plan.events.dedup_by_key(|event| event.seq);
@@ -493,7 +498,7 @@ pub(super) struct IndexedEvents {
 }
 
 impl Transaction for IndexedEvents {
-    type Output = Vec<StoredEvent>;
+    type Output = Vec<EventToErase>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -503,6 +508,6 @@ impl Transaction for IndexedEvents {
             .await
             .step(STEP)?;
         seqs.extend(self.also.filter(|seq| !seqs.contains(seq)));
-        StoredEvent::by_seq(conn, &seqs).await
+        EventToErase::by_seq(conn, &seqs).await
     }
 }

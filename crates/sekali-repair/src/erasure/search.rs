@@ -9,11 +9,11 @@ use sekali_db::{Conn, Store, Transaction};
 use sekali_engine::sources::source::hide_body_secret;
 use sekali_engine::store::payloads::StoredBody;
 use sekali_model::event::EntityKey;
-use sekali_status::matching::Hits;
+use sekali_status::matching::SearchHits;
 
 use super::SCAN_TIMEOUT;
 use super::kept::ReadKept;
-use super::plan::{StoredEvent, entity_of, is_absent_or_masked};
+use super::plan::{EventToErase, entity_of, is_absent_or_masked};
 
 const STEP: &str = "search for a text";
 
@@ -21,7 +21,7 @@ const STEP: &str = "search for a text";
 const PAGE_LEN: usize = 200;
 
 /// A table that has content of events.
-struct Place {
+struct ContentTable {
     /// Its rows, as `t`.
     from: &'static str,
     id: &'static str,
@@ -35,15 +35,15 @@ struct Place {
 const NO_BODY: &str = "null as body";
 
 /// The note on an applied or late event is left out. It names the newer event, which may be another person's.
-static PLACES: [Place; 6] = [
-    Place {
+static PLACES: [ContentTable; 6] = [
+    ContentTable {
         from: "webhook_payloads t left join webhook_inbox i on i.seq = t.seq",
         id: "seq",
         seq: "t.seq",
         texts: &["headers", "context"],
         body: "t.body, t.encoding, t.raw_bytes, i.payload_hash",
     },
-    Place {
+    ContentTable {
         from: "(select seq, event_id, entity_id, customer_id, source_url, producer, response, case when processing_status \
             not in ('processed', 'ignored_out_of_order') then error_message end as error_message from webhook_inbox) t",
         id: "seq",
@@ -58,14 +58,14 @@ static PLACES: [Place; 6] = [
         ],
         body: "t.response as body, null as encoding, null as payload_hash",
     },
-    Place {
+    ContentTable {
         from: "webhook_variants t",
         id: "id",
         seq: "t.inbox_seq",
         texts: &["event_id", "headers"],
         body: "t.body, null as encoding, t.payload_hash",
     },
-    Place {
+    ContentTable {
         from: "(select id, inbox_seq, case when attempt = 0 or status not in ('processed', 'ignored_out_of_order') \
             then message end as message from webhook_attempts) t",
         id: "id",
@@ -73,14 +73,14 @@ static PLACES: [Place; 6] = [
         texts: &["message"],
         body: NO_BODY,
     },
-    Place {
+    ContentTable {
         from: "webhook_outbox t",
         id: "seq",
         seq: "t.inbox_seq",
         texts: &["topic", "error_message"],
         body: "t.body, null as encoding, null as payload_hash",
     },
-    Place {
+    ContentTable {
         from: "webhook_outbox_attempts t join webhook_outbox o on o.seq = t.message_seq",
         id: "id",
         seq: "o.inbox_seq",
@@ -92,15 +92,15 @@ static PLACES: [Place; 6] = [
 /// What holds a text.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Found {
+pub struct TextHolder {
     /// The entities.
     pub entities: BTreeMap<EntityKey, FoundEntity>,
     /// The events that have no entity, by number.
-    pub other_events: BTreeMap<i64, Hits>,
+    pub other_events: BTreeMap<i64, SearchHits>,
     /// The numbers of all events that hold the whole text.
     pub events: Vec<i64>,
     /// The kept requests, by number.
-    pub kept_requests: BTreeMap<i64, Hits>,
+    pub kept_requests: BTreeMap<i64, SearchHits>,
     /// The events with a damaged body, which was not searched.
     pub damaged: BTreeSet<i64>,
 }
@@ -112,18 +112,19 @@ pub struct FoundEntity {
     /// How many of its events hold it. That is 0 if only the entity's id does.
     pub events: usize,
     /// The hits in its id and its events.
-    pub hits: Hits,
+    pub hits: SearchHits,
 }
 
-struct Query {
+struct TextQuery {
     text: String,
     secret_fields: Vec<String>,
 }
 
-impl Query {
+impl TextQuery {
     /// Searches a body and the texts beside it. A hit is widened to its word, so `token=f` would spell out a secret.
-    fn find(&self, body: &[u8], beside: &str) -> Hits {
-        let find = |body: &[u8]| Hits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
+    fn find(&self, body: &[u8], beside: &str) -> SearchHits {
+        let find =
+            |body: &[u8]| SearchHits::find(&[body, b"\n", beside.as_bytes()].concat(), &self.text);
         let mut hits = find(body);
         if !hits.is_empty() {
             hits.mask_all_but(&find(&hide_body_secret(
@@ -144,12 +145,12 @@ pub async fn search(
     text: &str,
     secret_fields: Vec<String>,
     progress: impl Fn(usize),
-) -> Result<Found> {
-    let query = Arc::new(Query {
+) -> Result<TextHolder> {
+    let query = Arc::new(TextQuery {
         text: text.to_owned(),
         secret_fields,
     });
-    let mut events = BTreeMap::<i64, Hits>::new();
+    let mut events = BTreeMap::<i64, SearchHits>::new();
     let mut damaged = BTreeSet::new();
     let mut rows = 0;
     for place in &PLACES {
@@ -172,7 +173,7 @@ pub async fn search(
         }
     }
     let mut found = store
-        .read(Resolve {
+        .read(FindEntitiesOfText {
             events,
             query: query.clone(),
         })
@@ -192,13 +193,13 @@ struct SearchedRow {
     /// The number of its event.
     seq: i64,
     is_damaged: bool,
-    hits: Hits,
+    hits: SearchHits,
 }
 
 struct SearchPage {
-    place: &'static Place,
+    place: &'static ContentTable,
     after: i64,
-    query: Arc<Query>,
+    query: Arc<TextQuery>,
 }
 
 impl Transaction for SearchPage {
@@ -206,7 +207,7 @@ impl Transaction for SearchPage {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let Place {
+        let ContentTable {
             from,
             id,
             seq,
@@ -243,25 +244,25 @@ impl Transaction for SearchPage {
 }
 
 /// Finds the entities of events, and those whose id holds the text. An entity outlives its events.
-struct Resolve {
-    events: BTreeMap<i64, Hits>,
-    query: Arc<Query>,
+struct FindEntitiesOfText {
+    events: BTreeMap<i64, SearchHits>,
+    query: Arc<TextQuery>,
 }
 
-impl Transaction for Resolve {
-    type Output = Found;
+impl Transaction for FindEntitiesOfText {
+    type Output = TextHolder;
     const STEP: &'static str = STEP;
 
     fn within(&self) -> Duration {
         SCAN_TIMEOUT
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Found> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<TextHolder> {
         const ENTITIES: &str = "select source, scope, entity_type, entity_id from webhook_entities";
-        let mut found = Found::default();
+        let mut found = TextHolder::default();
         conn.query(ENTITIES, &[], |row| {
             let id: String = row.get("entity_id")?;
-            let hits = Hits::find(id.as_bytes(), &self.query.text);
+            let hits = SearchHits::find(id.as_bytes(), &self.query.text);
             if !is_absent_or_masked(&id) && !hits.is_empty() {
                 found
                     .entities
@@ -272,7 +273,7 @@ impl Transaction for Resolve {
         .await
         .step(STEP)?;
         let seqs: Vec<i64> = self.events.keys().copied().collect();
-        for event in StoredEvent::by_seq(conn, &seqs).await? {
+        for event in EventToErase::by_seq(conn, &seqs).await? {
             let hits = self.events[&event.seq].clone();
             if !hits.is_partial() {
                 found.events.push(event.seq);
@@ -295,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_hit_does_not_spell_out_a_secret() {
-        let query = Query {
+        let query = TextQuery {
             text: "fak".to_owned(),
             secret_fields: vec!["own".to_owned()],
         };

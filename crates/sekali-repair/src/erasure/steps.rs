@@ -4,10 +4,10 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
 use sekali_engine::store::entities::columns;
-use sekali_engine::store::erasures::{ErasureKey, Mark, copy_entity, revive};
+use sekali_engine::store::erasures::{ErasureKey, ErasureMark, copy_entity, revive};
 use sekali_status::findings::unhandled;
 
-use super::plan::{HasOtherEvents, IndexedEvents, StoredEvent};
+use super::plan::{EventToErase, HasOtherEvents, IndexedEvents};
 use crate::corrections::{Erase, overwrite_deleted};
 
 const OF_ENTITY: &str = "source = ? and scope = ? and entity_type = ? and entity_id = ?";
@@ -52,7 +52,7 @@ impl Transaction for SaveMarks {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         for (mask, version) in &self.marks {
-            Mark {
+            ErasureMark {
                 erased_at: self.erased_at,
                 version: *version,
             }
@@ -66,12 +66,12 @@ impl Transaction for SaveMarks {
 /// Erases events. Each comes with whether its ids are masked, too.
 pub(super) struct EraseEvents {
     pub(super) key: ErasureKey,
-    pub(super) events: Vec<(StoredEvent, bool)>,
+    pub(super) events: Vec<(EventToErase, bool)>,
 }
 
 impl Transaction for EraseEvents {
     /// Those that a worker has at the moment.
-    type Output = Vec<StoredEvent>;
+    type Output = Vec<EventToErase>;
     const STEP: &'static str = "erase events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -110,7 +110,7 @@ async fn clear(conn: &mut Conn<'_>, seq: i64) -> Result<()> {
 }
 
 /// Replaces the id of an event's entity with its mask.
-async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &StoredEvent) -> Result<()> {
+async fn mask(conn: &mut Conn<'_>, key: &ErasureKey, event: &EventToErase) -> Result<()> {
     const STEP: &str = "mask an event's ids";
     const RENAME: &str = "update webhook_inbox set entity_id = ?, event_id = ? where seq = ?";
     const UNLIST: &str =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use sekali_engine::apply::side_paths::recall::Unsendable;
+use sekali_engine::apply::side_paths::resend::ResendObstacle;
 use sekali_model::handled::HandlerReport;
 
 /// What the user has said about the handlers that receipts name, and that are gone.
@@ -30,11 +30,11 @@ pub enum LeftOut {
     /// The answer is from a process that does not have the handler, as during a deploy.
     NotMatched,
     /// The event cannot be sent.
-    Unsendable(Unsendable),
+    Unsendable(ResendObstacle),
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Verdict {
+pub(super) enum ReplayVerdict {
     /// The handler is to run, unless it is one of those that are gone under a new name.
     Run {
         gone: BTreeSet<String>,
@@ -44,7 +44,7 @@ pub(super) enum Verdict {
     LeftOut(LeftOut),
 }
 
-impl Verdict {
+impl ReplayVerdict {
     /// Judges the answers about an event's first receipt, and about those of its forced replays.
     pub(super) fn of(
         handler: &str,

@@ -6,23 +6,25 @@ use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
-use sekali_engine::apply::side_paths::stored::{Loader, OpaqueWrite, Reach};
+use sekali_engine::apply::side_paths::stored::{ChangedRows, OpaqueWrite, SnapshotLoader};
 use sekali_engine::sources::effect::{RowEffect, RowId, TableWrite};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::decode_origins;
 use sekali_model::event::EntityKey;
 use sekali_model::order::EffectOrder;
-use sekali_order::rebuild::{Kept, fold};
-use sekali_order::{Child, ListId, Origin, Reports, RowChange, RowOrigins, SharedRow};
+use sekali_order::rebuild::{WriteWithoutValues, fold};
+use sekali_order::{
+    ListId, ListPosition, Origin, PaymentHistory, RowChange, RowOrigins, SharedRow,
+};
 
-use super::clear::Clearer;
+use super::clear::ListClearer;
 use super::guards::GuardedColumns;
-use super::history::{EntityEvents, History, Known};
-use super::index::Index;
-use super::report::Report;
-use super::values::{EventWrite, Folded, RowEvent, Values, computed};
-use super::write::{Failed, RowWriter, Written};
-use super::{Job, Mode};
+use super::history::{EntityEvents, EntityHistories, KnownEvent};
+use super::index::EventIndexByRow;
+use super::report::RebuildReport;
+use super::values::{EventWrite, RebuiltRow, RebuiltValues, StoredRowEvent, computed};
+use super::write::{RowWriteFailure, RowWriteResult, RowWriter};
+use super::{RebuildJob, RebuildMode};
 
 mod lists;
 
@@ -30,8 +32,8 @@ mod lists;
 const BUDGET: Duration = Duration::from_millis(500);
 
 pub(super) struct Build {
-    pub(super) job: Arc<Job>,
-    pub(super) index: Arc<Index>,
+    pub(super) job: Arc<RebuildJob>,
+    pub(super) index: Arc<EventIndexByRow>,
     pub(super) keys: Vec<EntityKey>,
     /// Whether it inserts rows that the old table lacks.
     pub(super) adds_rows: bool,
@@ -40,16 +42,16 @@ pub(super) struct Build {
 }
 
 #[derive(Default)]
-pub(super) struct Built {
+pub(super) struct BuildResult {
     pub(super) entities: u64,
     pub(super) incomplete: u64,
-    pub(super) report: Report,
+    pub(super) report: RebuildReport,
     /// The last entity that was written.
     pub(super) last: Option<EntityKey>,
 }
 
 impl Transaction for Build {
-    type Output = Built;
+    type Output = BuildResult;
     const STEP: &'static str = "rebuild rows";
 
     fn within(&self) -> Duration {
@@ -57,15 +59,15 @@ impl Transaction for Build {
         Duration::from_mins(5)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Built> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<BuildResult> {
         let (now, began) = (conn.now_ms().await.step(Self::STEP)?, Instant::now());
-        let mut pass = Pass {
+        let mut pass = BuildTransaction {
             build: self,
-            loader: Loader::new(&self.job.sources, &self.job.owners, now),
-            history: History::new(&self.job),
-            built: Built::default(),
+            loader: SnapshotLoader::new(&self.job.sources, &self.job.owners, now),
+            history: EntityHistories::new(&self.job),
+            built: BuildResult::default(),
         };
-        if self.job.mode == Mode::InPlace {
+        if self.job.mode == RebuildMode::InPlace {
             pass.loader
                 .lock_entities(conn, self.keys.clone(), &[])
                 .await?;
@@ -77,7 +79,7 @@ impl Transaction for Build {
                 break;
             }
         }
-        if self.job.mode == Mode::InPlace {
+        if self.job.mode == RebuildMode::InPlace {
             pass.loader.save(conn).await?;
         }
         Ok(pass.built)
@@ -85,14 +87,14 @@ impl Transaction for Build {
 }
 
 /// The state of one transaction.
-struct Pass<'b> {
+struct BuildTransaction<'b> {
     build: &'b Build,
-    loader: Loader<'b>,
-    history: History<'b>,
-    built: Built,
+    loader: SnapshotLoader<'b>,
+    history: EntityHistories<'b>,
+    built: BuildResult,
 }
 
-impl Pass<'_> {
+impl BuildTransaction<'_> {
     async fn entity(&mut self, conn: &mut Conn<'_>, key: &EntityKey) -> Result<()> {
         let events = self.history.entity(conn, &mut self.loader, key).await?;
         for seq in &events.contradicted {
@@ -112,17 +114,17 @@ impl Pass<'_> {
                 rows.entry(id).or_insert(writes);
             }
         }
-        if self.build.job.mode == Mode::InPlace {
+        if self.build.job.mode == RebuildMode::InPlace {
             self.advance(key, &events)?;
         }
-        let is_unusable = |known: &Known| known.writes.is_none();
+        let is_unusable = |known: &KnownEvent| known.writes.is_none();
         let mut is_complete =
             !events.has_unmatched && !events.events.last().is_some_and(is_unusable);
         for (id, writes) in &rows {
             if self.build.is_full_pass && self.is_left_to_another(conn, id, &events).await? {
                 continue;
             }
-            if self.build.job.mode == Mode::InPlace
+            if self.build.job.mode == RebuildMode::InPlace
                 && let Some(computed) = writes.rows.get(*id)
             {
                 self.claim(conn, key, id, &writes.source, &computed[0].effect)
@@ -130,10 +132,10 @@ impl Pass<'_> {
             }
             is_complete &= self.row(conn, key, &events, id, rows.len() == 1).await?;
         }
-        if self.build.job.mode == Mode::InPlace {
+        if self.build.job.mode == RebuildMode::InPlace {
             self.record_lists(conn, &events).await?;
         }
-        let mut clearer = Clearer {
+        let mut clearer = ListClearer {
             job: &self.build.job,
             index: &self.build.index,
             history: &mut self.history,
@@ -195,7 +197,7 @@ impl Pass<'_> {
         is_only_row: bool,
     ) -> Result<bool> {
         let job = &*self.build.job;
-        let mut events: BTreeMap<i64, Known> = own
+        let mut events: BTreeMap<i64, KnownEvent> = own
             .events
             .iter()
             .map(|known| (known.origin.seq, known.clone()))
@@ -203,12 +205,12 @@ impl Pass<'_> {
         self.add_events(conn, &mut events, self.build.index.events(id).collect())
             .await?;
         let is_own = is_only_row && self.is_own(conn, key, id, &events).await?;
-        let current = if job.mode == Mode::InPlace && !is_own {
+        let current = if job.mode == RebuildMode::InPlace && !is_own {
             self.loader.row(conn, id).await?
         } else {
             self.loader.peek(conn, id).await?
         };
-        let reported = current.reports.0.iter().map(|report| &report.origin);
+        let reported = current.payments.0.iter().map(|report| &report.origin);
         let origins = current.origins.events().chain(reported);
         let seqs = origins.map(|origin| origin.seq).collect();
         self.add_events(conn, &mut events, seqs).await?;
@@ -230,12 +232,14 @@ impl Pass<'_> {
             writes,
             &job.written().columns,
             reports,
-            &current.child,
+            &current.list_position,
             &self.history.ranks,
         );
         let schema = self.loader.snapshot.schema;
         let list = schema.list_of(&id.shape.table, &folded.child);
-        let has_left = self.has_left(conn, id, &current.child, &folded).await?;
+        let has_left = self
+            .has_left(conn, id, &current.list_position, &folded)
+            .await?;
         let mut writer = RowWriter {
             job,
             history: &self.history,
@@ -249,15 +253,15 @@ impl Pass<'_> {
             .guarded_columns(conn, &mut self.loader, &current)
             .await
         {
-            Err(Failed::Store(error)) => return Err(error),
+            Err(RowWriteFailure::Store(error)) => return Err(error),
             // The write meets the same problem, and reports it.
             guarded => guarded.unwrap_or_default(),
         };
         let written = writer
             .write(conn, &mut self.loader, &mut self.built.report)
             .await?;
-        if job.mode == Mode::InPlace
-            && written != Written::Refused
+        if job.mode == RebuildMode::InPlace
+            && written != RowWriteResult::Refused
             && let Some(mut origins) = folded.origins()
         {
             for column in &writer.guarded.unwritten {
@@ -271,14 +275,14 @@ impl Pass<'_> {
             if is_own {
                 self.record_own(key, &origins)?;
             } else {
-                let child = Child {
-                    has_left: has_left && written != Written::LeftOver,
+                let child = ListPosition {
+                    has_left: has_left && written != RowWriteResult::LeftOver,
                     ..folded.child.clone()
                 };
                 let row = SharedRow {
                     origins,
-                    child,
-                    reports: folded.reports.clone(),
+                    list_position: child,
+                    payments: folded.reports.clone(),
                     ..current
                 };
                 self.record_shared(conn, id, row, list).await?;
@@ -291,7 +295,7 @@ impl Pass<'_> {
                     .is_some_and(|known| known.writes.is_none())
             })
         };
-        Ok(written != Written::Incomplete && !job.written().columns.iter().any(is_lost))
+        Ok(written != RowWriteResult::Incomplete && !job.written().columns.iter().any(is_lost))
     }
 
     /// Returns whether an entity's own origins can keep the order of a row with these events.
@@ -300,9 +304,10 @@ impl Pass<'_> {
         conn: &mut Conn<'_>,
         key: &EntityKey,
         id: &RowId,
-        events: &BTreeMap<i64, Known>,
+        events: &BTreeMap<i64, KnownEvent>,
     ) -> Result<bool> {
-        let is_other_writer = |known: &Known| known.origin.entity != *key && known.writes_row(id);
+        let is_other_writer =
+            |known: &KnownEvent| known.origin.entity != *key && known.writes_row(id);
         let state = self.loader.snapshot.entities.get(key);
         let is_unshared = state.is_some_and(|state| !state.is_shared);
         Ok(!self.build.job.written().has_states
@@ -313,8 +318,8 @@ impl Pass<'_> {
     }
 
     /// Returns the states that a row has recorded from events whose payloads are gone.
-    fn unreadable_reports(&self, row: &SharedRow) -> Reports {
-        let (job, mut reports) = (&self.build.job, row.reports.clone());
+    fn unreadable_reports(&self, row: &SharedRow) -> PaymentHistory {
+        let (job, mut reports) = (&self.build.job, row.payments.clone());
         reports.0.retain(|report| {
             job.written().has_states
                 && job.includes(&report.origin)
@@ -327,7 +332,7 @@ impl Pass<'_> {
     async fn add_events(
         &mut self,
         conn: &mut Conn<'_>,
-        events: &mut BTreeMap<i64, Known>,
+        events: &mut BTreeMap<i64, KnownEvent>,
         seqs: BTreeSet<i64>,
     ) -> Result<()> {
         for seq in seqs {
@@ -346,11 +351,14 @@ impl Pass<'_> {
     }
 
     /// Lists the values of a row that come from events which are pruned, erased, pending again or dead letters.
-    fn unreadable_origins(&self, origins: &RowOrigins<Arc<Origin>>) -> Vec<RowEvent<'static>> {
+    fn unreadable_origins(
+        &self,
+        origins: &RowOrigins<Arc<Origin>>,
+    ) -> Vec<StoredRowEvent<'static>> {
         let is_unreadable = |origin: &&Arc<Origin>| !self.history.is_readable(origin.seq);
-        let write = |origin: &Arc<Origin>, change, columns| RowEvent {
+        let write = |origin: &Arc<Origin>, change, columns| StoredRowEvent {
             origin: origin.clone(),
-            values: Values::Kept(Kept {
+            values: RebuiltValues::Kept(WriteWithoutValues {
                 write: TableWrite { change, columns },
                 is_unordered: false,
                 is_certain: true,
@@ -416,7 +424,7 @@ impl Pass<'_> {
         list: Option<ListId>,
     ) -> Result<()> {
         if let Some(list) = list {
-            let is_member = !row.child.has_left && !row.origins.is_deleted;
+            let is_member = !row.list_position.has_left && !row.origins.is_deleted;
             self.loader
                 .change_list(conn, &list, |list| {
                     list.place(&id.shape.columns, &id.values, is_member)
@@ -452,7 +460,7 @@ impl Pass<'_> {
     }
 }
 
-impl Known {
+impl KnownEvent {
     fn writes_row(&self, id: &RowId) -> bool {
         self.writes
             .as_ref()
@@ -460,10 +468,10 @@ impl Known {
     }
 
     /// Lists what it does to a row. Without `keeps`, only the writes that can be computed count.
-    fn row_events(&self, id: &RowId, keeps: bool) -> Vec<RowEvent<'_>> {
-        let guess = |write| RowEvent {
+    fn row_events(&self, id: &RowId, keeps: bool) -> Vec<StoredRowEvent<'_>> {
+        let guess = |write| StoredRowEvent {
             origin: self.origin.clone(),
-            values: Values::Kept(Kept {
+            values: RebuiltValues::Kept(WriteWithoutValues {
                 write,
                 is_unordered: false,
                 is_certain: false,
@@ -474,7 +482,7 @@ impl Known {
         };
         let writes = event.rows.get(id).into_iter().flatten();
         let mut all: Vec<_> = writes
-            .map(|write| RowEvent {
+            .map(|write| StoredRowEvent {
                 origin: self.origin.clone(),
                 values: computed(event, write),
             })
@@ -509,9 +517,11 @@ impl Known {
         }
         for write in &event.opaque {
             match &write.reach {
-                Reach::Row(row) if row == id => all.push(kept(self.origin.clone(), write, true)),
-                Reach::Row(row) if row.shape == id.shape => {}
-                Reach::Row(_) | Reach::Entity | Reach::Table => {
+                ChangedRows::Row(row) if row == id => {
+                    all.push(kept(self.origin.clone(), write, true))
+                }
+                ChangedRows::Row(row) if row.shape == id.shape => {}
+                ChangedRows::Row(_) | ChangedRows::Entity | ChangedRows::Table => {
                     all.push(kept(self.origin.clone(), write, false))
                 }
             }
@@ -521,7 +531,7 @@ impl Known {
 }
 
 /// Returns the upsert that creates a row, if only events after `--until` do. As of that time, the row is absent.
-fn unborn<'w>(folded: &Folded<'_>, later: &[RowEvent<'w>]) -> Option<EventWrite<'w>> {
+fn unborn<'w>(folded: &RebuiltRow<'_>, later: &[StoredRowEvent<'w>]) -> Option<EventWrite<'w>> {
     if folded.presence().is_some() {
         return None;
     }
@@ -529,10 +539,10 @@ fn unborn<'w>(folded: &Folded<'_>, later: &[RowEvent<'w>]) -> Option<EventWrite<
     computed.find(|(_, write)| write.effect.write.kind().inserts())
 }
 
-fn kept(origin: Arc<Origin>, write: &OpaqueWrite, is_certain: bool) -> RowEvent<'static> {
-    RowEvent {
+fn kept(origin: Arc<Origin>, write: &OpaqueWrite, is_certain: bool) -> StoredRowEvent<'static> {
+    StoredRowEvent {
         origin,
-        values: Values::Kept(Kept {
+        values: RebuiltValues::Kept(WriteWithoutValues {
             write: write.write.clone(),
             is_unordered: write.is_unordered,
             is_certain,

@@ -4,32 +4,32 @@ use std::collections::HashSet;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Cell, Conn};
-use sekali_engine::apply::side_paths::stored::{Loader, TableEvent};
+use sekali_engine::apply::side_paths::stored::{SnapshotLoader, TableEvent};
 use sekali_engine::sources::effect::{ListRows, RowId};
 use sekali_order::ListId;
 
-use super::history::{EntityEvents, History};
-use super::index::Index;
-use super::report::Report;
+use super::history::{EntityEvents, EntityHistories};
+use super::index::EventIndexByRow;
+use super::report::RebuildReport;
 use super::unknown_rows::describe;
-use super::write::Failed;
-use super::{Job, Mode, Scope};
+use super::write::RowWriteFailure;
+use super::{RebuildJob, RebuildMode, RebuildScope};
 
 const STEP: &str = "delete the rows that no list knows";
 
 /// Clears the lists of one entity.
-pub(super) struct Clearer<'c, 's> {
-    pub(super) job: &'c Job,
-    pub(super) index: &'c Index,
-    pub(super) history: &'c mut History<'s>,
-    pub(super) loader: &'c mut Loader<'s>,
-    pub(super) report: &'c mut Report,
+pub(super) struct ListClearer<'c, 's> {
+    pub(super) job: &'c RebuildJob,
+    pub(super) index: &'c EventIndexByRow,
+    pub(super) history: &'c mut EntityHistories<'s>,
+    pub(super) loader: &'c mut SnapshotLoader<'s>,
+    pub(super) report: &'c mut RebuildReport,
 }
 
-impl Clearer<'_, '_> {
+impl ListClearer<'_, '_> {
     /// Deletes the unknown rows of each list whose newest event is one of these.
     pub(super) async fn clear(&mut self, conn: &mut Conn<'_>, events: &EntityEvents) -> Result<()> {
-        if self.job.scope != Scope::Rows || self.job.until.is_some() {
+        if self.job.scope != RebuildScope::Rows || self.job.until.is_some() {
             return Ok(());
         }
         let all = || {
@@ -92,13 +92,13 @@ impl Clearer<'_, '_> {
             }
             let name = || describe(&form.reader, source, &row.key);
             match self.delete(conn, form, &row.key).await {
-                Ok(()) | Err(Failed::Orphan) => self.report.deleted.add(name),
-                Err(Failed::Refused(problem)) => {
+                Ok(()) | Err(RowWriteFailure::Orphan) => self.report.deleted.add(name),
+                Err(RowWriteFailure::Refused(problem)) => {
                     conn.roll_back_to_savepoint().await.step(STEP)?;
                     let problem = event.private.left_out_of(&problem);
                     self.report.refuse(format!("{}: {problem}", name()));
                 }
-                Err(Failed::Store(error)) => return Err(error),
+                Err(RowWriteFailure::Store(error)) => return Err(error),
             }
         }
         Ok(())
@@ -113,7 +113,7 @@ impl Clearer<'_, '_> {
                 return Ok(true);
             }
         }
-        let row = if self.job.mode == Mode::InPlace {
+        let row = if self.job.mode == RebuildMode::InPlace {
             self.loader.row(conn, id).await?
         } else {
             self.loader.peek(conn, id).await?
@@ -126,8 +126,8 @@ impl Clearer<'_, '_> {
         conn: &mut Conn<'_>,
         form: &ListRows,
         key: &[Cell],
-    ) -> Result<(), Failed> {
-        if self.job.mode == Mode::DryRun {
+    ) -> Result<(), RowWriteFailure> {
+        if self.job.mode == RebuildMode::DryRun {
             return Ok(());
         }
         let delete = &self
@@ -139,7 +139,7 @@ impl Clearer<'_, '_> {
             .await?;
         let row = delete.convert(conn, key.into(), None).await?;
         delete
-            .run(conn, &[row.map_err(Failed::Refused)?], false)
+            .run(conn, &[row.map_err(RowWriteFailure::Refused)?], false)
             .await?;
         Ok(())
     }

@@ -2,19 +2,19 @@
 //!
 //! The row before is always that of the original table. A rebuild into another table thus reports what a swap would change.
 
-use sekali_db::{Cell, Conn, Write};
-use sekali_engine::apply::side_paths::stored::Loader;
+use sekali_db::{Cell, Conn, TableWriter};
+use sekali_engine::apply::side_paths::stored::SnapshotLoader;
 
-use super::report::Report;
-use super::write::{Base, Failed, RowWriter};
+use super::report::RebuildReport;
+use super::write::{BaseWrite, RowWriteFailure, RowWriter};
 
 /// The columns of a row with their texts, or `None` if it is absent.
-type Texts<'w> = Option<Vec<(&'w str, Option<String>)>>;
+type RowTexts<'w> = Option<Vec<(&'w str, Option<String>)>>;
 
 /// A row before its write.
-pub(super) struct Before<'w> {
+pub(super) struct RowBeforeWrite<'w> {
     key: Vec<Cell>,
-    texts: Texts<'w>,
+    texts: RowTexts<'w>,
 }
 
 impl RowWriter<'_> {
@@ -22,28 +22,28 @@ impl RowWriter<'_> {
     pub(super) async fn read_before<'w>(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'w>,
-    ) -> Result<Option<Before<'w>>, Failed> {
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'w>,
+    ) -> Result<Option<RowBeforeWrite<'w>>, RowWriteFailure> {
         let key = match self.key(conn, loader, base).await {
-            Err(Failed::Orphan) => return Ok(None),
+            Err(RowWriteFailure::Orphan) => return Ok(None),
             key => key?,
         };
         let texts = match &base.writes.original {
             Some(original) => read(conn, original, &key, base).await?,
             None => None,
         };
-        Ok(Some(Before { key, texts }))
+        Ok(Some(RowBeforeWrite { key, texts }))
     }
 
     /// Reads the row again, and notes how it differs.
     pub(super) async fn compare(
         &self,
         conn: &mut Conn<'_>,
-        base: &Base<'_>,
-        before: Before<'_>,
-        report: &mut Report,
-    ) -> Result<(), Failed> {
+        base: &BaseWrite<'_>,
+        before: RowBeforeWrite<'_>,
+        report: &mut RebuildReport,
+    ) -> Result<(), RowWriteFailure> {
         let write = &base.writes.compared;
         match (before.texts, read(conn, write, &before.key, base).await?) {
             (Some(before), Some(after)) => {
@@ -67,10 +67,10 @@ impl RowWriter<'_> {
 
 async fn read<'w>(
     conn: &mut Conn<'_>,
-    write: &'w Write,
+    write: &'w TableWriter,
     key: &[Cell],
-    base: &Base<'_>,
-) -> Result<Texts<'w>, Failed> {
+    base: &BaseWrite<'_>,
+) -> Result<RowTexts<'w>, RowWriteFailure> {
     let mut cells = key.to_vec();
     cells.resize(write.columns().names().count(), Cell::Keep);
     let offset = base.event.source.time_offset();

@@ -1,12 +1,12 @@
 //! Leaves the values alone that a [guard](sekali_order::Guard) keeps from the workers too.
 
 use sekali_db::{Cell, Conn};
-use sekali_engine::apply::side_paths::stored::Loader;
+use sekali_engine::apply::side_paths::stored::SnapshotLoader;
 use sekali_order::SharedRow;
-use sekali_order::rebuild::Guarded;
+use sekali_order::rebuild::ProtectedColumns;
 
-use super::Mode;
-use super::write::{Failed, RowWriter};
+use super::RebuildMode;
+use super::write::{RowWriteFailure, RowWriter};
 
 /// The columns of a row that a rebuild must not write.
 #[derive(Default)]
@@ -24,9 +24,9 @@ impl RowWriter<'_> {
     pub(super) async fn guarded_columns(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         stored: &SharedRow,
-    ) -> Result<GuardedColumns, Failed> {
+    ) -> Result<GuardedColumns, RowWriteFailure> {
         let mut columns = GuardedColumns::default();
         let (true, Some(base)) = (self.job.keeps_newer, self.base()) else {
             return Ok(columns);
@@ -46,7 +46,7 @@ impl RowWriter<'_> {
             let value = self
                 .read_original(conn, loader, &base, Some(column))
                 .await?;
-            columns.is_unlocked |= value.is_none() && self.job.mode == Mode::InPlace;
+            columns.is_unlocked |= value.is_none() && self.job.mode == RebuildMode::InPlace;
             let Some(value) = value.and_then(Cell::into_text) else {
                 continue;
             };
@@ -60,9 +60,9 @@ impl RowWriter<'_> {
                 .folded
                 .guarded(guard, &value, computed.as_deref(), stored)
             {
-                Guarded::Nothing => {}
-                Guarded::Column => columns.kept.push(column.clone()),
-                Guarded::Reported(names) => {
+                ProtectedColumns::Nothing => {}
+                ProtectedColumns::Column => columns.kept.push(column.clone()),
+                ProtectedColumns::Reported(names) => {
                     columns.kept.extend_from_slice(&names);
                     columns.unwritten.extend(names);
                 }

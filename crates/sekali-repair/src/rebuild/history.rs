@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
-use sekali_engine::apply::side_paths::stored::{Loader, TableEvent, may_write};
+use sekali_engine::apply::side_paths::stored::{SnapshotLoader, TableEvent, may_write};
 use sekali_engine::sources::effect::Effect;
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{EventSummary, ReadAppliedEffects, find_entity};
 use sekali_model::event::EntityKey;
 use sekali_model::reason::Status;
-use sekali_order::rebuild::{RankedEvent, Ranks, has_had_its_turn, rank};
+use sekali_order::rebuild::{EventRanks, RankedEvent, has_had_its_turn, rank};
 use sekali_order::{Origin, Snapshot};
 
-use super::Job;
+use super::RebuildJob;
 
 /// A stored event that a rebuild takes into account.
 #[derive(Clone)]
-pub(super) struct Known {
+pub(super) struct KnownEvent {
     /// The event, at its place among its entity's events.
     pub(super) origin: Arc<Origin>,
     /// What it does today. `None` if that cannot be known, because its body is gone or it lacks a value.
@@ -33,7 +33,7 @@ pub(super) struct Known {
 #[derive(Default)]
 pub(super) struct EntityEvents {
     /// Oldest first.
-    pub(super) events: Vec<Known>,
+    pub(super) events: Vec<KnownEvent>,
     /// Whether one of them wrote the table and no longer matches any of its effects.
     pub(super) has_unmatched: bool,
     /// Those that an earlier release applied although they contradict their signatures.
@@ -41,23 +41,23 @@ pub(super) struct EntityEvents {
 }
 
 /// Reads each entity once.
-pub(super) struct History<'j> {
-    job: &'j Job,
+pub(super) struct EntityHistories<'j> {
+    job: &'j RebuildJob,
     entities: HashMap<EntityKey, Arc<EntityEvents>>,
-    by_seq: HashMap<i64, Option<Known>>,
+    by_seq: HashMap<i64, Option<KnownEvent>>,
     /// The order of the events that were read.
-    pub(super) ranks: Ranks,
+    pub(super) ranks: EventRanks,
     /// The entity of each of them, by its number.
     relatives: HashMap<i64, Arc<EntityEvents>>,
 }
 
-impl<'j> History<'j> {
-    pub(super) fn new(job: &'j Job) -> Self {
+impl<'j> EntityHistories<'j> {
+    pub(super) fn new(job: &'j RebuildJob) -> Self {
         Self {
             job,
             entities: HashMap::new(),
             by_seq: HashMap::new(),
-            ranks: Ranks::default(),
+            ranks: EventRanks::default(),
             relatives: HashMap::new(),
         }
     }
@@ -66,7 +66,7 @@ impl<'j> History<'j> {
     pub(super) async fn entity(
         &mut self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         key: &EntityKey,
     ) -> Result<Arc<EntityEvents>> {
         if let Some(known) = self.entities.get(key) {
@@ -117,9 +117,9 @@ impl<'j> History<'j> {
     pub(super) async fn event(
         &mut self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         seq: i64,
-    ) -> Result<Option<Known>> {
+    ) -> Result<Option<KnownEvent>> {
         if let Some(known) = self.by_seq.get(&seq) {
             return Ok(known.clone());
         }
@@ -139,7 +139,7 @@ impl<'j> History<'j> {
             let writes = TableEvent::read(conn, loader, source, seq, &self.job.table).await?;
             let known = writes
                 .filter(|writes| !writes.is_unusable)
-                .map(|writes| Known {
+                .map(|writes| KnownEvent {
                     origin: Arc::new(writes.origin.clone()),
                     writes: Some(Arc::new(writes)),
                     has_run: status == Some(Status::Processed),
@@ -151,7 +151,7 @@ impl<'j> History<'j> {
     }
 
     /// Lists the events of an event's entity.
-    pub(super) fn relatives(&self, seq: i64) -> impl Iterator<Item = &Known> {
+    pub(super) fn relatives(&self, seq: i64) -> impl Iterator<Item = &KnownEvent> {
         self.relatives
             .get(&seq)
             .into_iter()
@@ -176,11 +176,11 @@ impl<'j> History<'j> {
     async fn classify(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         writes: Option<TableEvent>,
         (source, key): (&Arc<Source>, &EntityKey),
         ranked: &RankedEvent,
-    ) -> Result<Option<Known>> {
+    ) -> Result<Option<KnownEvent>> {
         let RankedEvent { event, epoch, .. } = ranked;
         let stored_origin =
             |snapshot: &Snapshot<'_>| snapshot.facts.origin_at(key, &event.position, *epoch);
@@ -207,7 +207,7 @@ impl<'j> History<'j> {
             }
             None => return Ok(None),
         };
-        Ok(Some(Known {
+        Ok(Some(KnownEvent {
             origin: Arc::new(Origin {
                 position: event.position.clone(),
                 epoch: *epoch,

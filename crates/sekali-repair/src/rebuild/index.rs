@@ -9,19 +9,21 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::apply::side_paths::stored::{Loader, OpaqueWrite, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{
+    ChangedRows, OpaqueWrite, SnapshotLoader, TableEvent,
+};
 use sekali_engine::sources::source::Source;
 use sekali_model::reason::Status;
 use sekali_order::Origin;
 
-use super::Job;
+use super::RebuildJob;
 
 /// How many events one transaction reads.
 const EVENTS_PER_TRANSACTION: i64 = 200;
 
 /// The events of each row and list.
 #[derive(Clone, Default)]
-pub(super) struct Index {
+pub(super) struct EventIndexByRow {
     /// Sorted pairs of a row's or a list's hash, and an event's number.
     pairs: Vec<(u64, i64)>,
     /// The statements whose rows are unknown, each with the newest event that ran it. That has the highest `seq` of them all.
@@ -36,7 +38,7 @@ fn hash(key: impl Hash) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(key)
 }
 
-impl Index {
+impl EventIndexByRow {
     /// Lists the events of a row or a list, in the order of their admission.
     pub(super) fn events(&self, key: impl Hash) -> impl Iterator<Item = i64> {
         let hash = hash(key);
@@ -48,11 +50,11 @@ impl Index {
     }
 
     /// Adds the events that were admitted since the last call.
-    pub(super) async fn catch_up(&mut self, job: &Arc<Job>) -> Result<()> {
+    pub(super) async fn catch_up(&mut self, job: &Arc<RebuildJob>) -> Result<()> {
         self.read_until.resize(job.readers.len(), 0);
         for (place, source) in job.readers.iter().enumerate() {
             loop {
-                let scan = Scan {
+                let scan = ScanEvents {
                     job: job.clone(),
                     source: source.clone(),
                     after: self.read_until[place],
@@ -92,15 +94,15 @@ impl Index {
 }
 
 /// Reads the next events of a source.
-struct Scan {
-    job: Arc<Job>,
+struct ScanEvents {
+    job: Arc<RebuildJob>,
     source: Arc<Source>,
     after: i64,
 }
 
-impl Transaction for Scan {
+impl Transaction for ScanEvents {
     /// `None` if there are no more.
-    type Output = Option<Index>;
+    type Output = Option<EventIndexByRow>;
     const STEP: &'static str = "find the events of each row";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -120,11 +122,11 @@ impl Transaction for Scan {
         let Some((last, _)) = events.last() else {
             return Ok(None);
         };
-        let mut index = Index {
+        let mut index = EventIndexByRow {
             read_until: vec![*last],
-            ..Index::default()
+            ..EventIndexByRow::default()
         };
-        let mut loader = Loader::new(&self.job.sources, &self.job.owners, 0);
+        let mut loader = SnapshotLoader::new(&self.job.sources, &self.job.owners, 0);
         for (seq, status) in events {
             let Some(event) =
                 TableEvent::read(conn, &mut loader, &self.source, seq, &self.job.table).await?
@@ -140,16 +142,16 @@ impl Transaction for Scan {
             index.opaque_events += u64::from(!event.opaque.is_empty());
             for write in event.opaque {
                 match &write.reach {
-                    Reach::Row(id) => drop(keys.insert(hash(id))),
+                    ChangedRows::Row(id) => drop(keys.insert(hash(id))),
                     // An event that is pending may have run before its rows are rebuilt.
-                    Reach::Table
+                    ChangedRows::Table
                         if status.is_none_or(|status| {
                             status == Status::Processed || status.is_pending()
                         }) =>
                     {
                         index.add_unnamed(event.origin.clone(), write);
                     }
-                    Reach::Table | Reach::Entity => {}
+                    ChangedRows::Table | ChangedRows::Entity => {}
                 }
             }
             index.pairs.extend(keys.into_iter().map(|key| (key, seq)));

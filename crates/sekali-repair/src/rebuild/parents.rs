@@ -12,15 +12,15 @@ use std::sync::Arc;
 
 use sekali_db::error::{DbError, Result};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder};
-use sekali_engine::apply::side_paths::stored::Loader;
-use sekali_engine::sources::effect::{KeyShape, RowId, RowLookup, table_identity};
+use sekali_engine::apply::side_paths::stored::SnapshotLoader;
+use sekali_engine::sources::effect::{ColumnLookup, KeyShape, RowId, table_identity};
 
-use super::write::{Base, Failed, RowWriter};
-use super::{Mode, Scope};
+use super::write::{BaseWrite, RowWriteFailure, RowWriter};
+use super::{RebuildMode, RebuildScope};
 
 /// A row's values after their lookups.
 #[derive(Default)]
-pub(super) struct Resolved {
+pub(super) struct ResolvedValues {
     pub(super) cells: Vec<Cell>,
     /// The indexes of the columns that a row keeps if it exists.
     pub(super) kept: Vec<usize>,
@@ -32,11 +32,11 @@ impl RowWriter<'_> {
     pub(super) async fn resolve(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
-    ) -> Result<Resolved, Failed> {
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
+    ) -> Result<ResolvedValues, RowWriteFailure> {
         let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
-        let (speller, mut row) = (write.speller(conn, None).await?, Resolved::default());
+        let (speller, mut row) = (write.speller(conn, None).await?, ResolvedValues::default());
         for (index, name) in write.columns().names().enumerate() {
             let (from, cell) = self.value(base, index, name);
             let Some(lookup) = from.effect.lookup(name).filter(|_| is_given(&cell)) else {
@@ -56,11 +56,11 @@ impl RowWriter<'_> {
                     }
                     found
                 }
-                Err(Failed::Orphan) if speller.is_nullable(index) => {
+                Err(RowWriteFailure::Orphan) if speller.is_nullable(index) => {
                     row.is_orphan |= self.job.cascades(name);
                     Cell::Null
                 }
-                Err(Failed::Orphan) if index >= write.key_len() => {
+                Err(RowWriteFailure::Orphan) if index >= write.key_len() => {
                     row.is_orphan = true;
                     Cell::Keep
                 }
@@ -79,11 +79,11 @@ impl RowWriter<'_> {
     async fn former_result(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
         name: &str,
-        lookup: &RowLookup,
-    ) -> Result<Option<Cell>, Failed> {
+        lookup: &ColumnLookup,
+    ) -> Result<Option<Cell>, RowWriteFailure> {
         let parents = self
             .job
             .sources
@@ -109,19 +109,19 @@ impl RowWriter<'_> {
         }
     }
 
-    /// Returns the cells of the row's key. Fails with [`Failed::Orphan`] if it names a parent that is absent.
+    /// Returns the cells of the row's key. Fails with [`RowWriteFailure::Orphan`] if it names a parent that is absent.
     pub(super) async fn key(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
-    ) -> Result<Vec<Cell>, Failed> {
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
+    ) -> Result<Vec<Cell>, RowWriteFailure> {
         let effect = &base.write.effect;
         let mut cells = effect.key(&base.write.cells).to_vec();
         for (cell, lookup) in cells.iter_mut().zip(&effect.lookups) {
             if let Some(lookup) = lookup.as_ref().filter(|_| is_given(cell)) {
                 *cell = match self.look_up(conn, loader, base, lookup, cell).await {
-                    Err(Failed::Refused(_)) => Err(Failed::Orphan),
+                    Err(RowWriteFailure::Refused(_)) => Err(RowWriteFailure::Orphan),
                     found => found,
                 }?;
             }
@@ -133,12 +133,12 @@ impl RowWriter<'_> {
     pub(super) async fn read_original(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
         column: Option<&str>,
-    ) -> Result<Option<Cell>, Failed> {
+    ) -> Result<Option<Cell>, RowWriteFailure> {
         let key = match self.key(conn, loader, base).await {
-            Err(Failed::Orphan) => return Ok(None),
+            Err(RowWriteFailure::Orphan) => return Ok(None),
             key => key?,
         };
         let names = base
@@ -153,7 +153,7 @@ impl RowWriter<'_> {
             names.collect(),
             column.map(str::to_owned),
         );
-        if self.job.mode == Mode::InPlace && self.job.scope != Scope::Order {
+        if self.job.mode == RebuildMode::InPlace && self.job.scope != RebuildScope::Order {
             finder = finder.locking();
         }
         let found = finder
@@ -165,17 +165,17 @@ impl RowWriter<'_> {
     async fn look_up(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
-        lookup: &RowLookup,
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
+        lookup: &ColumnLookup,
         cell: &Cell,
-    ) -> Result<Cell, Failed> {
+    ) -> Result<Cell, RowWriteFailure> {
         let offset = base.event.source.time_offset();
         let found = lookup
             .finder
             .find(conn, &[std::slice::from_ref(cell)], offset)
             .await?;
-        if let Some(found) = found.map_err(Failed::Refused)?.pop().flatten() {
+        if let Some(found) = found.map_err(RowWriteFailure::Refused)?.pop().flatten() {
             return Ok(found);
         }
         let (id, row) = (
@@ -183,11 +183,11 @@ impl RowWriter<'_> {
             lookup.describe(cell),
         );
         Err(match loader.peek(conn, &id).await?.origins.presence {
-            Some(last) if self.job.includes(&last) => Failed::Orphan,
-            Some(_) => Failed::Refused(format!(
+            Some(last) if self.job.includes(&last) => RowWriteFailure::Orphan,
+            Some(_) => RowWriteFailure::Refused(format!(
                 "the {row} was deleted after that time, so its key is unknown"
             )),
-            None => Failed::Refused(format!("there is no {row}")),
+            None => RowWriteFailure::Refused(format!("there is no {row}")),
         })
     }
 
@@ -195,7 +195,7 @@ impl RowWriter<'_> {
     async fn outlives(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         column: &str,
         parent: &RowId,
     ) -> Result<bool> {
@@ -214,10 +214,10 @@ impl RowWriter<'_> {
     async fn follow_foreign_keys(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
-        row: &mut Resolved,
-    ) -> Result<(), Failed> {
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
+        row: &mut ResolvedValues,
+    ) -> Result<(), RowWriteFailure> {
         let (write, offset) = (&base.writes.upsert, base.event.source.time_offset());
         for (key, finder) in &self.job.parents {
             let find = |(own, _): &(String, String)| {

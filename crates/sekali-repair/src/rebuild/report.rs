@@ -14,39 +14,39 @@ const MAX_VALUE_CHARS: usize = 60;
 
 /// The findings of a pass. The names of its fields are those of `rebuild --json`.
 #[derive(Clone, Debug, Serialize)]
-pub struct Report {
+pub struct RebuildReport {
     /// The rows that the database refuses, each with the reason.
-    pub refused: Tally<MAX_NAMED>,
+    pub refused: RowTally<MAX_NAMED>,
     /// The applied events that contradict their signatures, each with its entity.
-    pub contradicted: Tally<MAX_NAMED>,
+    pub contradicted: RowTally<MAX_NAMED>,
     /// The created rows.
-    pub created: Tally<MAX_EXAMPLES>,
+    pub created: RowTally<MAX_EXAMPLES>,
     /// The deleted rows.
-    pub deleted: Tally<MAX_EXAMPLES>,
+    pub deleted: RowTally<MAX_EXAMPLES>,
     /// How many rows have changed.
     pub changed: u64,
     /// The changes of each column.
-    pub columns: BTreeMap<String, Tally<MAX_EXAMPLES>>,
+    pub columns: BTreeMap<String, RowTally<MAX_EXAMPLES>>,
     /// The rows that have left their lists, if the rebuild deletes no row.
-    pub left_over: Tally<MAX_EXAMPLES>,
+    pub left_over: RowTally<MAX_EXAMPLES>,
     /// The rows that keep a state which Sekali did not write.
-    pub guarded: Tally<MAX_EXAMPLES>,
+    pub guarded: RowTally<MAX_EXAMPLES>,
     /// Whether its transaction has set no savepoint yet.
     #[serde(skip)]
     pub(super) is_before_savepoint: bool,
 }
 
-impl Default for Report {
+impl Default for RebuildReport {
     fn default() -> Self {
         Self {
-            refused: Tally::default(),
-            contradicted: Tally::default(),
-            created: Tally::default(),
-            deleted: Tally::default(),
+            refused: RowTally::default(),
+            contradicted: RowTally::default(),
+            created: RowTally::default(),
+            deleted: RowTally::default(),
             changed: 0,
             columns: BTreeMap::new(),
-            left_over: Tally::default(),
-            guarded: Tally::default(),
+            left_over: RowTally::default(),
+            guarded: RowTally::default(),
             is_before_savepoint: true,
         }
     }
@@ -54,14 +54,14 @@ impl Default for Report {
 
 /// A number of rows, and a description of the first `N`.
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct Tally<const N: usize> {
+pub struct RowTally<const N: usize> {
     /// How many there are.
     pub count: u64,
     /// The first of them.
     pub examples: Vec<String>,
 }
 
-impl<const N: usize> Tally<N> {
+impl<const N: usize> RowTally<N> {
     pub(super) fn add(&mut self, describe: impl FnOnce() -> String) {
         self.count += 1;
         if self.examples.len() < N {
@@ -76,7 +76,7 @@ impl<const N: usize> Tally<N> {
     }
 }
 
-impl Report {
+impl RebuildReport {
     /// Returns how many rows are created, changed or deleted.
     pub fn total(&self) -> u64 {
         self.created.count + self.changed + self.deleted.count

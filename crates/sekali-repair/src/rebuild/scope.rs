@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 
 use sekali_db::error::{Error, Result};
 use sekali_db::{Conn, Store, Transaction};
-use sekali_engine::apply::side_paths::stored::{Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{ChangedRows, TableEvent};
 use sekali_engine::sources::effect::{Effect, RowId, WrittenTable};
 use sekali_engine::store::origins::may_order_rows;
 use sekali_model::order::EffectOrder;
 
-use super::values::{RowEvent, Values};
+use super::values::{RebuiltValues, StoredRowEvent};
 
 /// What a rebuild writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum RebuildScope {
     /// Every mapped column. It also creates and deletes rows.
     Rows,
     /// These columns of the rows that exist.
@@ -22,7 +22,7 @@ pub enum Scope {
     Order,
 }
 
-impl Scope {
+impl RebuildScope {
     /// Returns whether it writes a column that is not part of the key.
     pub(super) fn has(&self, column: &str) -> bool {
         match self {
@@ -64,8 +64,8 @@ impl Scope {
         let ordered = event.opaque.iter().filter(|write| !write.is_unordered);
         ordered
             .filter_map(|write| match &write.reach {
-                Reach::Row(id) => Some(id),
-                Reach::Entity | Reach::Table => None,
+                ChangedRows::Row(id) => Some(id),
+                ChangedRows::Entity | ChangedRows::Table => None,
             })
             .collect()
     }
@@ -73,12 +73,12 @@ impl Scope {
     /// Removes the writes that are only guessed, if no value is needed. Returns whether there were any.
     ///
     /// A guess protects a value, but it keeps the row's order from being stored. The other writes still show how new the row is at least.
-    pub(super) fn drop_guesses(&self, writes: &mut Vec<RowEvent<'_>>) -> bool {
+    pub(super) fn drop_guesses(&self, writes: &mut Vec<StoredRowEvent<'_>>) -> bool {
         let all = writes.len();
         if *self == Self::Order {
             writes.retain(|write| match &write.values {
-                Values::Computed(..) => true,
-                Values::Kept(kept) => kept.is_certain && !kept.is_unordered,
+                RebuiltValues::Computed(..) => true,
+                RebuiltValues::Kept(kept) => kept.is_certain && !kept.is_unordered,
             });
         }
         writes.len() < all

@@ -9,8 +9,10 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
-use sekali_engine::apply::side_paths::stored::{Loader, Owners, PlannedEvent, TableEvent};
-use sekali_engine::sources::effect::{ListEffect, ListReader, Plan, RowId, table_identity};
+use sekali_engine::apply::side_paths::stored::{
+    OwnerCache, PlannedEvent, SnapshotLoader, TableEvent,
+};
+use sekali_engine::sources::effect::{EffectPlan, ListEffect, ListReader, RowId, table_identity};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::{find_entity, find_event};
 use sekali_model::private::HIDDEN;
@@ -18,14 +20,14 @@ use sekali_model::warning::{Warning, WarningCode};
 use sekali_order::rebuild::has_had_its_turn;
 use serde::Serialize;
 
-use super::Job;
-use super::index::Index;
-use super::report::{MAX_NAMED, Tally};
+use super::RebuildJob;
+use super::index::EventIndexByRow;
+use super::report::{MAX_NAMED, RowTally};
 
 /// How many events one transaction reads.
 const EVENTS_PER_TRANSACTION: i64 = 50;
 /// A sample ends after this many of a source's newest events, or after this many rows, for each list.
-const SAMPLE: Budget = Budget {
+const SAMPLE: SearchBudget = SearchBudget {
     events: 1_000,
     rows: 2_000,
 };
@@ -43,7 +45,7 @@ pub struct UnknownRows {
     pub effect: String,
     /// Their keys.
     #[serde(flatten)]
-    pub rows: Tally<MAX_NAMED>,
+    pub rows: RowTally<MAX_NAMED>,
 }
 
 impl UnknownRows {
@@ -68,24 +70,27 @@ impl UnknownRows {
 
 /// How much a search may read.
 #[derive(Clone, Copy)]
-struct Budget {
+struct SearchBudget {
     events: usize,
     rows: usize,
 }
 
 /// Finds unknown rows among those of the parents of the newest events. It reads a bounded number of events and rows.
 pub async fn sample_unknown_rows(store: &Store, sources: &Sources) -> Result<Vec<UnknownRows>> {
-    let search = Search {
+    let search = UnknownRowSearch {
         sources: sources.clone(),
-        owners: Owners::default(),
+        owners: OwnerCache::default(),
         index: Arc::default(),
     };
     search.run(store, None, Some(SAMPLE)).await
 }
 
 /// Finds all unknown rows of a rebuild's table, except those that a list of a stored event has.
-pub(super) async fn find_all(job: &Job, index: Arc<Index>) -> Result<Vec<UnknownRows>> {
-    let search = Search {
+pub(super) async fn find_all(
+    job: &RebuildJob,
+    index: Arc<EventIndexByRow>,
+) -> Result<Vec<UnknownRows>> {
+    let search = UnknownRowSearch {
         sources: job.sources.clone(),
         owners: job.owners.clone(),
         index,
@@ -94,24 +99,24 @@ pub(super) async fn find_all(job: &Job, index: Arc<Index>) -> Result<Vec<Unknown
 }
 
 #[derive(Clone)]
-struct Search {
+struct UnknownRowSearch {
     sources: Sources,
-    owners: Owners,
+    owners: OwnerCache,
     /// The events of each row. It is empty outside of a rebuild.
-    index: Arc<Index>,
+    index: Arc<EventIndexByRow>,
 }
 
-impl Search {
+impl UnknownRowSearch {
     /// Searches the lists of one table, or of all.
     async fn run(
         &self,
         store: &Store,
         table: Option<&str>,
-        budget: Option<Budget>,
+        budget: Option<SearchBudget>,
     ) -> Result<Vec<UnknownRows>> {
         let mut all: Vec<UnknownRows> = Vec::new();
         // Several effects may write one list, and a parent has many events.
-        let mut seen = Seen::default();
+        let mut seen = SearchedParents::default();
         for source in self.sources.iter() {
             for effect in &source.effects {
                 let Some(list) = effect.list() else { continue };
@@ -144,10 +149,10 @@ impl Search {
         store: &Store,
         source: &Arc<Source>,
         list: &Arc<ListEffect>,
-        budget: Option<Budget>,
-        seen: &mut Seen,
-    ) -> Result<Tally<MAX_NAMED>> {
-        let (mut unknown, mut before, mut budget) = (Tally::default(), i64::MAX, budget);
+        budget: Option<SearchBudget>,
+        seen: &mut SearchedParents,
+    ) -> Result<RowTally<MAX_NAMED>> {
+        let (mut unknown, mut before, mut budget) = (RowTally::default(), i64::MAX, budget);
         while budget.is_none_or(|left| left.events > 0 && left.rows > 0) {
             let read = ReadParents {
                 sources: self.sources.clone(),
@@ -180,11 +185,17 @@ impl Search {
     async fn is_known(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         id: &RowId,
     ) -> Result<bool> {
         let (row, table) = (loader.peek(conn, id).await?, &id.shape.table);
-        if !row.child.has_left && loader.snapshot.schema.list_of(table, &row.child).is_some() {
+        if !row.list_position.has_left
+            && loader
+                .snapshot
+                .schema
+                .list_of(table, &row.list_position)
+                .is_some()
+        {
             return Ok(true);
         }
         for seq in self.index.events(id) {
@@ -207,12 +218,12 @@ impl Search {
 
 /// The hashes of the parents that were searched, each with its list.
 #[derive(Default)]
-struct Seen {
+struct SearchedParents {
     hasher: RandomState,
     hashes: HashSet<u64>,
 }
 
-impl Seen {
+impl SearchedParents {
     fn is_new(&mut self, list: &ListEffect, parent: &[Cell]) -> bool {
         let values: Vec<_> = parent.iter().map(Cell::to_text).collect();
         let hash = self
@@ -253,7 +264,7 @@ impl Transaction for ReadParents {
                 && let Some(event) = PlannedEvent::of(&self.sources, event)
             {
                 for (_, plan) in event.plans() {
-                    if let Plan::List(list) = plan
+                    if let EffectPlan::List(list) = plan
                         && list.is_present()
                         && Arc::ptr_eq(&list.effect, &self.list)
                     {
@@ -268,7 +279,7 @@ impl Transaction for ReadParents {
 
 /// Reads the rows of some parents.
 struct ReadRows {
-    search: Search,
+    search: UnknownRowSearch,
     source: Arc<Source>,
     list: Arc<ListEffect>,
     parents: Vec<Vec<Cell>>,
@@ -277,11 +288,11 @@ struct ReadRows {
 
 impl Transaction for ReadRows {
     /// How many rows were read, and the unknown ones.
-    type Output = (usize, Tally<MAX_NAMED>);
+    type Output = (usize, RowTally<MAX_NAMED>);
     const STEP: &'static str = "look for rows that no list knows";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut unknown = Tally::default();
+        let mut unknown = RowTally::default();
         if self.parents.is_empty() {
             return Ok((0, unknown));
         }
@@ -289,7 +300,7 @@ impl Transaction for ReadRows {
         let parents: Vec<&[Cell]> = self.parents.iter().map(Vec::as_slice).collect();
         let rows = reader.rows(conn, &parents, self.source.time_offset(), self.limit);
         let rows = rows.await.step(Self::STEP)?;
-        let mut loader = Loader::new(&self.search.sources, &self.search.owners, 0);
+        let mut loader = SnapshotLoader::new(&self.search.sources, &self.search.owners, 0);
         for row in &rows {
             if let Some(id) = &row.id
                 && self.search.is_known(conn, &mut loader, id).await?

@@ -1,25 +1,25 @@
 //! The order's types for a folded row, with the values of stored events.
 
 use sekali_engine::apply::side_paths::stored::{ComputedWrite, TableEvent};
-use sekali_order::rebuild::{self, Computed};
+use sekali_order::rebuild::{self, WriteWithValues};
 
 /// A write whose values are known, and its event.
 pub(super) type EventWrite<'w> = (&'w TableEvent, &'w ComputedWrite);
 
-pub(super) type Values<'w> = rebuild::Values<'w, EventWrite<'w>>;
-pub(super) type RowEvent<'w> = rebuild::RowEvent<'w, EventWrite<'w>>;
-pub(super) type Folded<'w> = rebuild::Folded<'w, EventWrite<'w>>;
+pub(super) type RebuiltValues<'w> = rebuild::WriteValues<'w, EventWrite<'w>>;
+pub(super) type StoredRowEvent<'w> = rebuild::RowEvent<'w, EventWrite<'w>>;
+pub(super) type RebuiltRow<'w> = rebuild::FoldedRow<'w, EventWrite<'w>>;
 
 /// Describes a write to the order.
-pub(super) fn computed<'w>(event: &'w TableEvent, write: &'w ComputedWrite) -> Values<'w> {
+pub(super) fn computed<'w>(event: &'w TableEvent, write: &'w ComputedWrite) -> RebuiltValues<'w> {
     let states = write.effect.states.as_ref().map(|rule| &rule.states);
     let report = write.report.as_ref().zip(states);
-    let computed = Computed {
+    let computed = WriteWithValues {
         effect: write.effect.for_order(),
         columns: write.effect.given(Some(&write.cells)),
         list: write.list.as_ref(),
         parents: &write.parents,
         report: report.map(|(report, states)| (report, states, event.source.own_order)),
     };
-    Values::Computed(computed, (event, write))
+    RebuiltValues::Computed(computed, (event, write))
 }

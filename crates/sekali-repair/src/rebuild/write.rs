@@ -1,22 +1,22 @@
 //! Writes one rebuilt row, or finds out what writing it would change.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
-use sekali_engine::apply::side_paths::stored::{ComputedWrite, Loader, TableEvent};
+use sekali_db::{Cell, Conn, ConvertedRow, TableWriter, WriteOutcome};
+use sekali_engine::apply::side_paths::stored::{ComputedWrite, SnapshotLoader, TableEvent};
 use sekali_order::RowChange;
 
 use super::guards::GuardedColumns;
-use super::history::History;
-use super::parents::Resolved;
-use super::report::Report;
-use super::values::{EventWrite, Folded, Values};
-use super::{EffectWrites, Job, Mode, Scope};
+use super::history::EntityHistories;
+use super::parents::ResolvedValues;
+use super::report::RebuildReport;
+use super::values::{EventWrite, RebuiltRow, RebuiltValues};
+use super::{EffectWrites, RebuildJob, RebuildMode, RebuildScope};
 
 const STEP: &str = "rebuild rows";
 
 /// What became of a row.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Written {
+pub(super) enum RowWriteResult {
     /// It is as its events say.
     Done,
     /// It is absent, and its events lack a value that a new row needs.
@@ -28,20 +28,20 @@ pub(super) enum Written {
 }
 
 /// Why a row is not written.
-pub(super) enum Failed {
+pub(super) enum RowWriteFailure {
     /// Its parent is gone.
     Orphan,
     Refused(String),
     Store(sekali_db::error::Error),
 }
 
-impl From<sekali_db::error::Error> for Failed {
+impl From<sekali_db::error::Error> for RowWriteFailure {
     fn from(error: sekali_db::error::Error) -> Self {
         Self::Store(error)
     }
 }
 
-impl From<DbError> for Failed {
+impl From<DbError> for RowWriteFailure {
     fn from(source: DbError) -> Self {
         if source.kind().refuses_row() {
             Self::Refused(source.to_string())
@@ -53,9 +53,9 @@ impl From<DbError> for Failed {
 
 /// One row with its folded writes.
 pub(super) struct RowWriter<'r> {
-    pub(super) job: &'r Job,
-    pub(super) history: &'r History<'r>,
-    pub(super) folded: &'r Folded<'r>,
+    pub(super) job: &'r RebuildJob,
+    pub(super) history: &'r EntityHistories<'r>,
+    pub(super) folded: &'r RebuiltRow<'r>,
     /// An upsert that does not count yet, if no other has created the row.
     pub(super) unborn: Option<(&'r TableEvent, &'r ComputedWrite)>,
     /// Whether a newer list lacks it.
@@ -65,7 +65,7 @@ pub(super) struct RowWriter<'r> {
 }
 
 /// The write whose key and statements a row uses.
-pub(super) struct Base<'b> {
+pub(super) struct BaseWrite<'b> {
     pub(super) event: &'b TableEvent,
     pub(super) write: &'b ComputedWrite,
     pub(super) writes: &'b EffectWrites,
@@ -77,10 +77,10 @@ impl<'r> RowWriter<'r> {
         self.folded.presence()?.values.computed()
     }
 
-    pub(super) fn base(&self) -> Option<Base<'r>> {
+    pub(super) fn base(&self) -> Option<BaseWrite<'r>> {
         let any = self.folded.computed().last();
         let (event, write) = self.decided().or(self.unborn).or(any)?;
-        Some(Base {
+        Some(BaseWrite {
             event,
             write,
             writes: self.job.writes_of(&write.effect)?,
@@ -90,11 +90,11 @@ impl<'r> RowWriter<'r> {
     pub(super) async fn write(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        report: &mut Report,
-    ) -> Result<Written> {
+        loader: &mut SnapshotLoader<'_>,
+        report: &mut RebuildReport,
+    ) -> Result<RowWriteResult> {
         let Some(base) = self.base() else {
-            return Ok(Written::Done);
+            return Ok(RowWriteResult::Done);
         };
         conn.savepoint(std::mem::replace(&mut report.is_before_savepoint, false))
             .await
@@ -103,20 +103,20 @@ impl<'r> RowWriter<'r> {
         let written = self
             .write_in_scope(conn, loader, &base, change, report)
             .await;
-        if written.is_err() || self.job.mode == Mode::DryRun {
+        if written.is_err() || self.job.mode == RebuildMode::DryRun {
             conn.roll_back_to_savepoint().await.step(STEP)?;
         }
         match written {
             Ok(written) => Ok(written),
-            Err(Failed::Orphan) => Ok(Written::Done),
-            Err(Failed::Store(error)) => Err(error),
-            Err(Failed::Refused(problem)) => {
+            Err(RowWriteFailure::Orphan) => Ok(RowWriteResult::Done),
+            Err(RowWriteFailure::Store(error)) => Err(error),
+            Err(RowWriteFailure::Refused(problem)) => {
                 report.refuse(format!(
                     "{}: {}",
                     self.describe(&base),
                     self.redacted(&problem)
                 ));
-                Ok(Written::Refused)
+                Ok(RowWriteResult::Refused)
             }
         }
     }
@@ -125,14 +125,14 @@ impl<'r> RowWriter<'r> {
     async fn write_in_scope(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
         change: Option<RowChange>,
-        report: &mut Report,
-    ) -> Result<Written, Failed> {
+        report: &mut RebuildReport,
+    ) -> Result<RowWriteResult, RowWriteFailure> {
         let scope = &self.job.scope;
         let is_absent = self.has_left || self.unborn.is_some() || change == Some(RowChange::Delete);
-        if *scope == Scope::Order || (is_absent && *scope != Scope::Rows) {
+        if *scope == RebuildScope::Order || (is_absent && *scope != RebuildScope::Rows) {
             if self.has_left
                 && self
                     .read_original(conn, loader, base, None)
@@ -140,9 +140,9 @@ impl<'r> RowWriter<'r> {
                     .is_some()
             {
                 report.left_over.add(|| self.describe(base));
-                return Ok(Written::LeftOver);
+                return Ok(RowWriteResult::LeftOver);
             }
-            return Ok(Written::Done);
+            return Ok(RowWriteResult::Done);
         }
         if !is_absent && self.guarded.kept.iter().any(|column| scope.has(column)) {
             report.guarded.add(|| self.describe(base));
@@ -151,7 +151,7 @@ impl<'r> RowWriter<'r> {
         let written = if is_absent {
             self.delete(conn, loader, base, report).await?
         } else {
-            let may_create = change.is_some() && *scope == Scope::Rows;
+            let may_create = change.is_some() && *scope == RebuildScope::Rows;
             self.upsert(conn, loader, base, may_create, report).await?
         };
         if let Some(before) = before {
@@ -163,31 +163,31 @@ impl<'r> RowWriter<'r> {
     async fn delete(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
-        report: &mut Report,
-    ) -> Result<Written, Failed> {
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
+        report: &mut RebuildReport,
+    ) -> Result<RowWriteResult, RowWriteFailure> {
         let (write, cells) = (&base.writes.delete, self.key(conn, loader, base).await?);
         let row = convert(conn, write, cells, base).await?;
-        if self.job.mode != Mode::DryRun {
+        if self.job.mode != RebuildMode::DryRun {
             write.run(conn, &[row], false).await?;
         } else if write.read_texts(conn, &row).await?.is_some() {
             report.deleted.add(|| self.describe(base));
         }
-        Ok(Written::Done)
+        Ok(RowWriteResult::Done)
     }
 
     /// Updates the row. With `may_create`, it creates one that is absent.
     async fn upsert(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
-        base: &Base<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        base: &BaseWrite<'_>,
         may_create: bool,
-        report: &mut Report,
-    ) -> Result<Written, Failed> {
+        report: &mut RebuildReport,
+    ) -> Result<RowWriteResult, RowWriteFailure> {
         let write = &base.writes.upsert;
-        let Resolved {
+        let ResolvedValues {
             cells,
             kept,
             is_orphan,
@@ -215,32 +215,32 @@ impl<'r> RowWriter<'r> {
         if let Some(copy) = &self.job.copy
             && copy.insert(conn, write, &row).await?
         {
-            return Ok(Written::Done);
+            return Ok(RowWriteResult::Done);
         }
         row.must_exist = true;
         let exists = !self.guarded.is_unlocked && update(conn, write, row).await?;
         if exists || !may_create || !self.adds_rows || is_orphan {
-            return Ok(Written::Done);
+            return Ok(RowWriteResult::Done);
         }
         // A new row would lack a state, or a value that statements gave it.
         let is_kept = |column: &String| {
-            self.folded
-                .of_column(column)
-                .is_some_and(|write| matches!(&write.values, Values::Kept(kept) if kept.is_certain))
+            self.folded.of_column(column).is_some_and(
+                |write| matches!(&write.values, RebuiltValues::Kept(kept) if kept.is_certain),
+            )
         };
         if self.job.state_columns.iter().any(is_kept) {
-            return Ok(Written::Incomplete);
+            return Ok(RowWriteResult::Incomplete);
         }
         let row = convert(conn, write, cells, base).await?;
         let is_lacking = row.lacking().next().is_some();
-        if self.job.mode == Mode::DryRun {
+        if self.job.mode == RebuildMode::DryRun {
             if !is_lacking {
                 report.created.add(|| self.describe(base));
             }
             return Ok(if is_lacking {
-                Written::Incomplete
+                RowWriteResult::Incomplete
             } else {
-                Written::Done
+                RowWriteResult::Done
             });
         }
         let mut is_created = Ok(false);
@@ -252,7 +252,7 @@ impl<'r> RowWriter<'r> {
                     .await?
                     .is_some()
             {
-                return Err(Failed::Refused(
+                return Err(RowWriteFailure::Refused(
                     "it was created during the rebuild; run that again".into(),
                 ));
             }
@@ -261,12 +261,12 @@ impl<'r> RowWriter<'r> {
             is_created = write.run(conn, &[row], false).await.map(|_| true);
         }
         match is_created {
-            Ok(_) => Ok(Written::Done),
+            Ok(_) => Ok(RowWriteResult::Done),
             Err(error) if is_lacking && error.violates_not_null() => conn
                 .roll_back_to_savepoint()
                 .await
-                .map(|()| Written::Incomplete)
-                .map_err(Failed::from),
+                .map(|()| RowWriteResult::Incomplete)
+                .map_err(RowWriteFailure::from),
             Err(error) => Err(error.into()),
         }
     }
@@ -274,7 +274,7 @@ impl<'r> RowWriter<'r> {
     /// Returns the value that the events give a column, before its lookup, and the write that has it.
     pub(super) fn value<'b>(
         &'b self,
-        base: &Base<'b>,
+        base: &BaseWrite<'b>,
         index: usize,
         name: &String,
     ) -> (&'b ComputedWrite, Cell) {
@@ -300,7 +300,7 @@ impl<'r> RowWriter<'r> {
     }
 
     /// Returns the value of a key, of a column that is written only once, or of a version column. The last is the newest event's.
-    fn unordered_value<'b>(&self, base: &Base<'b>, name: &str) -> (&'b ComputedWrite, Cell) {
+    fn unordered_value<'b>(&self, base: &BaseWrite<'b>, name: &str) -> (&'b ComputedWrite, Cell) {
         let is_version = self
             .job
             .written()
@@ -319,7 +319,7 @@ impl<'r> RowWriter<'r> {
     }
 
     /// Names the row by its key, without private values.
-    pub(super) fn describe(&self, base: &Base<'_>) -> String {
+    pub(super) fn describe(&self, base: &BaseWrite<'_>) -> String {
         let effect = &base.write.effect;
         let pairs = effect
             .names()
@@ -339,28 +339,33 @@ impl<'r> RowWriter<'r> {
 }
 
 /// Updates a row, and returns whether it exists.
-async fn update(conn: &mut Conn<'_>, write: &Write, row: ConvertedRow<'_>) -> Result<bool, Failed> {
+async fn update(
+    conn: &mut Conn<'_>,
+    write: &TableWriter,
+    row: ConvertedRow<'_>,
+) -> Result<bool, RowWriteFailure> {
     let rows = [row];
     let outcome =
-        write
-            .run(conn, &rows, false)
-            .await
-            .map_err(|error| match Failed::from(error) {
-                Failed::Refused(problem) => Failed::Refused(rows[0].explain(&problem)),
+        write.run(conn, &rows, false).await.map_err(|error| {
+            match RowWriteFailure::from(error) {
+                RowWriteFailure::Refused(problem) => {
+                    RowWriteFailure::Refused(rows[0].explain(&problem))
+                }
                 other => other,
-            })?;
+            }
+        })?;
     Ok(matches!(outcome, WriteOutcome::Done { absent } if absent.is_empty()))
 }
 
 async fn convert<'c>(
     conn: &mut Conn<'_>,
-    write: &Write,
+    write: &TableWriter,
     cells: Vec<Cell>,
-    base: &Base<'_>,
-) -> Result<ConvertedRow<'c>, Failed> {
+    base: &BaseWrite<'_>,
+) -> Result<ConvertedRow<'c>, RowWriteFailure> {
     base.event
         .source
         .convert(conn, write, cells.into())
         .await?
-        .map_err(Failed::Refused)
+        .map_err(RowWriteFailure::Refused)
 }

@@ -15,7 +15,7 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_http::applications::Applications;
 use sekali_model::edition::Edition;
 use sekali_model::error::chain;
-use sekali_model::warning::{Command, Warning, WarningCode};
+use sekali_model::warning::{Warning, WarningCode, WarningCommand};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{CheckConfig, Config, GUESS_MARK};
 use sekali_node::{run, telemetry};
@@ -31,7 +31,7 @@ mod providers;
 pub(crate) struct CheckArgs {
     /// Fail on warnings that `check.accept` does not list. Alone, it ignores the kinds that newer releases add, so it is safe before `serve`
     #[arg(long, value_name = "KINDS", num_args = 0..=1, require_equals = true, default_missing_value = "frozen")]
-    strict: Option<Strict>,
+    strict: Option<StrictLevel>,
     /// List what this edition would change for the file, and the keys that keep today's behaviour
     #[arg(long, value_name = "NUMBER", value_parser = parse_edition)]
     edition: Option<Edition>,
@@ -44,7 +44,7 @@ pub(crate) struct CheckArgs {
 
 /// The kinds of warning that fail a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Strict {
+enum StrictLevel {
     /// Those that failed it in 0.1.2
     #[value(hide = true)]
     Frozen,
@@ -63,9 +63,9 @@ impl CheckArgs {
     ///
     /// Changes nothing. If the SQLite file does not exist yet, a temporary database is used instead.
     pub(crate) async fn run(&self) -> anyhow::Result<u8> {
-        let mut report = Report {
+        let mut report = CheckReport {
             is_json: self.json,
-            ..Report::default()
+            ..CheckReport::default()
         };
         let result = validate(self, &mut report).await;
         if self.json {
@@ -75,7 +75,7 @@ impl CheckArgs {
     }
 }
 
-async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
+async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<u8> {
     let mut config = args.config.load()?;
     report.check.clone_from(&config.check);
     let sources = config.sources()?;
@@ -108,7 +108,7 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
     // A database that still needs migrating cannot run every search.
-    let found = search_database(Command::Check, &store, &sources).await;
+    let found = search_database(WarningCommand::Check, &store, &sources).await;
     report.warn(
         found
             .into_iter()
@@ -132,7 +132,7 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
             "destination {id}: configured (connection not tested)"
         ));
     }
-    report.warn(config.warnings(&sources, Command::Check));
+    report.warn(config.warnings(&sources, WarningCommand::Check));
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
     }
@@ -153,14 +153,14 @@ async fn validate(args: &CheckArgs, report: &mut Report) -> anyhow::Result<u8> {
 
 /// The findings of one check. Text is printed at once, and JSON at the end.
 #[derive(Default)]
-struct Report {
+struct CheckReport {
     is_json: bool,
     check: CheckConfig,
     shown: Vec<Warning>,
     notes: Vec<String>,
 }
 
-impl Report {
+impl CheckReport {
     fn line(&mut self, text: &str) {
         if self.is_json {
             self.notes.push(text.trim().to_owned());
@@ -184,7 +184,7 @@ impl Report {
 
     /// Prints each warning once, although several effects on one table may raise it.
     fn warn(&mut self, mut warnings: Vec<Warning>) {
-        warnings.retain(|warning| Command::Check.shows(warning.code));
+        warnings.retain(|warning| WarningCommand::Check.shows(warning.code));
         for warning in warnings {
             let is_same = |shown: &Warning| {
                 shown.message == warning.message
@@ -215,7 +215,7 @@ impl Report {
         }
     }
 
-    fn require_accepted(&self, strict: Strict, edition: Edition) -> anyhow::Result<()> {
+    fn require_accepted(&self, strict: StrictLevel, edition: Edition) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.shown
                 .iter()
@@ -225,7 +225,7 @@ impl Report {
         let codes: BTreeSet<String> = self
             .shown
             .iter()
-            .filter(|warning| strict == Strict::All || warning.code.is_strict(edition))
+            .filter(|warning| strict == StrictLevel::All || warning.code.is_strict(edition))
             .filter(|warning| !self.check.accepts(warning))
             .map(|warning| warning.code.to_string())
             .collect();
@@ -239,7 +239,7 @@ impl Report {
 }
 
 /// Checks whatever else would keep `serve` from starting.
-async fn check_server(config: &Config, report: &mut Report) -> anyhow::Result<()> {
+async fn check_server(config: &Config, report: &mut CheckReport) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // Validates only the settings. An unreachable Redis is not an error.
     config
@@ -269,7 +269,7 @@ async fn check_effects(
     store: &Store,
     sources: &Sources,
     setup: Option<String>,
-    report: &mut Report,
+    report: &mut CheckReport,
 ) -> anyhow::Result<Vec<Warning>> {
     let checks = |setup: Option<Setup>| {
         let checks = sources.iter().flat_map(|source| source.checks());
@@ -331,7 +331,7 @@ fn destinations(config: &Config, sources: &Sources) -> anyhow::Result<Vec<Destin
     Ok(destinations)
 }
 
-fn describe_source(source: &Source, report: &mut Report) {
+fn describe_source(source: &Source, report: &mut CheckReport) {
     let id = &source.id;
     let effects = match source.effects.len() {
         1 => "1 effect".to_owned(),

@@ -9,14 +9,14 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_terminal::output;
 
 #[derive(Debug, Args)]
-pub(crate) struct Completions {
+pub(crate) struct CompletionsArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Shell to generate completions for
     shell: Shell,
 }
 
-impl Completions {
+impl CompletionsArgs {
     pub(crate) fn run(&self, mut command: Command) -> anyhow::Result<u8> {
         if let Ok(config) = self.config.load_quietly() {
             let sources = config.source.iter().map(|source| source.id.clone());

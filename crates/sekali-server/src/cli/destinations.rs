@@ -28,23 +28,23 @@ use super::audit;
 const AUDIT_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Destinations {
+pub(crate) enum DestinationsCommand {
     /// List destinations with their backlog
     List(ListDestinationsArgs),
     /// Pause delivery to a destination (its messages stay queued)
-    Pause(Pause),
+    Pause(PauseArgs),
     /// Resume delivery to a destination
-    Resume(Resume),
+    Resume(ResumeArgs),
     /// Send a test message of type sekali.test to a destination
     Test(TestDestinationArgs),
     /// Take a problem of an application's handlers out of the verdict, because it is intended
     ///
     /// This is for a handler that you removed, one that may write beside its transaction, and a source that has handlers but
     /// is not configured here. `sekali status` prints the command.
-    Dismiss(DismissArgs),
+    Dismiss(DismissDestinationArgs),
 }
 
-impl Destinations {
+impl DestinationsCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
@@ -69,7 +69,7 @@ pub(crate) struct ListDestinationsArgs {
 #[derive(Serialize)]
 struct DestinationLine {
     id: String,
-    state: State,
+    state: DestinationSwitches,
     pending: i64,
     dead_letters: i64,
     oldest_at: Option<i64>,
@@ -84,7 +84,7 @@ struct DestinationLine {
 /// What operators and the config file have set.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum State {
+enum DestinationSwitches {
     On,
     Paused,
     #[serde(rename = "not configured")]
@@ -94,10 +94,10 @@ enum State {
 impl DestinationLine {
     fn state_text(&self) -> &'static str {
         match self.state {
-            State::On if self.unavailable_since.is_some() => "unavailable",
-            State::On => "on",
-            State::Paused => "paused",
-            State::NotConfigured => "not configured",
+            DestinationSwitches::On if self.unavailable_since.is_some() => "unavailable",
+            DestinationSwitches::On => "on",
+            DestinationSwitches::Paused => "paused",
+            DestinationSwitches::NotConfigured => "not configured",
         }
     }
 }
@@ -122,9 +122,9 @@ impl ListDestinationsArgs {
                 DestinationLine {
                     id: id.to_owned(),
                     state: match paused {
-                        Some(_) => State::Paused,
-                        None if is_configured(&config, id) => State::On,
-                        None => State::NotConfigured,
+                        Some(_) => DestinationSwitches::Paused,
+                        None if is_configured(&config, id) => DestinationSwitches::On,
+                        None => DestinationSwitches::NotConfigured,
                     },
                     pending: depth.map_or(0, |depth| depth.pending),
                     dead_letters: depth.map_or(0, |depth| depth.dead_letters),
@@ -182,7 +182,7 @@ fn not_configured(id: &str) -> Error {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Pause {
+pub(crate) struct PauseArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Destination id
@@ -192,7 +192,7 @@ pub(crate) struct Pause {
     because: Option<String>,
 }
 
-impl Pause {
+impl PauseArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         // A typo would otherwise pause nothing, unnoticed.
@@ -211,14 +211,14 @@ impl Pause {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Resume {
+pub(crate) struct ResumeArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Destination id
     id: String,
 }
 
-impl Resume {
+impl ResumeArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         actions::resume_destination(&store, &audit::actor(), &self.id).await?;
@@ -276,7 +276,7 @@ impl TestDestinationArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DismissArgs {
+pub(crate) struct DismissDestinationArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Destination id, or `forward` for the forwards of sources
@@ -289,7 +289,7 @@ pub(crate) struct DismissArgs {
     because: Option<String>,
 }
 
-impl DismissArgs {
+impl DismissDestinationArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let applications = config.applications().into_iter().map(|one| one.id);

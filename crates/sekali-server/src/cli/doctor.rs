@@ -15,7 +15,7 @@ use sekali_engine::store::Ping;
 use sekali_model::clock::Clock;
 use sekali_model::error::chain;
 use sekali_model::text::counted;
-use sekali_model::warning::Command;
+use sekali_model::warning::WarningCommand;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::config::{Config, LockConfig};
 use sekali_node::run;
@@ -30,7 +30,7 @@ use sekali_verify::{Environment, NoDocuments};
 use serde_json::json;
 
 use super::warnings::{SEE_REFERENCE, search_database};
-use destinations::Tests;
+use destinations::TestResults;
 
 mod destinations;
 mod endpoint;
@@ -46,13 +46,13 @@ const MIN_FREE_BYTES: u64 = 1 << 30;
 
 /// The result of one check.
 struct DoctorFinding {
-    level: Level,
+    level: FindingLevel,
     text: String,
     remedy: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Level {
+enum FindingLevel {
     Ok,
     /// A possible problem.
     Warning,
@@ -62,7 +62,7 @@ enum Level {
 
 fn passed(text: String) -> DoctorFinding {
     DoctorFinding {
-        level: Level::Ok,
+        level: FindingLevel::Ok,
         text,
         remedy: None,
     }
@@ -70,7 +70,7 @@ fn passed(text: String) -> DoctorFinding {
 
 fn warned(text: String, remedy: &str) -> DoctorFinding {
     DoctorFinding {
-        level: Level::Warning,
+        level: FindingLevel::Warning,
         text,
         remedy: Some(remedy.to_owned()),
     }
@@ -78,7 +78,7 @@ fn warned(text: String, remedy: &str) -> DoctorFinding {
 
 fn failed(text: String, remedy: &str) -> DoctorFinding {
     DoctorFinding {
-        level: Level::Error,
+        level: FindingLevel::Error,
         ..warned(text, remedy)
     }
 }
@@ -92,11 +92,11 @@ pub(crate) async fn doctor(config: &ConfigArgs, is_json: bool) -> anyhow::Result
                       text,
                       remedy,
                   }| {
-        is_healthy &= level != Level::Error;
+        is_healthy &= level != FindingLevel::Error;
         let mark = match level {
-            Level::Ok => "ok",
-            Level::Warning => "warning",
-            Level::Error => "error",
+            FindingLevel::Ok => "ok",
+            FindingLevel::Warning => "warning",
+            FindingLevel::Error => "error",
         };
         if is_json {
             findings.push(json!({ "level": mark, "message": text, "remedy": remedy }));
@@ -126,14 +126,14 @@ async fn run_checks(
     for source in sources.received() {
         report(check_signature(source));
     }
-    for warning in config.warnings(&sources, Command::Doctor) {
+    for warning in config.warnings(&sources, WarningCommand::Doctor) {
         report(warned(warning.to_string(), SEE_REFERENCE));
     }
     check_secret_expiry(&config)
         .into_iter()
         .for_each(&mut report);
 
-    let mut tests = Tests::run(&config, &sources).await;
+    let mut tests = TestResults::run(&config, &sources).await;
     match run::open_store(&config).await {
         Ok(store) => {
             // The verdict below then has the handlers of today.
@@ -260,7 +260,11 @@ fn check_secret_expiry(config: &Config) -> Vec<DoctorFinding> {
 }
 
 /// Checks that the database accepts writes, then checks its clock, the verdict and its settings.
-async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Vec<DoctorFinding> {
+async fn check_database(
+    store: &Store,
+    config: &Config,
+    tests: &mut TestResults,
+) -> Vec<DoctorFinding> {
     if let Err(error) = store.read(Ping).await {
         let remedy = "check the database's log; it may be a standby, or its disk may be full";
         return vec![failed(
@@ -273,7 +277,7 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
         store.database()
     ))];
     findings.extend(
-        Command::Doctor
+        WarningCommand::Doctor
             .select(store.warnings())
             .map(|warning| warned(warning.to_string(), SEE_REFERENCE)),
     );
@@ -323,7 +327,7 @@ async fn check_database(store: &Store, config: &Config, tests: &mut Tests) -> Ve
 }
 
 /// Turns the verdict of `sekali status` into findings.
-fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
+fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> {
     let Verdict {
         problems, notes, ..
     } = health.verdict();
@@ -340,10 +344,10 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
     );
     for problem in problems {
         let is_error = match problem.level {
-            health::Level::OwnCheck => continue,
-            health::Level::Warning => false,
-            health::Level::ErrorWhileServing => running > 0,
-            health::Level::Error => true,
+            health::DoctorLevel::OwnCheck => continue,
+            health::DoctorLevel::Warning => false,
+            health::DoctorLevel::ErrorWhileServing => running > 0,
+            health::DoctorLevel::Error => true,
         };
         let problem = tests.update(problem);
         let text = match problem.error {
@@ -367,7 +371,7 @@ fn verdict_findings(health: &Health, tests: &Tests) -> Vec<DoctorFinding> {
 /// Reports the warnings that only the database or the events can show, unless `check.accept` lists them.
 async fn check_stored(store: &Store, sources: &Sources, config: &Config) -> Vec<DoctorFinding> {
     let mut findings = Vec::new();
-    for found in search_database(Command::Doctor, store, sources).await {
+    for found in search_database(WarningCommand::Doctor, store, sources).await {
         match found {
             Ok(found) if config.check.accepts(&found.warning) => {}
             Ok(found) => findings.push(warned(found.warning.to_string(), &found.advice)),

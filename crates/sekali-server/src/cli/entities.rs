@@ -30,22 +30,22 @@ pub(super) use customers::sources_if_valid;
 pub(super) use remains::note_customer_ids_left;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Entities {
+pub(crate) enum EntitiesCommand {
     /// List the entities of a source, by type and id
     List(ListEntitiesArgs),
     /// Show an entity's current version, its events and any missing versions
     Show(ShowEntityArgs),
     /// List entities whose events are waiting for earlier versions
-    Gaps(Gaps),
+    Gaps(GapsArgs),
     /// Reset an entity's position, so that a sender restored from backup can restart at a lower version
-    Reset(Reset),
+    Reset(ResetArgs),
     /// List the entities and customers whose events hold a text, such as a person's email address
-    Search(search::Search),
+    Search(search::SearchArgs),
     /// Erase entities, a customer or a tenant from all of Sekali's tables
-    Erase(erase::EraseArgs),
+    Erase(erase::EraseEntityArgs),
 }
 
-impl Entities {
+impl EntitiesCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
@@ -301,7 +301,7 @@ pub(super) fn print_entity(entity: &EntityHistory) {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Gaps {
+pub(crate) struct GapsArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Only entities of this source
@@ -315,7 +315,7 @@ pub(crate) struct Gaps {
     json: bool,
 }
 
-impl Gaps {
+impl GapsArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
         let list = ListGaps {
@@ -353,7 +353,7 @@ impl Gaps {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Reset {
+pub(crate) struct ResetArgs {
     #[command(flatten)]
     one: EntityArgs,
     /// Confirm the reset
@@ -361,7 +361,7 @@ pub(crate) struct Reset {
     yes: bool,
 }
 
-impl Reset {
+impl ResetArgs {
     async fn run(self) -> anyhow::Result<u8> {
         if !self.yes {
             bail!(

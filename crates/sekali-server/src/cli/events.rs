@@ -23,10 +23,10 @@ mod show;
 mod tail;
 mod wait;
 
-use actions::{Accept, Dismiss, EraseArgs, RedriveArgs};
-use export::Export;
+use actions::{AcceptArgs, DismissEventsArgs, EraseEventsArgs, RedriveArgs};
+use export::ExportArgs;
 use filter::ListFilterArgs;
-use replay::Replay;
+use replay::ReplayArgs;
 use show::ShowEventArgs;
 use tail::TailArgs;
 
@@ -41,15 +41,15 @@ pub(crate) enum EventsCommand {
     /// Retry the failed effects, handlers or messages of events now
     Redrive(RedriveArgs),
     /// Apply or deliver stored events again (ordering rules and guards still apply)
-    Replay(Box<Replay>),
+    Replay(Box<ReplayArgs>),
     /// Export events with their headers and bodies as JSON lines
-    Export(Box<Export>),
+    Export(Box<ExportArgs>),
     /// Accept a variant (a known id with different content, or a repeated body) as a separate event
-    Accept(Accept),
+    Accept(AcceptArgs),
     /// Give up on a failed event, with a reason. Its body is kept
-    Dismiss(Dismiss),
+    Dismiss(DismissEventsArgs),
     /// Erase an event's content, but keep its id so that duplicates are still detected
-    Erase(EraseArgs),
+    Erase(EraseEventsArgs),
 }
 
 impl EventsCommand {

@@ -9,7 +9,7 @@ use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 
 #[derive(Debug, Args)]
-pub(crate) struct Handshakes {
+pub(crate) struct HandshakesArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Only handshakes of this source
@@ -26,7 +26,7 @@ pub(crate) struct Handshakes {
     json: bool,
 }
 
-impl Handshakes {
+impl HandshakesArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load_for_source(self.source.as_deref())?).await?;
         let list = ListHandshakes {

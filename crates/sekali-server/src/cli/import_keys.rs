@@ -60,7 +60,7 @@ pub(crate) struct ImportKeysArgs {
 
 /// What became of the rows.
 #[derive(Default, Serialize)]
-struct Summary {
+struct KeyImportSummary {
     rows: usize,
     completed: usize,
     /// Completed rows whose key was new.
@@ -130,8 +130,8 @@ impl ImportKeysArgs {
         source: &SourceDefinition,
         store: Option<&Store>,
         mut rows: mpsc::Receiver<TextRow>,
-    ) -> anyhow::Result<Summary> {
-        let (mut summary, mut batch) = (Summary::default(), Vec::new());
+    ) -> anyhow::Result<KeyImportSummary> {
+        let (mut summary, mut batch) = (KeyImportSummary::default(), Vec::new());
         let spinner = ProgressBar::new_spinner();
         let (maps_tenant, types) = (maps_tenant(source), types::KnownTypes::of(source));
         while rows.recv_many(&mut batch, BATCH_LEN).await > 0 {
@@ -181,8 +181,8 @@ impl ImportKeysArgs {
         Ok(summary)
     }
 
-    fn report(&self, source: &SourceDefinition, summary: &Summary) -> anyhow::Result<()> {
-        let Summary {
+    fn report(&self, source: &SourceDefinition, summary: &KeyImportSummary) -> anyhow::Result<()> {
+        let KeyImportSummary {
             rows,
             completed,
             imported,

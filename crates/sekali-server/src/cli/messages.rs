@@ -11,7 +11,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::bulk;
-use sekali_repair::bulk::Selection;
+use sekali_repair::bulk::BulkSelection;
 use sekali_repair::messages::{ChangeMessages, MessageAction};
 use sekali_status::display::redact::redact_errors;
 use sekali_status::reports::ReadDepth;
@@ -25,7 +25,7 @@ use serde_json::json;
 use super::audit;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Messages {
+pub(crate) enum MessagesCommand {
     /// List messages that are waiting for a retry, or dead letters with --dead
     List(ListMessagesArgs),
     /// Retry failed or dead-lettered messages
@@ -34,7 +34,7 @@ pub(crate) enum Messages {
     Discard(ChangeMessagesArgs),
 }
 
-impl Messages {
+impl MessagesCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,
@@ -261,7 +261,7 @@ impl ChangeMessagesArgs {
         destination: &str,
         act: MessageAction,
     ) -> Result<usize> {
-        let (actor, selection) = (audit::actor(), Selection::dead_messages(destination));
+        let (actor, selection) = (audit::actor(), BulkSelection::dead_messages(destination));
         if self.dry_run {
             return Ok(bulk::count(store, selection).await?.count);
         }

@@ -12,7 +12,9 @@ use sekali_node::config::LogConfig;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_node::telemetry::start_logs;
-use sekali_repair::rebuild::{CheckSwap, Rebuild, Rebuilt, Report, Scope, SwapTables};
+use sekali_repair::rebuild::{
+    CheckSwap, Rebuild, RebuildReport, RebuildScope, Rebuilt, SwapTables,
+};
 use sekali_status::display::format::parse_time;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -21,7 +23,7 @@ use super::audit;
 
 mod summary;
 
-use summary::Summary;
+use summary::RebuildSummary;
 
 /// The maximum number of passes before the swap. One more pass after the swap picks up the remaining changes.
 const MAX_PASSES: usize = 5;
@@ -140,13 +142,13 @@ impl RebuildArgs {
         Ok(DONE)
     }
 
-    fn scope(&self) -> Scope {
+    fn scope(&self) -> RebuildScope {
         if self.order_only {
-            Scope::Order
+            RebuildScope::Order
         } else if self.columns.is_empty() {
-            Scope::Rows
+            RebuildScope::Rows
         } else {
-            Scope::Columns(
+            RebuildScope::Columns(
                 self.columns
                     .iter()
                     .map(|name| name.trim().to_owned())
@@ -164,7 +166,7 @@ impl RebuildArgs {
         }
     }
 
-    fn print(&self, summary: &Summary<'_>) -> anyhow::Result<()> {
+    fn print(&self, summary: &RebuildSummary<'_>) -> anyhow::Result<()> {
         if self.json {
             return output::json(summary);
         }
@@ -182,7 +184,7 @@ impl RebuildArgs {
         }
         let rebuilt = with_progress(&rebuild).await?;
         let report = rebuild.report();
-        let mut summary = Summary::new(self, &rebuild, rebuilt).of_preview();
+        let mut summary = RebuildSummary::new(self, &rebuild, rebuilt).of_preview();
         if self.dry_run {
             summary.unknown_rows = Some(rebuild.unknown_rows().await?);
             self.print(&summary)?;
@@ -210,7 +212,7 @@ impl RebuildArgs {
     }
 
     /// Asks whether to go on, and fails unless the answer is yes.
-    async fn confirm(&self, report: &Report) -> anyhow::Result<()> {
+    async fn confirm(&self, report: &RebuildReport) -> anyhow::Result<()> {
         for row in &report.refused.examples {
             output::note(&format!("would be refused and skipped: {row}"));
         }
@@ -263,7 +265,7 @@ impl RebuildArgs {
         };
         audit::record(store, "table.rebuild", &subject).await;
         let mut all = with_progress(rebuild).await?;
-        self.print(&Summary::new(self, rebuild, all))?;
+        self.print(&RebuildSummary::new(self, rebuild, all))?;
         warn_of_contradictions(&rebuild.report());
         fail_if_refused(&rebuild.report())?;
         if let (copied @ 1.., None) = (rebuild.copied_rows(), &self.until) {
@@ -382,7 +384,7 @@ async fn with_progress(rebuild: &Rebuild) -> anyhow::Result<Rebuilt> {
     Ok(rebuilt?)
 }
 
-fn warn_of_contradictions(report: &Report) {
+fn warn_of_contradictions(report: &RebuildReport) {
     let events = &report.contradicted;
     if events.count > 0 {
         output::note(&format!(
@@ -394,7 +396,7 @@ fn warn_of_contradictions(report: &Report) {
     }
 }
 
-fn fail_if_refused(report: &Report) -> anyhow::Result<()> {
+fn fail_if_refused(report: &RebuildReport) -> anyhow::Result<()> {
     let refused = &report.refused;
     refused
         .examples

@@ -15,7 +15,7 @@ use serde_json::json;
 use super::audit;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Refusals {
+pub(crate) enum RefusalsCommand {
     /// List the newest refused deliveries, and the requests that were kept
     List(ListArgs),
     /// Store the events of kept requests that verify with the current settings
@@ -24,7 +24,7 @@ pub(crate) enum Refusals {
     Settle(SettleArgs),
 }
 
-impl Refusals {
+impl RefusalsCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,

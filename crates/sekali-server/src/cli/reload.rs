@@ -8,7 +8,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use sekali_db::Store;
 use sekali_engine::sources::source::Span;
-use sekali_model::warning::Command;
+use sekali_model::warning::WarningCommand;
 use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
@@ -41,7 +41,7 @@ pub(crate) struct ReloadArgs {
 
 /// What became of the request on one node.
 #[derive(Serialize)]
-struct Answer {
+struct ReloadAnswer {
     node: String,
     loaded: bool,
     text: String,
@@ -79,7 +79,7 @@ impl ReloadArgs {
         if self.json {
             output::json(&answers)?;
         } else {
-            for Answer {
+            for ReloadAnswer {
                 node, text, detail, ..
             } in &answers
             {
@@ -141,13 +141,13 @@ async fn print_warnings(config: &Config, store: &Store) {
     let Ok(sources) = config.sources_without_secrets() else {
         return;
     };
-    let found = search_database(Command::Reload, store, &sources).await;
+    let found = search_database(WarningCommand::Reload, store, &sources).await;
     for found in found.into_iter().flatten() {
         output::note(&format!("warning: {}", found.warning));
     }
 }
 
-fn answer(node: &Node, request: i64, digest: &str) -> Answer {
+fn answer(node: &Node, request: i64, digest: &str) -> ReloadAnswer {
     let config = &node.report.config;
     let refusal = if config.answered < request {
         Some((
@@ -166,7 +166,7 @@ fn answer(node: &Node, request: i64, digest: &str) -> Answer {
         None
     };
     let (text, detail) = refusal.unzip();
-    Answer {
+    ReloadAnswer {
         node: node.report.name.clone(),
         loaded: text.is_none(),
         text: text.unwrap_or_else(|| "loaded the file".to_owned()),

@@ -13,7 +13,7 @@ use sekali_terminal::output;
 use super::audit;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum Replays {
+pub(crate) enum ReplaysCommand {
     /// List replays with their progress, newest first
     List(ListReplaysArgs),
     /// Pause a replay
@@ -24,7 +24,7 @@ pub(crate) enum Replays {
     Cancel(ReplayIdArgs),
 }
 
-impl Replays {
+impl ReplaysCommand {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         match self {
             Self::List(args) => args.run().await,

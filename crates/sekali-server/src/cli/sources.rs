@@ -18,7 +18,7 @@ pub(crate) enum SourcesCommand {
     /// List how many events of each type came, and what they did
     Types(TypesArgs),
     /// Take a problem of ignored events, of mapped fields or of a lost order out of the verdict, if it is intended
-    Dismiss(DismissArgs),
+    Dismiss(DismissSourceArgs),
 }
 
 impl SourcesCommand {
@@ -98,7 +98,7 @@ fn row(source: &str, of_type: &EventTypeRow) -> Vec<String> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DismissArgs {
+pub(crate) struct DismissSourceArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Source id
@@ -110,7 +110,7 @@ pub(crate) struct DismissArgs {
     because: Option<String>,
 }
 
-impl DismissArgs {
+impl DismissSourceArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;

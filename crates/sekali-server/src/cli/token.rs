@@ -16,11 +16,11 @@ use super::audit;
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
     /// Create a token and print it (it is shown only once)
-    Create(Create),
+    Create(CreateTokenArgs),
     /// List tokens, without their secrets
     List(ListTokensArgs),
     /// Revoke a token and end its sessions immediately
-    Revoke(Revoke),
+    Revoke(RevokeTokenArgs),
 }
 
 impl TokenCommand {
@@ -34,7 +34,7 @@ impl TokenCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Create {
+pub(crate) struct CreateTokenArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Name of the token's owner, shown in the audit log
@@ -56,7 +56,7 @@ fn parse_span(text: &str) -> Result<Span, String> {
         .map_err(|_| "expected a duration, such as 12h or 90d".to_owned())
 }
 
-impl Create {
+impl CreateTokenArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let good_for = self.good_for.map(Into::into);
@@ -109,14 +109,14 @@ impl ListTokensArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Revoke {
+pub(crate) struct RevokeTokenArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Token id, from `token list`
     id: String,
 }
 
-impl Revoke {
+impl RevokeTokenArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let store = run::open_store(&self.config.load()?).await?;
         let id = self.id.clone();

@@ -23,7 +23,7 @@ use serde_json::json;
 use super::capture::{self, CapturedRequest};
 
 #[derive(Debug, Args)]
-pub(crate) struct Verify {
+pub(crate) struct VerifyArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// File with the captured request, or `-` for standard input
@@ -85,7 +85,7 @@ impl KeyDocuments for KeyFile {
     }
 }
 
-impl Verify {
+impl VerifyArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         if self.list {
             return self.list_rejected().await;

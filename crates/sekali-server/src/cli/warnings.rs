@@ -4,7 +4,7 @@
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_engine::sources::source::Sources;
-use sekali_model::warning::{Command, Search, Warning, WarningCode};
+use sekali_model::warning::{Warning, WarningCode, WarningCommand, WarningSearch};
 use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_status::health::LostOrder;
 use sekali_status::reports::{event_warnings, row_order_warnings};
@@ -26,7 +26,7 @@ pub(super) struct FailedSearch {
 
 /// Returns the warnings that a command shows, and the searches that failed. One that fails does not stop the others.
 pub(super) async fn search_database(
-    command: Command,
+    command: WarningCommand,
     store: &Store,
     sources: &Sources,
 ) -> Vec<Result<FoundWarning, FailedSearch>> {
@@ -42,23 +42,23 @@ pub(super) async fn search_database(
         Err(error) => all.push(Err(FailedSearch { error, advice })),
     };
 
-    if command.runs(Search::RecentEvents) {
+    if command.runs(WarningSearch::RecentEvents) {
         add(event_warnings(store, sources).await.map(advised), SEE_ROLES);
     }
-    if command.runs(Search::Catalog) {
+    if command.runs(WarningSearch::Catalog) {
         add(
             Ok(advised(row_order_warnings(store, sources).await)),
             SEE_ROLES,
         );
     }
-    if command.runs(Search::StoredOrder) {
+    if command.runs(WarningSearch::StoredOrder) {
         let lost = LostOrder::find(store, sources).await;
         add(
             lost.map(|lost| advised(lost.iter().map(LostOrder::warning))),
             SEE_ROLES,
         );
     }
-    if command.runs(Search::ListRows) {
+    if command.runs(WarningSearch::ListRows) {
         let rows = sample_unknown_rows(store, sources).await;
         add(
             rows.map(|rows| rows.iter().map(unknown_rows).collect()),

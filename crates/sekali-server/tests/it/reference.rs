@@ -2,8 +2,8 @@
 //!
 //! After a change to a declaration, run these tests with `SEKALI_WRITE_DOCS=1`.
 
-use sekali_model::warning::{Command, Needs, Strictness, WarningCode};
-use sekali_status::health::{Dismiss, Level, ProblemKind};
+use sekali_model::warning::{SearchInput, Strictness, WarningCode, WarningCommand};
+use sekali_status::health::{DismissalRule, DoctorLevel, ProblemKind};
 
 use crate::support::asked;
 
@@ -56,7 +56,7 @@ fn the_page_of_warnings_has_their_declarations() {
             .iter()
             .map(|command| format!("`{command:?}`").to_lowercase());
         let fails = match spec.strict {
-            _ if !Command::Check.shows(*code) => "never",
+            _ if !WarningCommand::Check.shows(*code) => "never",
             Strictness::Always => "`--strict`",
             Strictness::FromEdition2 => "edition 2",
             Strictness::OnlyAll => "`--strict=all`",
@@ -71,9 +71,9 @@ fn the_page_of_warnings_has_their_declarations() {
     };
     assert_generated("warnings.md", 3, |marker| {
         let needs = match marker.strip_prefix("warnings that need: ")? {
-            "file" => Needs::File,
-            "database" => Needs::Database,
-            "events" => Needs::Events,
+            "file" => SearchInput::File,
+            "database" => SearchInput::Database,
+            "events" => SearchInput::Events,
             _ => return None,
         };
         let codes = WarningCode::ALL
@@ -93,9 +93,11 @@ fn the_page_of_problems_has_their_declarations() {
     let problem = |kind: &ProblemKind| {
         let spec = kind.spec();
         let command = match spec.dismissal {
-            Dismiss::Never => "",
-            Dismiss::Causes | Dismiss::Fields(_) | Dismiss::Payments => "`sources dismiss`",
-            Dismiss::Handlers => "`destinations dismiss`",
+            DismissalRule::Never => "",
+            DismissalRule::Causes | DismissalRule::Fields(_) | DismissalRule::Payments => {
+                "`sources dismiss`"
+            }
+            DismissalRule::Handlers => "`destinations dismiss`",
         };
         [
             format!("`{kind}`"),
@@ -106,9 +108,9 @@ fn the_page_of_problems_has_their_declarations() {
     };
     let failing = |kind: &ProblemKind| {
         let when = match kind.spec().level {
-            Level::OwnCheck | Level::Warning => return None,
-            Level::ErrorWhileServing => "while a server runs",
-            Level::Error => "always",
+            DoctorLevel::OwnCheck | DoctorLevel::Warning => return None,
+            DoctorLevel::ErrorWhileServing => "while a server runs",
+            DoctorLevel::Error => "always",
         };
         Some([
             format!("`{kind}`"),

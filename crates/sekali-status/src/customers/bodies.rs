@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Kind, Rows, Select};
+use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Store, Transaction, Value};
 use sekali_engine::sources::source::Sources;
 use sekali_engine::store::payloads::StoredBody;
@@ -88,7 +88,7 @@ impl Transaction for ReadBodies {
             return Ok((Vec::new(), 0));
         }
         let seqs = &self.0.seqs[..self.0.fitting(conn).await?];
-        let rows: Rows<'_> = seqs.iter().copied().collect();
+        let rows: ValueRows<'_> = seqs.iter().copied().collect();
         let events = conn.select_all(&BODIES, &rows, |index, row| {
             let headers: Option<String> = row.get("headers")?;
             let body = StoredBody::read(row)?;
@@ -108,14 +108,14 @@ impl Transaction for ReadBodies {
 
 /// How much a scan may read.
 #[derive(Clone, Copy, Debug)]
-pub struct Budget {
+pub struct ScanBudget {
     /// The events that it passes, whether it reads their bodies or not.
     events: i64,
     bodies: usize,
     bytes: usize,
 }
 
-impl Budget {
+impl ScanBudget {
     /// For a page that has to answer at once.
     pub(super) const GLANCE: Self = Self {
         events: 10_000,
@@ -159,20 +159,20 @@ pub struct LookedBack {
 
 /// The bodies to read.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub struct BodyScan {
     /// The ids of the sources.
     pub sources: Vec<String>,
     /// The tenant, or `None` for all.
     pub scope: Option<String>,
     /// Which of their events are read.
-    pub reads: Reads,
+    pub reads: ScannedEvents,
     /// The range of the inbox.
     pub seqs: Range<i64>,
 }
 
 /// The events whose bodies a scan reads.
 #[derive(Clone, Copy, Debug)]
-pub enum Reads {
+pub enum ScannedEvents {
     /// Those for which admission has not looked for a customer.
     Unknown,
     /// Also those in which it found none.
@@ -182,7 +182,7 @@ pub enum Reads {
 }
 
 /// The result of a scan.
-pub struct Scanned<T> {
+pub struct ScanResult<T> {
     /// What the bodies have yielded.
     pub found: Vec<T>,
     /// `None` if it has read all bodies.
@@ -191,15 +191,15 @@ pub struct Scanned<T> {
     pub damaged: Vec<i64>,
 }
 
-impl Scan {
+impl BodyScan {
     /// Passes each event to `find`, and collects what that returns.
     pub async fn run<T: Send + 'static>(
         mut self,
         store: &Store,
-        mut budget: Budget,
+        mut budget: ScanBudget,
         find: impl Fn(&EventBody) -> Option<T> + Send + Sync + 'static,
-    ) -> Result<Scanned<T>> {
-        let mut scanned = Scanned {
+    ) -> Result<ScanResult<T>> {
+        let mut scanned = ScanResult {
             found: Vec::new(),
             looked_back: None,
             damaged: Vec::new(),
@@ -209,7 +209,8 @@ impl Scan {
         }
         let find = Arc::new(find);
         while !budget.is_spent() {
-            let Some(Window { start, len, seqs }) = store.read(NextWindow(self.clone())).await?
+            let Some(EventWindow { start, len, seqs }) =
+                store.read(NextWindow(self.clone())).await?
             else {
                 return Ok(scanned);
             };
@@ -249,7 +250,7 @@ async fn newest_body(conn: &mut Conn<'_>, seqs: &Range<i64>) -> Result<Option<i6
 }
 
 /// Some neighbouring events.
-struct Window {
+struct EventWindow {
     /// The lowest number.
     start: i64,
     len: i64,
@@ -258,14 +259,14 @@ struct Window {
 }
 
 /// Reads the newest window of a scan, unless no body is left.
-struct NextWindow(Scan);
+struct NextWindow(BodyScan);
 
 impl Transaction for NextWindow {
-    type Output = Option<Window>;
+    type Output = Option<EventWindow>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let Scan {
+        let BodyScan {
             sources,
             scope,
             reads,
@@ -286,13 +287,13 @@ impl Transaction for NextWindow {
             sql.push_str(" and coalesce(scope, '') = ?");
         }
         sql.push_str(match reads {
-            Reads::Unknown => " and length(customer_id) is null",
-            Reads::WithoutId => " and coalesce(length(customer_id), 0) = 0",
-            Reads::All => "",
+            ScannedEvents::Unknown => " and length(customer_id) is null",
+            ScannedEvents::WithoutId => " and coalesce(length(customer_id), 0) = 0",
+            ScannedEvents::All => "",
         });
         sql.push_str(" and processing_status <> 'erased' order by seq desc");
         let seqs = conn.query_column(&sql, &values).await.step(STEP)?;
-        Ok(Some(Window {
+        Ok(Some(EventWindow {
             start,
             len: newest + 1 - start,
             seqs,

@@ -7,11 +7,11 @@ use sekali_db::error::Result;
 use sekali_model::event::CustomerKey;
 use serde::Serialize;
 
-use super::bodies::{Budget, EventBody, LookedBack, Reads, Scan};
+use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
 use super::index::{NewestEvents, WithId};
 use super::{Timeline, Viewer};
 use crate::display::redact::redact_rows;
-use crate::matching::{Hits, Matching};
+use crate::matching::{MatchMode, SearchHits};
 use crate::reports::{EventRow, ReadEvents};
 
 /// The most customers of a search, and the most events of each.
@@ -47,7 +47,7 @@ impl Matches {
 }
 
 /// What a search has learnt from one body.
-struct Clue {
+struct BodyMatch {
     seq: i64,
     customer: Option<CustomerKey>,
     is_indexed: bool,
@@ -77,20 +77,20 @@ impl Viewer {
         };
         let mut customers = store.read(with_id).await?;
 
-        let scan = Scan {
+        let scan = BodyScan {
             sources,
             scope: None,
             reads: if is_address {
-                Reads::All
+                ScannedEvents::All
             } else {
-                Reads::Unknown
+                ScannedEvents::Unknown
             },
             seqs: 0..look_from.unwrap_or(i64::MAX),
         };
         let budget = if is_address || look_from.is_some() {
-            Budget::SEARCH
+            ScanBudget::SEARCH
         } else {
-            Budget::GLANCE
+            ScanBudget::GLANCE
         };
         let (viewer, text) = (self.clone(), text.to_owned());
         let mut scanned = scan
@@ -147,11 +147,11 @@ impl Viewer {
     }
 
     /// Reads an event's customer, and whether it has the text. It uses only what the viewer may see.
-    fn clue(&self, event: &EventBody, text: &str) -> Option<Clue> {
+    fn clue(&self, event: &EventBody, text: &str) -> Option<BodyMatch> {
         let (source, body) = (self.sources.get(&event.source)?, event.body.as_ref()?);
         let mut customer = event.customer(&self.sources);
         let has_address = |body: &[u8]| {
-            Matches::is_address(text) && Matching::Whole.takes(&Hits::find(body, text))
+            Matches::is_address(text) && MatchMode::Whole.takes(&SearchHits::find(body, text))
         };
         let has_id = |customer: &Option<CustomerKey>| {
             customer
@@ -166,7 +166,7 @@ impl Viewer {
                 .take_if(|customer| !self.may_see_id(source, &customer.id, &event.headers, &shown));
             is_match = has_id(&customer) || has_address(&shown);
         }
-        Some(Clue {
+        Some(BodyMatch {
             seq: event.seq,
             customer,
             is_indexed: event.stored_id.is_some(),

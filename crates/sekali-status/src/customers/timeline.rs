@@ -8,7 +8,7 @@ use sekali_engine::sources::source::{Payment, PaymentReader};
 use sekali_model::event::CustomerKey;
 use serde::Serialize;
 
-use super::bodies::{Budget, EventBody, LookedBack, Reads, Scan};
+use super::bodies::{BodyScan, EventBody, LookedBack, ScanBudget, ScannedEvents};
 use super::index::NewestEvents;
 use super::{Viewer, customers_of};
 use crate::display::redact::redact_rows;
@@ -93,18 +93,18 @@ impl Viewer {
                 .get(id)
                 .is_some_and(|source| source.mapping.has_customers())
         };
-        let scan = Scan {
+        let scan = BodyScan {
             sources: Some(&customer.source)
                 .filter(has_customers)
                 .into_iter()
                 .cloned()
                 .collect(),
             scope: Some(customer.scope.clone()),
-            reads: Reads::Unknown,
+            reads: ScannedEvents::Unknown,
             seqs: indexed.get(PAGE_LEN).copied().unwrap_or(0)
                 ..below.min(look_from.unwrap_or(below)),
         };
-        let budget = look_from.map_or(Budget::GLANCE, |_| Budget::SEARCH);
+        let budget = look_from.map_or(ScanBudget::GLANCE, |_| ScanBudget::SEARCH);
         let (sources, wanted) = (self.sources.clone(), customer.clone());
         let find =
             move |event: &EventBody| (event.customer(&sources)? == wanted).then_some(event.seq);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value, from_row};
 
 use sekali_engine::store::entities::columns;
@@ -12,7 +12,7 @@ use sekali_model::event::EntityKey;
 const STEP: &str = "look for payments that were never handled";
 
 /// A payment that an import has not written.
-pub(crate) struct Unhandled {
+pub(crate) struct UnhandledPayment {
     pub(crate) entity: EntityKey,
     /// The entity's last event at that time, or 0.
     after_seq: i64,
@@ -39,7 +39,7 @@ static SENT: Select = Select::new(
 
 /// Lists those events of each entity, as far as workers have taken them up.
 async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec<Vec<SentEvent>>> {
-    let mut rows = Rows::with_capacity(4, entities.len());
+    let mut rows = ValueRows::with_capacity(4, entities.len());
     entities
         .iter()
         .for_each(|entity| rows.push(columns(entity)));
@@ -103,7 +103,7 @@ impl Transaction for SaveUnhandled {
             },
         );
         let awaited = serde_json::json!(self.awaited).to_string();
-        let mut rows = Rows::with_capacity(7, 1);
+        let mut rows = ValueRows::with_capacity(7, 1);
         rows.push_both(
             columns(&self.entity),
             [
@@ -140,7 +140,7 @@ impl Transaction for IsDismissed {
 pub(crate) struct ReadUnhandled(pub(crate) Arc<str>);
 
 impl Transaction for ReadUnhandled {
-    type Output = Vec<Unhandled>;
+    type Output = Vec<UnhandledPayment>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -152,7 +152,10 @@ impl Transaction for ReadUnhandled {
 }
 
 /// Lists a source's payments that are not dismissed, each with whether its event has come since.
-async fn not_dismissed(conn: &mut Conn<'_>, source: &Arc<str>) -> Result<Vec<(Unhandled, bool)>> {
+async fn not_dismissed(
+    conn: &mut Conn<'_>,
+    source: &Arc<str>,
+) -> Result<Vec<(UnhandledPayment, bool)>> {
     const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled where source = ? and dismissed = 0";
 
     let all = conn
@@ -161,7 +164,7 @@ async fn not_dismissed(conn: &mut Conn<'_>, source: &Arc<str>) -> Result<Vec<(Un
                 source: source.clone(),
                 scope, entity_type, entity_id,
             });
-            Ok(Unhandled {
+            Ok(UnhandledPayment {
                 entity,
                 after_seq: row.get("after_seq")?,
                 awaited: serde_json::from_str(&row.get::<String>("awaited")?).unwrap_or_default(),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_engine::sources::app::similar_pattern;
-use sekali_model::handled::{Handled, HandlerReport, Registration};
+use sekali_model::handled::{HandlerReport, HandlerResults, Registration};
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::timings;
 use serde::{Deserialize, Serialize};
@@ -26,8 +26,8 @@ const STEADY_AFTER_MS: i64 = 60_000;
 /// What is known about one application. All times are in milliseconds UTC.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Memory {
-    pub(super) listing: Option<Listing>,
+pub(crate) struct ApplicationRecord {
+    pub(super) listing: Option<HandlerListing>,
     named_sources: Option<NamedSources>,
     /// The sources that have sent it events.
     pub(super) sources: BTreeMap<String, SourceMemory>,
@@ -37,7 +37,7 @@ pub(crate) struct Memory {
 
 /// The last list of handlers. A library of 0.1.2 sends none.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(super) struct Listing {
+pub(super) struct HandlerListing {
     pub(super) at: i64,
     pub(super) handlers: Vec<Registration>,
     strict: bool,
@@ -73,17 +73,17 @@ pub(super) struct TypeMemory {
     pub(super) has_matched: bool,
     /// The pattern that missed the last event narrowly.
     similar: Option<String>,
-    pub(super) handlers: BTreeMap<String, Sighting>,
+    pub(super) handlers: BTreeMap<String, HandlerRecord>,
 }
 
 /// What is known about one handler and one type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Sighting {
+pub(super) struct HandlerRecord {
     /// When it was last known to take the type.
     matched_at: i64,
     ran_at: Option<i64>,
-    losses: Option<Losses>,
+    losses: Option<LossPeriod>,
     /// When an event last went without it, after it had run for the type.
     bypassed_at: Option<i64>,
 }
@@ -92,12 +92,12 @@ pub(super) struct Sighting {
 ///
 /// If only one of two processes has the handler, it runs every moment, and still misses half of the events.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Losses {
+struct LossPeriod {
     first_at: i64,
     last_at: i64,
 }
 
-impl Losses {
+impl LossPeriod {
     fn join(self, other: Self) -> Self {
         let (earlier, later) = if self.last_at <= other.last_at {
             (self, other)
@@ -118,7 +118,7 @@ impl Losses {
     }
 }
 
-impl Sighting {
+impl HandlerRecord {
     fn matched(matched_at: i64) -> Self {
         Self {
             matched_at,
@@ -126,8 +126,12 @@ impl Sighting {
         }
     }
 
-    fn add_losses(&mut self, losses: Option<Losses>) {
-        self.losses = self.losses.into_iter().chain(losses).reduce(Losses::join);
+    fn add_losses(&mut self, losses: Option<LossPeriod>) {
+        self.losses = self
+            .losses
+            .into_iter()
+            .chain(losses)
+            .reduce(LossPeriod::join);
     }
 
     /// `checked_at` is when all handlers of the type were last shown.
@@ -143,7 +147,7 @@ impl Sighting {
 
 /// A handler that has run for a type, and no longer takes it.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Missing<'m> {
+pub(crate) struct MissingHandler<'m> {
     pub(crate) source: &'m str,
     pub(crate) event_type: &'m str,
     pub(crate) handler: &'m str,
@@ -153,19 +157,19 @@ pub(crate) struct Missing<'m> {
 }
 
 /// A handler that writes beside its transaction.
-pub(crate) struct Beside<'m> {
+pub(crate) struct OutsideWriter<'m> {
     pub(crate) source: &'m str,
     pub(crate) handler: &'m str,
     /// When it last did.
     pub(crate) at: i64,
 }
 
-impl Memory {
+impl ApplicationRecord {
     /// Adds what an answer says about all handlers, whatever its event was.
     pub(super) fn observe_listing(&mut self, report: &HandlerReport, now_ms: i64) {
         let ids = match &report.handlers {
             Some(handlers) => {
-                self.listing = Some(Listing {
+                self.listing = Some(HandlerListing {
                     at: now_ms,
                     handlers: handlers.clone(),
                     strict: report.strict,
@@ -179,7 +183,7 @@ impl Memory {
     }
 
     /// Adds the answer to an event.
-    pub(super) fn observe(&mut self, handled: Handled<'_>, now_ms: i64) {
+    pub(super) fn observe(&mut self, handled: HandlerResults<'_>, now_ms: i64) {
         let report = handled.report;
         self.observe_listing(report, now_ms);
         let source = self.sources.entry(handled.source.to_owned()).or_default();
@@ -220,12 +224,12 @@ impl Memory {
     }
 
     /// Lists the handlers that have run for a type, and that its events now miss.
-    pub(crate) fn missing(&self, now_ms: i64) -> Vec<Missing<'_>> {
+    pub(crate) fn missing(&self, now_ms: i64) -> Vec<MissingHandler<'_>> {
         let mut missing = Vec::new();
         for (source, memory) in &self.sources {
             for (event_type, of_type) in &memory.types {
                 missing.extend(of_type.handlers.iter().filter_map(|(handler, seen)| {
-                    Some(Missing {
+                    Some(MissingHandler {
                         source,
                         event_type,
                         handler,
@@ -269,14 +273,14 @@ impl Memory {
     }
 
     /// Lists the handlers that write beside their transaction, unless an operator has dismissed that.
-    pub(crate) fn beside(&self) -> Vec<Beside<'_>> {
+    pub(crate) fn beside(&self) -> Vec<OutsideWriter<'_>> {
         let mut found = Vec::new();
         for (source, memory) in &self.sources {
             let open = memory.beside.iter().filter(|(handler, at)| {
                 let is_mended = memory.ran_at(handler) > Some(*at + BESIDE_LASTS_MS);
                 !is_mended && !memory.dismissed_beside.contains(*handler)
             });
-            found.extend(open.map(|(handler, &at)| Beside {
+            found.extend(open.map(|(handler, &at)| OutsideWriter {
                 source,
                 handler,
                 at,
@@ -320,10 +324,10 @@ impl Memory {
             .values_mut()
             .flat_map(|source| source.types.values_mut())
         {
-            let is_kept = |handler: &String, seen: &mut Sighting| {
+            let is_kept = |handler: &String, seen: &mut HandlerRecord| {
                 handler != name
                     || seen.matched_at >= of_type.checked_at
-                        && !seen.losses.is_some_and(Losses::outlast_a_deploy)
+                        && !seen.losses.is_some_and(LossPeriod::outlast_a_deploy)
             };
             of_type.handlers.retain(is_kept);
             if let Some(seen) = of_type.handlers.get_mut(name) {
@@ -356,7 +360,7 @@ impl SourceMemory {
     }
 
     /// Takes a list as an answer about every known type. So a handler is missed before the next event of its type is.
-    fn apply_listing(&mut self, id: &str, listing: &Listing) {
+    fn apply_listing(&mut self, id: &str, listing: &HandlerListing) {
         for (event_type, of_type) in &mut self.types {
             of_type.checked_at = of_type.checked_at.max(listing.at);
             for handler in listing
@@ -364,9 +368,9 @@ impl SourceMemory {
                 .iter()
                 .filter(|one| one.matches(id, event_type))
             {
-                of_type.sight(&handler.name, Sighting::matched(listing.at));
+                of_type.sight(&handler.name, HandlerRecord::matched(listing.at));
             }
-            let is_of_interest = |_: &String, seen: &mut Sighting| {
+            let is_of_interest = |_: &String, seen: &mut HandlerRecord| {
                 seen.ran_at.is_some() || seen.matched_at >= of_type.checked_at
             };
             of_type.handlers.retain(is_of_interest);
@@ -394,9 +398,9 @@ impl SourceMemory {
 }
 
 impl TypeMemory {
-    fn observe(&mut self, handled: Handled<'_>, now_ms: i64) {
+    fn observe(&mut self, handled: HandlerResults<'_>, now_ms: i64) {
         let report = handled.report;
-        let matched = Sighting::matched(now_ms);
+        let matched = HandlerRecord::matched(now_ms);
         for name in report.skipped.iter().chain(&report.missed) {
             self.sight(name, matched);
         }
@@ -408,7 +412,7 @@ impl TypeMemory {
             for name in &report.ran {
                 self.sight(
                     name,
-                    Sighting {
+                    HandlerRecord {
                         ran_at: Some(now_ms),
                         ..matched
                     },
@@ -424,7 +428,7 @@ impl TypeMemory {
         self.similar = similar_pattern(&report.types, handled.event_type).cloned();
     }
 
-    fn sight(&mut self, handler: &str, seen: Sighting) {
+    fn sight(&mut self, handler: &str, seen: HandlerRecord) {
         let own = self.handlers.entry(handler.to_owned()).or_default();
         own.matched_at = own.matched_at.max(seen.matched_at);
         own.ran_at = own.ran_at.max(seen.ran_at);
@@ -435,7 +439,7 @@ impl TypeMemory {
     fn note_losses(&mut self) {
         for seen in self.handlers.values_mut() {
             let at = seen.matched_at;
-            seen.add_losses((at < self.checked_at).then_some(Losses {
+            seen.add_losses((at < self.checked_at).then_some(LossPeriod {
                 first_at: at,
                 last_at: at,
             }));
@@ -470,9 +474,9 @@ mod tests {
     const LATER: i64 = HOUR_MS;
 
     /// Merges answers about one type, each from a node of its own. The result must not depend on which node writes first.
-    fn after(answers: &[Value]) -> Memory {
+    fn after(answers: &[Value]) -> ApplicationRecord {
         let of_node = |(answer, at): (&Value, i64)| {
-            let handled = Handled {
+            let handled = HandlerResults {
                 destination: Some("app"),
                 source: "shop",
                 event_type: "paid",
@@ -480,12 +484,13 @@ mod tests {
                 is_done: answer["result"].is_null(),
                 report: &serde_json::from_value(answer.clone()).unwrap(),
             };
-            let mut memory = Memory::default();
+            let mut memory = ApplicationRecord::default();
             memory.observe(handled, answer["at"].as_i64().unwrap_or(at));
             memory
         };
-        let nodes: Vec<Memory> = answers.iter().zip(1..).map(of_node).collect();
-        let (mut forwards, mut backwards) = (Memory::default(), Memory::default());
+        let nodes: Vec<ApplicationRecord> = answers.iter().zip(1..).map(of_node).collect();
+        let (mut forwards, mut backwards) =
+            (ApplicationRecord::default(), ApplicationRecord::default());
         nodes.iter().for_each(|node| forwards.merge(node.clone()));
         nodes
             .into_iter()
@@ -531,7 +536,7 @@ mod tests {
     #[test]
     fn a_handler_that_only_some_processes_have_is_missing_once_a_deploy_would_be_over() {
         let is_missing = |mixed_for_ms: i64, then_ms: i64| {
-            let mut memory = Memory::default();
+            let mut memory = ApplicationRecord::default();
             for at in (1..mixed_for_ms).step_by(5000) {
                 memory.merge(after(&[json!({ "at": at })]));
                 memory.merge(after(&[json!({ "ran": ["pay"], "at": at + 1 })]));
@@ -609,7 +614,7 @@ mod tests {
     fn a_flood_of_types_does_not_displace_one_with_a_handler() {
         let mut memory = after(&[json!({ "ran": ["pay"] }), json!({})]);
         for number in 0..2 * MAX_TYPES {
-            let handled = Handled {
+            let handled = HandlerResults {
                 destination: Some("app"),
                 source: "shop",
                 event_type: &number.to_string(),

@@ -6,7 +6,7 @@ use sekali_model::handled::HandlerKind;
 use sekali_model::pattern::matches_pattern;
 use sekali_model::timings;
 
-use super::{Application, ApplicationId, Memory};
+use super::{ApplicationId, ApplicationRecord, ConfiguredApplication};
 
 /// The handlers of one application, and the events that none of them takes.
 #[derive(Clone, Debug)]
@@ -70,9 +70,9 @@ pub struct UnmatchedType {
 impl HandlerOverview {
     /// Describes one of `all` applications. `sources` has the ids of the sources that exist.
     pub(crate) fn new(
-        application: &Application,
-        memory: &Memory,
-        all: &[Application],
+        application: &ConfiguredApplication,
+        memory: &ApplicationRecord,
+        all: &[ConfiguredApplication],
         sources: &[String],
         now_ms: i64,
     ) -> Self {
@@ -118,7 +118,7 @@ impl HandlerOverview {
 }
 
 /// Returns the names and types of the listed handlers, and of those that only answers have named.
-fn lines(application: &Application, memory: &Memory) -> Vec<HandlerLine> {
+fn lines(application: &ConfiguredApplication, memory: &ApplicationRecord) -> Vec<HandlerLine> {
     let mut lines: BTreeMap<(&str, &str), HandlerLine> = BTreeMap::new();
     for handler in memory.listing.iter().flat_map(|listing| &listing.handlers) {
         let line = lines.entry((&handler.source, &handler.name)).or_default();
@@ -143,7 +143,10 @@ fn lines(application: &Application, memory: &Memory) -> Vec<HandlerLine> {
     lines.into_iter().map(named).collect()
 }
 
-fn unmatched(application: &Application, memory: &Memory) -> Vec<UnmatchedType> {
+fn unmatched(
+    application: &ConfiguredApplication,
+    memory: &ApplicationRecord,
+) -> Vec<UnmatchedType> {
     let mut found = Vec::new();
     for (id, source) in memory.sources.iter().filter(|(id, _)| application.gets(id)) {
         let types = source.types.iter();

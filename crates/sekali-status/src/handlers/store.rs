@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
-use super::{ApplicationId, Memory};
+use super::{ApplicationId, ApplicationRecord};
 
 /// An unreadable row is learned again.
-fn parse(json: &str) -> Memory {
+fn parse(json: &str) -> ApplicationRecord {
     serde_json::from_str(json).unwrap_or_default()
 }
 
@@ -17,7 +17,7 @@ fn parse(json: &str) -> Memory {
 pub(crate) struct ReadMemories;
 
 impl Transaction for ReadMemories {
-    type Output = BTreeMap<ApplicationId, Memory>;
+    type Output = BTreeMap<ApplicationId, ApplicationRecord>;
     const STEP: &'static str = "read what handlers have done";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -34,7 +34,7 @@ impl Transaction for ReadMemories {
 }
 
 /// Merges memories into the stored ones.
-pub(super) struct RecordMemories(pub(super) BTreeMap<ApplicationId, Memory>);
+pub(super) struct RecordMemories(pub(super) BTreeMap<ApplicationId, ApplicationRecord>);
 
 impl Transaction for RecordMemories {
     type Output = ();
@@ -110,12 +110,12 @@ fn key(id: &ApplicationId) -> [Value<'_>; 2] {
 }
 
 /// Creates or locks an application's row by a write, and reads it.
-async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<Memory> {
+async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationRecord> {
     const STEP: &str = RecordMemories::STEP;
     const ONE: &str =
         "select handlers from webhook_applications where destination = ? and source = ?";
     let now = conn.now_ms().await.step(STEP)?;
-    let mut rows = Rows::with_capacity(4, 1);
+    let mut rows = ValueRows::with_capacity(4, 1);
     rows.push_both(key(id), [Value::Text("{}"), now.into()]);
     conn.change(BulkWrite::insert(&TOUCH, rows))
         .await
@@ -124,7 +124,7 @@ async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<Memory> {
     Ok(parse(&stored.unwrap_or_default()))
 }
 
-async fn save(conn: &mut Conn<'_>, id: &ApplicationId, memory: &Memory) -> Result<()> {
+async fn save(conn: &mut Conn<'_>, id: &ApplicationId, memory: &ApplicationRecord) -> Result<()> {
     const SAVE: &str =
         "update webhook_applications set handlers = ? where destination = ? and source = ?";
     let (json, [destination, source]) = (serde_json::json!(memory).to_string(), key(id));

@@ -18,7 +18,7 @@ const NO_SUCH_TABLE: [&str; 3] = ["no such table", "does not exist", "doesn't ex
 
 /// Why a request was not taken. Its `Display` calls the destination "it".
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum FailureCause {
     /// Nothing listens at the address.
     ConnectionRefused,
     /// DNS has no address for the host.
@@ -69,7 +69,7 @@ pub enum Cause {
     TaskFails,
 }
 
-impl Cause {
+impl FailureCause {
     /// Returns the cause of a failed attempt, if it lies with the destination and is known.
     pub fn of(reason: Reason, error: &str) -> Option<Self> {
         use Reason::{DestinationUnavailable, ForwardFailed, HandlerFailed, MessageRefused};
@@ -257,7 +257,7 @@ impl Cause {
     }
 }
 
-impl fmt::Display for Cause {
+impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ConnectionRefused => f.write_str("the connection is refused"),
@@ -323,7 +323,7 @@ mod tests {
             (
                 Reason::ForwardFailed,
                 refused,
-                Some(Cause::ConnectionRefused),
+                Some(FailureCause::ConnectionRefused),
             ),
             (Reason::EffectFailed, refused, None),
             (
@@ -334,26 +334,26 @@ mod tests {
             (
                 Reason::HandlerFailed,
                 "send_mail failed: OSError: Connection refused",
-                Some(Cause::HandlerFails(Some("send_mail".to_owned()))),
+                Some(FailureCause::HandlerFails(Some("send_mail".to_owned()))),
             ),
             (
                 Reason::MessageRefused,
                 "check rejected the event: Connection refused",
-                Some(Cause::HandlerRejects(Some("check".to_owned()))),
+                Some(FailureCause::HandlerRejects(Some("check".to_owned()))),
             ),
             (
                 Reason::DestinationUnavailable,
                 "the application answered 500: 'the application answered 404'",
-                Some(Cause::ServerError(500)),
+                Some(FailureCause::ServerError(500)),
             ),
             (Reason::MessageRefused, "the application answered 4ü", None),
             (
                 Reason::DestinationUnavailable,
                 "connection failed: failed to lookup address information: Name or service not known",
-                Some(Cause::UnknownHost),
+                Some(FailureCause::UnknownHost),
             ),
         ] {
-            assert_eq!(Cause::of(reason, error), cause, "{error}");
+            assert_eq!(FailureCause::of(reason, error), cause, "{error}");
         }
     }
 }

@@ -3,7 +3,7 @@
 use sekali_model::reason::Reason;
 use sekali_model::text::duration;
 
-use super::{Facts, HealthProblem};
+use super::{HealthFacts, HealthProblem};
 
 /// Up to this many seconds, an offset is given exactly, so that it can be compared with a tolerance.
 const MAX_EXACT_SECONDS: i64 = 7200;
@@ -17,7 +17,7 @@ pub(super) fn offset(seconds: i64) -> String {
     }
 }
 
-impl Facts {
+impl HealthFacts {
     /// Adds the clock as the cause of a source's rejected deliveries, if the last one was rejected for that `reason`.
     pub(super) fn blame_clock(&self, problem: HealthProblem, reason: Reason) -> HealthProblem {
         let (sign, direction, other_cause) = match reason {

@@ -9,7 +9,7 @@ use sekali_engine::sources::source::Source;
 use sekali_engine::store::{PausedDestinations, PausedRow, Stall, read_stalls};
 
 use super::HealthSettings;
-use crate::handlers::{ApplicationId, HandlerOverview, Memory, ReadMemories};
+use crate::handlers::{ApplicationId, ApplicationRecord, HandlerOverview, ReadMemories};
 use crate::nodes::{NodeState, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
@@ -19,7 +19,7 @@ use crate::reports::{
 use crate::watch::traffic::Traffic;
 
 /// What the database shows of the whole receiver.
-pub struct Facts {
+pub struct HealthFacts {
     /// The recent traffic, and the database's time.
     pub traffic: Traffic,
     /// The pending events and messages, and the dead letters.
@@ -38,14 +38,14 @@ pub struct Facts {
     pub handlers: Vec<HandlerOverview>,
     pub(super) may_read_nodes: bool,
     /// What the nodes have recorded of each application's handlers. `None` if the database role may not read that.
-    pub(super) memories: Option<BTreeMap<ApplicationId, Memory>>,
+    pub(super) memories: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
     /// The messages that keep failing, and the variants that await a review.
     pub(super) conditions: AlertConditions,
     /// The sources whose events are all of the other environment.
     pub(super) excluded: Vec<(Arc<Source>, AllExcluded)>,
 }
 
-impl Facts {
+impl HealthFacts {
     pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Result<Self> {
         let with_log = settings.sources.iter().filter(|source| source.has_log);
         let with_log: Vec<&str> = with_log.map(|source| &*source.id).collect();
@@ -101,12 +101,12 @@ fn corrected(mut nodes: Nodes, store: &Store, settings: &HealthSettings, now_ms:
 }
 
 fn overviews(
-    memories: &BTreeMap<ApplicationId, Memory>,
+    memories: &BTreeMap<ApplicationId, ApplicationRecord>,
     settings: &HealthSettings,
     now_ms: i64,
 ) -> Vec<HandlerOverview> {
     let sources = settings.source_ids();
-    let nothing = Memory::default();
+    let nothing = ApplicationRecord::default();
     settings
         .applications
         .iter()

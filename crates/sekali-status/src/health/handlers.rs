@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use sekali_model::text::{shell_word, time};
 
-use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
-use crate::handlers::{Application, Memory};
+use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
+use crate::handlers::{ApplicationRecord, ConfiguredApplication};
 use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
@@ -14,18 +14,18 @@ const MAX_NAMED_TYPES: usize = 5;
 const REMINDS_FOR_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.
-struct Subject<'s> {
+struct ApplicationGroup<'s> {
     id: &'s str,
-    applications: Vec<(&'s Application, &'s Memory)>,
+    applications: Vec<(&'s ConfiguredApplication, &'s ApplicationRecord)>,
 }
 
-pub(super) fn detect(facts: &Facts, settings: &HealthSettings) -> Vec<Finding> {
+pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<DetectedProblem> {
     let Some(memories) = &facts.memories else {
-        return vec![Finding::Note(
+        return vec![DetectedProblem::Note(
             "the database role may not read webhook_applications, so a missing handler is not noticed; run this release's grants".to_owned(),
         )];
     };
-    let nothing = Memory::default();
+    let nothing = ApplicationRecord::default();
     let mut subjects = BTreeMap::<&str, Vec<_>>::new();
     for application in &settings.applications {
         let memory = memories.get(&application.id).unwrap_or(&nothing);
@@ -37,19 +37,24 @@ pub(super) fn detect(facts: &Facts, settings: &HealthSettings) -> Vec<Finding> {
     let sources = settings.source_ids();
     let mut findings = Vec::new();
     for (id, applications) in subjects {
-        let subject = Subject { id, applications };
+        let subject = ApplicationGroup { id, applications };
         let problems = [
             subject.missing(now_ms),
             subject.unknown_sources(&sources),
             subject.beside(),
         ];
-        findings.extend(problems.into_iter().flatten().map(Finding::Problem));
-        findings.extend(subject.returned(now_ms).into_iter().map(Finding::Note));
+        findings.extend(problems.into_iter().flatten().map(DetectedProblem::Problem));
+        findings.extend(
+            subject
+                .returned(now_ms)
+                .into_iter()
+                .map(DetectedProblem::Note),
+        );
     }
     findings
 }
 
-impl Subject<'_> {
+impl ApplicationGroup<'_> {
     fn missing(&self, now_ms: i64) -> Option<HealthProblem> {
         let (mut missing, mut typo) = (Vec::new(), None);
         for (application, memory) in &self.applications {

@@ -15,15 +15,17 @@ use sekali_model::pattern::matches_pattern;
 use sekali_model::text::{counted, shell_word};
 
 use super::single_events::{self, SingleEvents};
-use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
 use crate::reports::ResultKind;
 use crate::reports::results::ReadResults;
-use crate::watch::event_types::{Account, Accounts, Dismissal, Dismissed, IdleCause, TypeCount};
+use crate::watch::event_types::{
+    AllEventTypeStats, Dismissal, Dismissals, EventTypeStats, IdleCause, TypeCount,
+};
 use crate::watch::traffic::HOUR_MS;
 
 mod causes;
 
-use causes::{Wanted, is_typo, snapshot_type};
+use causes::{WantedTypes, is_typo, snapshot_type};
 
 /// How many events must have done nothing.
 const MIN_EVENTS: usize = 20;
@@ -33,16 +35,16 @@ const MAX_NAMED_TYPES: usize = 5;
 const SNAPSHOTS_STOPPED_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The types that each cause explains.
-type Explained<'a> = BTreeMap<IdleCause, BTreeMap<&'a str, &'a TypeCount>>;
+type ExplainedTypes<'a> = BTreeMap<IdleCause, BTreeMap<&'a str, &'a TypeCount>>;
 
 /// What the events of one source have done.
 pub(super) struct EventFacts {
     source: Arc<Source>,
-    account: Account,
-    dismissed: Dismissed,
+    account: EventTypeStats,
+    dismissed: Dismissals,
     /// False if many events are not counted yet.
     is_complete: bool,
-    wanted: Wanted,
+    wanted: WantedTypes,
     /// Whether each of the newest events has a cause to do nothing, and none has done anything.
     are_newest_idle: bool,
     single: SingleEvents,
@@ -50,7 +52,7 @@ pub(super) struct EventFacts {
 
 pub(super) async fn read(
     store: &Store,
-    facts: &Facts,
+    facts: &HealthFacts,
     settings: &HealthSettings,
 ) -> Result<Vec<EventFacts>> {
     // `wrong_environment` already says why such a source does nothing.
@@ -70,7 +72,7 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
-    let mut accounts = Accounts::read(store, acting.clone()).await?;
+    let mut accounts = AllEventTypeStats::read(store, acting.clone()).await?;
     let mut all = Vec::new();
     for source in acting {
         let Some(account) = accounts.by_source.remove(&*source.id) else {
@@ -91,7 +93,11 @@ pub(super) async fn read(
     Ok(all)
 }
 
-async fn are_newest_idle(store: &Store, account: &Account, wanted: &Wanted) -> Result<bool> {
+async fn are_newest_idle(
+    store: &Store,
+    account: &EventTypeStats,
+    wanted: &WantedTypes,
+) -> Result<bool> {
     let (seqs, types): (Vec<_>, Vec<_>) = account.newest(MIN_EVENTS).into_iter().unzip();
     let has_cause = |name: &Option<&str>| name.is_some_and(|name| wanted.cause(name).is_some());
     if seqs.len() < MIN_EVENTS || !types.iter().all(has_cause) {
@@ -107,11 +113,11 @@ async fn are_newest_idle(store: &Store, account: &Account, wanted: &Wanted) -> R
             .all(|result| matches!(result, ResultKind::NothingToDo | ResultKind::Waiting)))
 }
 
-pub(super) fn detect(all: &[EventFacts]) -> Vec<Finding> {
+pub(super) fn detect(all: &[EventFacts]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
         let ignored = facts.ignored();
-        let lacks_types = matches!(&ignored, Some(Finding::Problem(problem)) if problem.to_dismiss.contains(&Dismissal::Idle(IdleCause::Untyped)));
+        let lacks_types = matches!(&ignored, Some(DetectedProblem::Problem(problem)) if problem.to_dismiss.contains(&Dismissal::Idle(IdleCause::Untyped)));
         findings.extend(ignored);
         findings.extend(single_events::detect(
             &facts.source.id,
@@ -127,7 +133,7 @@ impl EventFacts {
         self.dismissed.contains(&Dismissal::Idle(cause.clone()))
     }
 
-    fn ignored(&self) -> Option<Finding> {
+    fn ignored(&self) -> Option<DetectedProblem> {
         let Self {
             source,
             account,
@@ -139,14 +145,14 @@ impl EventFacts {
             .idle_events()
             .filter(|events| self.is_complete && *events >= MIN_EVENTS as i64);
 
-        let mut explained = Explained::new();
+        let mut explained = ExplainedTypes::new();
         if self.are_newest_idle {
             explained.extend(explain_newest(account, wanted));
         }
         if idle.is_some() {
             explained.extend(explain_all(account, wanted));
         }
-        let mut typos = Explained::new();
+        let mut typos = ExplainedTypes::new();
         if self.is_complete {
             typos.extend(explain_typos(source, account));
         }
@@ -183,7 +189,7 @@ impl EventFacts {
                 advice(id, &IdleCause::Unknown),
                 kind.how_to_dismiss(id)
             );
-            Some(Finding::DismissableNote(HealthProblem {
+            Some(DetectedProblem::DismissableNote(HealthProblem {
                 to_dismiss: causes,
                 ..HealthProblem::new(kind, id, events, 0, text)
             }))
@@ -193,8 +199,8 @@ impl EventFacts {
     }
 }
 
-impl Facts {
-    fn wanted(&self, source: &Source, account: &Account) -> Wanted {
+impl HealthFacts {
+    fn wanted(&self, source: &Source, account: &EventTypeStats) -> WantedTypes {
         let mut by_handlers = Vec::new();
         for application in &self.handlers {
             let handlers = application
@@ -209,7 +215,7 @@ impl Facts {
                 .filter(|one| one.source == *source.id);
             by_handlers.extend(unmatched.filter_map(|one| one.similar.clone()));
         }
-        Wanted {
+        WantedTypes {
             is_stripe: source.preset.is_some_and(|preset| preset.name == "stripe"),
             has_worked: account.has_acted,
             by_effects: source
@@ -225,11 +231,11 @@ impl Facts {
 
 /// Groups types by their causes, and leaves out those that have none.
 fn explain<'a>(
-    account: &'a Account,
-    wanted: &Wanted,
+    account: &'a EventTypeStats,
+    wanted: &WantedTypes,
     types: impl Iterator<Item = &'a str>,
-) -> Explained<'a> {
-    let mut explained = Explained::new();
+) -> ExplainedTypes<'a> {
+    let mut explained = ExplainedTypes::new();
     for name in types {
         if let Some((cause, count)) = wanted.cause(name).zip(account.types.get(name)) {
             explained.entry(cause).or_default().insert(name, count);
@@ -243,7 +249,7 @@ fn received(types: &BTreeMap<&str, &TypeCount>) -> i64 {
 }
 
 /// Explains the types of a source that has never done anything.
-fn explain_all<'a>(account: &'a Account, wanted: &Wanted) -> Explained<'a> {
+fn explain_all<'a>(account: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
     let mut explained = explain(account, wanted, account.types.keys().map(String::as_str));
     // A stray ping without a type says nothing about the other events.
     explained.retain(|cause, types| {
@@ -253,8 +259,8 @@ fn explain_all<'a>(account: &'a Account, wanted: &Wanted) -> Explained<'a> {
 }
 
 /// Finds the patterns of effects that have never matched, and are typos of frequent types that their effects do not take.
-fn explain_typos<'a>(source: &Source, account: &'a Account) -> Explained<'a> {
-    let mut explained = Explained::new();
+fn explain_typos<'a>(source: &Source, account: &'a EventTypeStats) -> ExplainedTypes<'a> {
+    let mut explained = ExplainedTypes::new();
     for effect in &source.effects {
         let unused = effect.type_patterns().iter().filter(|pattern| {
             let mut types = account.types.keys();
@@ -276,8 +282,8 @@ fn explain_typos<'a>(source: &Source, account: &'a Account) -> Explained<'a> {
 /// Returns whether thin events come in place of the wanted ones. Some types exist only as thin events, and come beside them.
 fn replace_snapshots(
     thin: &BTreeMap<&str, &TypeCount>,
-    account: &Account,
-    wanted: &Wanted,
+    account: &EventTypeStats,
+    wanted: &WantedTypes,
 ) -> bool {
     let mut twins = thin.keys().copied().filter_map(snapshot_type);
     let types = account.types.iter();
@@ -290,7 +296,7 @@ fn replace_snapshots(
 }
 
 /// Explains the types of the newest events, none of which has done anything.
-fn explain_newest<'a>(account: &'a Account, wanted: &Wanted) -> Explained<'a> {
+fn explain_newest<'a>(account: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
     let types = account
         .newest(MIN_EVENTS)
         .into_iter()

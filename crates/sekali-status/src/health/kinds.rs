@@ -12,19 +12,19 @@ pub struct ProblemSpec {
     /// How soon it is reported, in Markdown.
     pub reported_after: &'static str,
     /// What it is about.
-    pub subject: Subject,
+    pub subject: ProblemSubject,
     /// The console's page that deals with it. `{subject}` is replaced by the id of its source or destination.
     pub link: &'static str,
     /// The label of the link, if that page has a button that deals with it.
     pub button: Option<&'static str>,
     /// What `doctor` makes of it. A detector may lower that for one case.
-    pub level: Level,
+    pub level: DoctorLevel,
     /// The cases in which its detector lowers the level, in Markdown.
     pub level_exceptions: &'static str,
     /// The problems that explain it, so that the verdict leaves it out.
     pub hidden_by: HiddenBy,
     /// How an operator says that it is intended.
-    pub dismissal: Dismiss,
+    pub dismissal: DismissalRule,
     /// Whether its `at` moves forward even if nothing new has gone wrong. Only a higher count then repeats its alert.
     pub time_advances: bool,
     /// Whether its `error` is a list of a sender's types or ids. `doctor` then does not call it the last error.
@@ -33,7 +33,7 @@ pub struct ProblemSpec {
 
 /// What a problem is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub enum ProblemSubject {
     /// Sekali itself.
     Receiver,
     /// One source.
@@ -47,7 +47,7 @@ pub enum Subject {
 /// People start with `doctor && serve`. So a problem is an error only if deliveries or events fail now, and starting a server
 /// would not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Level {
+pub enum DoctorLevel {
     /// It is left out, because `doctor` checks the same thing itself.
     OwnCheck,
     /// It is a warning.
@@ -69,7 +69,7 @@ pub enum HiddenBy {
 
 /// How a problem is dismissed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dismiss {
+pub enum DismissalRule {
     /// It ends only with its cause.
     Never,
     /// `sources dismiss` stores the [causes](super::HealthProblem::to_dismiss) that its detector has named. The detector then
@@ -87,13 +87,13 @@ pub enum Dismiss {
 const USUAL: ProblemSpec = ProblemSpec {
     means: "",
     reported_after: "",
-    subject: Subject::Source,
+    subject: ProblemSubject::Source,
     link: "",
     button: None,
-    level: Level::Warning,
+    level: DoctorLevel::Warning,
     level_exceptions: "",
     hidden_by: HiddenBy::Any(&[]),
-    dismissal: Dismiss::Never,
+    dismissal: DismissalRule::Never,
     time_advances: false,
     error_lists_items: false,
 };
@@ -126,7 +126,7 @@ macro_rules! problems {
                     $(Self::$kind => &ProblemSpec {
                         means: $means,
                         reported_after: $after,
-                        subject: Subject::$subject,
+                        subject: ProblemSubject::$subject,
                         link: $link,
                         $($field: $value,)*
                         ..USUAL
@@ -149,7 +149,7 @@ problems! {
         reported_after: "the first failure",
         subject: Receiver,
         link: "/#nodes",
-        level: Level::ErrorWhileServing,
+        level: DoctorLevel::ErrorWhileServing,
         time_advances: true,
     }
     Stalled {
@@ -158,7 +158,7 @@ problems! {
             table](../run/change.md)",
         subject: Source,
         link: "/?source={subject}",
-        level: Level::Error,
+        level: DoctorLevel::Error,
         level_exceptions: "An effect that does not fit its table fails it only while a server runs. A lock is a warning, and so is a \
             stall without a database error",
         time_advances: true,
@@ -201,7 +201,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Payments,
+        dismissal: DismissalRule::Payments,
         error_lists_items: true,
     }
     EndpointWrong {
@@ -211,8 +211,8 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
-        level: Level::OwnCheck,
+        dismissal: DismissalRule::Causes,
+        level: DoctorLevel::OwnCheck,
     }
     FetchFailed {
         means: "the last 50 events of a source with [`fetch`](import.md#fetch) include a full event, or five unknown ids and no \
@@ -234,7 +234,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
+        dismissal: DismissalRule::Causes,
         error_lists_items: true,
     }
     EventFailing {
@@ -243,7 +243,7 @@ problems! {
         subject: Source,
         link: "/failures?source={subject}#retrying",
         button: Some("Retry"),
-        level: Level::ErrorWhileServing,
+        level: DoctorLevel::ErrorWhileServing,
         time_advances: true,
     }
     DestinationUnavailable {
@@ -260,7 +260,7 @@ problems! {
         subject: Destination,
         link: "/destinations/{subject}?status=received#messages",
         button: Some("Try now"),
-        level: Level::ErrorWhileServing,
+        level: DoctorLevel::ErrorWhileServing,
         level_exceptions: "It is a warning if the destination only leaves some messages unanswered",
         time_advances: true,
     }
@@ -269,7 +269,7 @@ problems! {
         reported_after: "the next event, and 15 s after an answer last named it",
         subject: Destination,
         link: "/destinations#handlers",
-        dismissal: Dismiss::Handlers,
+        dismissal: DismissalRule::Handlers,
         error_lists_items: true,
     }
     HandlerSourceUnknown {
@@ -277,14 +277,14 @@ problems! {
         reported_after: "its next event, or `doctor`",
         subject: Destination,
         link: "/destinations#handlers",
-        dismissal: Dismiss::Handlers,
+        dismissal: DismissalRule::Handlers,
     }
     HandlerWritesBeside {
         means: "a handler without `strict` wrote beside its event's transaction",
         reported_after: "2 s",
         subject: Destination,
         link: "/destinations#handlers",
-        dismissal: Dismiss::Handlers,
+        dismissal: DismissalRule::Handlers,
     }
     ConfigNotLoaded {
         means: "a [reload](operations.md#reload) failed or waits, a setting needs a restart, or the file has changed",
@@ -300,7 +300,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
+        dismissal: DismissalRule::Causes,
     }
     EventsMismatched {
         means: "an event [does not match its effects](#events-that-do-not-match), although nothing failed",
@@ -308,7 +308,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
+        dismissal: DismissalRule::Causes,
         error_lists_items: true,
     }
     TimesShifted {
@@ -318,7 +318,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
+        dismissal: DismissalRule::Causes,
         error_lists_items: true,
     }
     SourceSilent {
@@ -339,7 +339,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Causes,
+        dismissal: DismissalRule::Causes,
     }
     FieldMissing {
         means: "a mapped field that was always there [is missing in all new events](#missing-fields)",
@@ -347,7 +347,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Fields(FieldFault::Vanished),
+        dismissal: DismissalRule::Fields(FieldFault::Vanished),
     }
     FieldChanged {
         means: "a mapped field [has changed](#changed-fields) between a plain value, an object and a list",
@@ -355,7 +355,7 @@ problems! {
         subject: Source,
         link: "/sources#source-{subject}",
         button: Some("Dismiss"),
-        dismissal: Dismiss::Fields(FieldFault::Changed),
+        dismissal: DismissalRule::Fields(FieldFault::Changed),
     }
     EventDeadLetter {
         means: "a source has dead letters",
@@ -415,7 +415,7 @@ problems! {
         reported_after: "at once",
         subject: Source,
         link: "/sources",
-        level: Level::OwnCheck,
+        level: DoctorLevel::OwnCheck,
     }
 }
 
@@ -427,11 +427,14 @@ mod tests {
     fn what_sources_dismiss_takes_is_about_a_source_and_leads_to_its_button() {
         for kind in ProblemKind::ALL {
             let spec = kind.spec();
-            if !matches!(spec.dismissal, Dismiss::Never | Dismiss::Handlers) {
+            if !matches!(
+                spec.dismissal,
+                DismissalRule::Never | DismissalRule::Handlers
+            ) {
                 assert_eq!(
                     (spec.subject, spec.link, spec.button),
                     (
-                        Subject::Source,
+                        ProblemSubject::Source,
                         "/sources#source-{subject}",
                         Some("Dismiss")
                     ),

@@ -2,7 +2,7 @@
 //!
 //! The order is stored under those names, and nothing records a rename. So this module looks for its traces:
 //!
-//! 1. `suspects` reads a sample of the stored order, and keeps the events that are recorded under names which no effect has any more.
+//! 1. `candidates` reads a sample of the stored order, and keeps the events that are recorded under names which no effect has any more.
 //!    `statements` adds those that ran before their effect had an order.
 //! 2. `probe` asks what those events write today. If the table has such a row or value, and its order does not know the event, that
 //!    order is lost.
@@ -21,18 +21,18 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::text::shell_word;
 use sekali_model::warning::{Warning, WarningCode};
 
-use super::{Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use super::{DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
 use crate::watch::event_types::{Dismissal, ReadDismissed};
 
+mod candidates;
 mod new_names;
 mod probe;
 mod statements;
-mod suspects;
 
+use candidates::FindSuspects;
 use new_names::FindNewNames;
-use probe::{Loss, Part};
+use probe::{MissingOrderPart, OrderPart};
 use statements::{FindUnordered, ordered_statements};
-use suspects::FindSuspects;
 
 /// For how long a process relies on a search that found nothing. Former names stay stored, so each search may read events.
 const RECHECK: Duration = Duration::from_secs(60);
@@ -42,13 +42,13 @@ const RECHECK: Duration = Duration::from_secs(60);
 pub struct LostOrder {
     source: Arc<str>,
     table: String,
-    parts: BTreeSet<Part>,
-    remedy: Remedy,
+    parts: BTreeSet<OrderPart>,
+    remedy: OrderRemedy,
 }
 
 /// What brings an order back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Remedy {
+enum OrderRemedy {
     Rebuild,
     /// The events cannot be read, so the loss is only a guess.
     FormerName,
@@ -62,9 +62,9 @@ impl LostOrder {
             return Ok(Vec::new());
         }
         let dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
-        let mut by_table = BTreeMap::<_, BTreeSet<Part>>::new();
+        let mut by_table = BTreeMap::<_, BTreeSet<OrderPart>>::new();
         for (
-            Loss {
+            MissingOrderPart {
                 source,
                 table,
                 part,
@@ -98,10 +98,10 @@ impl LostOrder {
     }
 
     fn text(&self) -> String {
-        let parts: BTreeSet<String> = self.parts.iter().map(Part::describe).collect();
+        let parts: BTreeSet<String> = self.parts.iter().map(OrderPart::describe).collect();
         let has = match self.remedy {
-            Remedy::Rebuild => "has",
-            Remedy::FormerName => "may have",
+            OrderRemedy::Rebuild => "has",
+            OrderRemedy::FormerName => "may have",
         };
         format!(
             "table {} {has} lost the stored order of {}, as after a rename or a change of its effects",
@@ -111,7 +111,7 @@ impl LostOrder {
     }
 }
 
-impl Part {
+impl OrderPart {
     fn describe(&self) -> String {
         match self {
             Self::Rows { .. } => "its rows".to_owned(),
@@ -130,7 +130,10 @@ impl Part {
     }
 }
 
-async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Remedy)>> {
+async fn find_losses(
+    store: &Store,
+    sources: &Sources,
+) -> Result<Vec<(MissingOrderPart, OrderRemedy)>> {
     let Some(mut suspects) = if_granted(store.read(FindSuspects(sources.clone())).await)? else {
         return Ok(Vec::new());
     };
@@ -154,8 +157,12 @@ async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Reme
         suspects.extend(store.read(find).await.unwrap_or_default());
     }
     let found = probe::run(store, sources, suspects).await;
-    let mut losses =
-        BTreeMap::from_iter(found.losses.into_iter().map(|loss| (loss, Remedy::Rebuild)));
+    let mut losses = BTreeMap::from_iter(
+        found
+            .losses
+            .into_iter()
+            .map(|loss| (loss, OrderRemedy::Rebuild)),
+    );
     for (id, table) in found.unread {
         let Some(source) = sources.get(&id).cloned() else {
             continue;
@@ -165,7 +172,7 @@ async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Reme
             .await
             .unwrap_or_default()
         {
-            losses.entry(loss).or_insert(Remedy::FormerName);
+            losses.entry(loss).or_insert(OrderRemedy::FormerName);
         }
     }
     Ok(Vec::from_iter(losses))
@@ -173,11 +180,11 @@ async fn find_losses(store: &Store, sources: &Sources) -> Result<Vec<(Loss, Reme
 
 fn advice(tables: &[&LostOrder]) -> String {
     let steps = tables.iter().map(|lost| match lost.remedy {
-        Remedy::Rebuild => format!(
+        OrderRemedy::Rebuild => format!(
             "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which writes none of your rows",
             shell_word(&lost.table)
         ),
-        Remedy::FormerName => format!(
+        OrderRemedy::FormerName => format!(
             "If you have renamed {} or a part of it, only the former name restores that order, because its events are pruned or have no entity",
             lost.table
         ),
@@ -216,7 +223,7 @@ impl WatchedOrder {
         }
         let mut lost = LostOrder::find(store, &self.sources).await?;
         // A guess may arise from pruning alone, and must raise no alert.
-        lost.retain(|lost| lost.remedy == Remedy::Rebuild);
+        lost.retain(|lost| lost.remedy == OrderRemedy::Rebuild);
         *intact_at() = lost.is_empty().then(Instant::now);
         Ok(lost)
     }
@@ -231,7 +238,7 @@ pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Vec<LostOr
     }
 }
 
-pub(super) fn detect(facts: &Facts, lost: &[LostOrder]) -> Vec<Finding> {
+pub(super) fn detect(facts: &HealthFacts, lost: &[LostOrder]) -> Vec<DetectedProblem> {
     let problem = |of_source: &[LostOrder]| {
         let id = &of_source[0].source;
         let text = Vec::from_iter(of_source.iter().map(LostOrder::text)).join("; ");

@@ -5,9 +5,9 @@ use std::fmt;
 use sekali_model::text::{counted, shell_word};
 use serde::Serialize;
 
-use super::kinds::{Dismiss, HiddenBy, Level, ProblemKind, Subject};
-use super::{ALERTS, Cause};
-use crate::watch::event_types::Dismissed;
+use super::kinds::{DismissalRule, DoctorLevel, HiddenBy, ProblemKind, ProblemSubject};
+use super::{ALERTS, FailureCause};
+use crate::watch::event_types::Dismissals;
 
 /// `sources dismiss` and the console list these kinds in this order, which keeps related ones together. Any other kind that
 /// can be dismissed follows them.
@@ -24,7 +24,7 @@ const LISTED_FIRST: [ProblemKind; 7] = [
 impl ProblemKind {
     /// Returns whether its subject is a source, and not a destination or the receiver itself.
     pub fn is_about_source(self) -> bool {
-        self.spec().subject == Subject::Source
+        self.spec().subject == ProblemSubject::Source
     }
 
     /// Lists the kinds that `sekali sources dismiss` takes.
@@ -33,7 +33,7 @@ impl ProblemKind {
         LISTED_FIRST
             .into_iter()
             .chain(others.copied())
-            .filter(|kind| kind.is_about_source() && kind.spec().dismissal != Dismiss::Never)
+            .filter(|kind| kind.is_about_source() && kind.spec().dismissal != DismissalRule::Never)
     }
 
     /// Joins the names of the [`dismissable`](Self::dismissable) kinds with commas.
@@ -63,7 +63,7 @@ impl fmt::Display for ProblemKind {
 }
 
 /// What a detector reports.
-pub(super) enum Finding {
+pub(super) enum DetectedProblem {
     Problem(HealthProblem),
     /// What could not be checked, or what may need a look.
     Note(String),
@@ -71,7 +71,7 @@ pub(super) enum Finding {
     DismissableNote(HealthProblem),
 }
 
-impl From<HealthProblem> for Finding {
+impl From<HealthProblem> for DetectedProblem {
     fn from(problem: HealthProblem) -> Self {
         Self::Problem(problem)
     }
@@ -97,13 +97,13 @@ pub struct HealthProblem {
     pub error: Option<String>,
     /// Why a destination or an application does not take what still waits, if that is known.
     #[serde(skip)]
-    pub cause: Option<Cause>,
+    pub cause: Option<FailureCause>,
     /// What `doctor` makes of it.
     #[serde(skip)]
-    pub level: Level,
-    /// The causes that a dismissal would accept, if its kind is dismissed by [`Dismiss::Causes`].
+    pub level: DoctorLevel,
+    /// The causes that a dismissal would accept, if its kind is dismissed by [`DismissalRule::Causes`].
     #[serde(skip)]
-    pub to_dismiss: Dismissed,
+    pub to_dismiss: Dismissals,
 }
 
 impl HealthProblem {
@@ -119,7 +119,7 @@ impl HealthProblem {
             error: None,
             cause: None,
             level: kind.spec().level,
-            to_dismiss: Dismissed::new(),
+            to_dismiss: Dismissals::new(),
         }
     }
 
@@ -133,7 +133,7 @@ impl HealthProblem {
     }
 
     /// Sets the next step, followed by the command that dismisses these causes.
-    pub(super) fn with_dismissal(self, causes: Dismissed, advice: &str) -> Self {
+    pub(super) fn with_dismissal(self, causes: Dismissals, advice: &str) -> Self {
         let detail = format!("{advice}. {}", self.kind.how_to_dismiss(&self.subject));
         Self {
             to_dismiss: causes,

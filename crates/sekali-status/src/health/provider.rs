@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use sekali_db::Store;
 use sekali_db::error::{Result, StepContext as _, if_granted};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::sources::objects::Fetch;
+use sekali_engine::sources::objects::FetchRules;
 use sekali_model::text::{counted, shell_word};
 
-use super::{Finding, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
-use crate::findings::unhandled::{ReadUnhandled, Unhandled};
-use crate::findings::{Findings, Job, ReadFindings};
-use crate::watch::event_types::{Dismissal, Dismissed, ReadDismissed, is_dismissed};
+use super::{DetectedProblem, HealthProblem, HealthSettings, ProblemKind, WatchedSource};
+use crate::findings::unhandled::{ReadUnhandled, UnhandledPayment};
+use crate::findings::{JobFindings, ProviderJob, ReadFindings};
+use crate::watch::event_types::{Dismissal, Dismissals, ReadDismissed, is_dismissed};
 
 /// The most causes or ids that a problem names.
 const MAX_NAMED: usize = 10;
@@ -20,9 +20,9 @@ const MAX_NAMED: usize = 10;
 pub(super) struct ProviderFacts<'s> {
     source: &'s WatchedSource,
     /// What each scheduled job has found.
-    jobs: Vec<(Job, Findings)>,
-    dismissed: Dismissed,
-    unhandled: Vec<Unhandled>,
+    jobs: Vec<(ProviderJob, JobFindings)>,
+    dismissed: Dismissals,
+    unhandled: Vec<UnhandledPayment>,
     notices: NoticeCounts,
 }
 
@@ -49,7 +49,10 @@ pub(super) async fn read<'s>(
                 facts.unhandled = if_granted(store.read(ReadUnhandled(built.id.clone())).await)?
                     .unwrap_or_default();
             }
-            if matches!(built.fetch(), Some(Fetch::Thin(_) | Fetch::Bare(_))) {
+            if matches!(
+                built.fetch(),
+                Some(FetchRules::Thin(_) | FetchRules::Bare(_))
+            ) {
                 facts.notices = store.read(CountRecentNotices(source.id.clone())).await?;
             }
         }
@@ -61,7 +64,7 @@ pub(super) async fn read<'s>(
 async fn read_jobs(
     store: &Store,
     source: &WatchedSource,
-) -> Result<(Vec<(Job, Findings)>, Dismissed)> {
+) -> Result<(Vec<(ProviderJob, JobFindings)>, Dismissals)> {
     if source.jobs.is_empty() {
         return Ok(Default::default());
     }
@@ -73,24 +76,24 @@ async fn read_jobs(
     Ok((jobs, dismissed.unwrap_or_default()))
 }
 
-pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<Finding> {
+pub(super) fn detect(all: &[ProviderFacts<'_>]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
         findings.extend(facts.found_by_jobs());
-        findings.extend(facts.unhandled_payments().map(Finding::Problem));
-        findings.extend(facts.full_events().map(Finding::Problem));
+        findings.extend(facts.unhandled_payments().map(DetectedProblem::Problem));
+        findings.extend(facts.full_events().map(DetectedProblem::Problem));
         findings.extend(facts.unknown_objects());
     }
     findings
 }
 
 impl ProviderFacts<'_> {
-    fn found_by_jobs(&self) -> Vec<Finding> {
+    fn found_by_jobs(&self) -> Vec<DetectedProblem> {
         let (source, id) = (self.source, &self.source.id);
         let mut findings = Vec::new();
 
         // The jobs that import make one problem together.
-        let mut rows = Findings::default();
+        let mut rows = JobFindings::default();
         for (job, found) in &self.jobs {
             let mut open = found.causes.clone();
             open.retain(|cause, count| {
@@ -98,10 +101,10 @@ impl ProviderFacts<'_> {
                 !is_dismissed(&self.dismissed, cause, *count, since)
             });
             // A key for the log alone need not read endpoints, so only `doctor` notes that.
-            if source.jobs != [Job::Endpoint] {
-                findings.extend(found.note.clone().map(Finding::Note));
+            if source.jobs != [ProviderJob::Endpoint] {
+                findings.extend(found.note.clone().map(DetectedProblem::Note));
             }
-            if *job == Job::Endpoint {
+            if *job == ProviderJob::Endpoint {
                 let text = format!("the endpoint of source {id} is wrong at its provider");
                 let advice = Vec::from_iter(open.keys().cloned()).join(". Also, ");
                 findings.extend(self.report(
@@ -134,7 +137,7 @@ impl ProviderFacts<'_> {
             "rows of source {id} differ from its provider's objects: {}",
             Vec::from_iter(named).join(", ")
         );
-        let option = if source.jobs.contains(&Job::Import) {
+        let option = if source.jobs.contains(&ProviderJob::Import) {
             ""
         } else {
             " --unfinished"
@@ -155,7 +158,7 @@ impl ProviderFacts<'_> {
         at: i64,
         text: String,
         advice: &str,
-    ) -> Option<Finding> {
+    ) -> Option<DetectedProblem> {
         let total: u64 = causes.values().sum();
         if total == 0 {
             return None;
@@ -217,7 +220,7 @@ impl ProviderFacts<'_> {
         Some(HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text).with_detail(detail))
     }
 
-    fn unknown_objects(&self) -> Option<Finding> {
+    fn unknown_objects(&self) -> Option<DetectedProblem> {
         let id = &self.source.id;
         let (count, at) = *self.notices.get("object_unknown")?;
         let text = format!(
@@ -230,7 +233,7 @@ impl ProviderFacts<'_> {
         );
         Some(
             if count < MIN_UNKNOWN || self.notices.contains_key("fetched") {
-                Finding::Note(format!("{text}; {detail}"))
+                DetectedProblem::Note(format!("{text}; {detail}"))
             } else {
                 HealthProblem::new(ProblemKind::FetchFailed, id, count, at, text)
                     .with_detail(detail)

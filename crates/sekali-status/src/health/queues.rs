@@ -12,12 +12,13 @@ use sekali_model::text::{counted, duration};
 use sekali_model::timings;
 
 use super::{
-    Cause, Facts, Finding, HealthProblem, HealthSettings, IsAlerted, Level, ProblemKind,
-    unreachable_since,
+    DetectedProblem, DoctorLevel, FailureCause, HealthFacts, HealthProblem, HealthSettings,
+    IsAlerted, ProblemKind, unreachable_since,
 };
 use crate::handlers::ApplicationId;
 use crate::reports::{
-    AlertCondition, Failing, LastFailure, LastFailures, QueueDepth, ReadFailing, ReadLastFailures,
+    AlertCondition, FailingItems, LastFailure, LastFailures, QueueDepth, ReadFailing,
+    ReadLastFailures,
 };
 use crate::watch::traffic::Series;
 
@@ -27,12 +28,12 @@ const RECENT_ANSWER_MS: i64 = 5_000;
 
 /// A source's events, or a destination's messages.
 #[derive(Clone, Copy)]
-enum Queue<'q> {
+enum WatchedQueue<'q> {
     Events(&'q str),
     Messages(&'q str),
 }
 
-impl<'q> Queue<'q> {
+impl<'q> WatchedQueue<'q> {
     fn id(self) -> &'q str {
         let (Self::Events(id) | Self::Messages(id)) = self;
         id
@@ -64,15 +65,15 @@ impl<'q> Queue<'q> {
 
 /// What has failed, and why.
 pub(super) struct QueueFacts {
-    failing_events: Vec<Failing>,
-    failing_messages: Vec<Failing>,
+    failing_events: Vec<FailingItems>,
+    failing_messages: Vec<FailingItems>,
     /// The errors that explain outages and dead letters.
     last: LastFailures,
 }
 
 pub(super) async fn read(
     store: &Store,
-    facts: &Facts,
+    facts: &HealthFacts,
     settings: &HealthSettings,
 ) -> Result<QueueFacts> {
     let with_dead_letters = |queues: &BTreeMap<String, QueueDepth>| {
@@ -98,11 +99,11 @@ pub(super) async fn read(
 }
 
 pub(super) fn detect(
-    facts: &Facts,
+    facts: &HealthFacts,
     own: &QueueFacts,
     settings: &HealthSettings,
     is_alerted: IsAlerted<'_>,
-) -> Vec<Finding> {
+) -> Vec<DetectedProblem> {
     let mut problems = facts.queue_problems(settings, &own.last, is_alerted);
     problems.extend(
         facts
@@ -120,39 +121,51 @@ pub(super) fn detect(
     }
 
     for failing in &own.failing_events {
-        let queue = Queue::Events(&failing.subject);
+        let queue = WatchedQueue::Events(&failing.subject);
         problems.push(facts.keeps_failing(ProblemKind::EventFailing, queue, failing));
     }
     for failing in &own.failing_messages {
         let id = &failing.subject;
         let is_sent = !facts.is_paused(id) && settings.destinations.contains(id);
         if is_sent && !unavailable.contains(id) {
-            let mut problem =
-                facts.keeps_failing(ProblemKind::MessageFailing, Queue::Messages(id), failing);
+            let mut problem = facts.keeps_failing(
+                ProblemKind::MessageFailing,
+                WatchedQueue::Messages(id),
+                failing,
+            );
             if failing.is_partial_outage {
                 // An outage of all messages is only a warning too.
-                problem.level = Level::Warning;
+                problem.level = DoctorLevel::Warning;
             }
             problems.push(problem);
         }
     }
-    problems.into_iter().map(Finding::Problem).collect()
+    problems.into_iter().map(DetectedProblem::Problem).collect()
 }
 
 /// Returns why each destination has failed since it last took a message, if that is known. It may not be a problem yet.
-pub(super) fn outage_causes(facts: &Facts, own: &QueueFacts) -> BTreeMap<String, Cause> {
+pub(super) fn outage_causes(
+    facts: &HealthFacts,
+    own: &QueueFacts,
+) -> BTreeMap<String, FailureCause> {
     own.last
         .outages
         .iter()
-        .filter_map(|(id, failure)| Some((id.clone(), facts.cause(Queue::Messages(id), failure)?)))
+        .filter_map(|(id, failure)| {
+            Some((
+                id.clone(),
+                facts.cause(WatchedQueue::Messages(id), failure)?,
+            ))
+        })
         .collect()
 }
 
-impl Facts {
+impl HealthFacts {
     /// Returns the cause of a failure. A timeout names the handlers that take its event.
-    fn cause(&self, queue: Queue<'_>, failure: &LastFailure) -> Option<Cause> {
-        let cause = Cause::of(failure.reason?, failure.error.as_deref()?)?;
-        let (Cause::Timeout(_), Some((source, event_type))) = (&cause, &failure.event) else {
+    fn cause(&self, queue: WatchedQueue<'_>, failure: &LastFailure) -> Option<FailureCause> {
+        let cause = FailureCause::of(failure.reason?, failure.error.as_deref()?)?;
+        let (FailureCause::Timeout(_), Some((source, event_type))) = (&cause, &failure.event)
+        else {
             return Some(cause);
         };
         let id = queue.application();
@@ -164,7 +177,7 @@ impl Facts {
                 line.source == *source && patterns.any(|one| matches_pattern(one, event_type))
             });
         let names = BTreeSet::from_iter(takers.map(|line| line.name.clone()));
-        Some(Cause::Timeout(Vec::from_iter(names)))
+        Some(FailureCause::Timeout(Vec::from_iter(names)))
     }
 
     fn queue_problems(
@@ -174,15 +187,15 @@ impl Facts {
         is_alerted: IsAlerted<'_>,
     ) -> Vec<HealthProblem> {
         let events = self.depth.sources.iter();
-        let events = events.map(|(id, depth)| (Queue::Events(id), depth));
+        let events = events.map(|(id, depth)| (WatchedQueue::Events(id), depth));
         let messages = self.depth.destinations.iter();
-        let messages = messages.map(|(id, depth)| (Queue::Messages(id), depth));
+        let messages = messages.map(|(id, depth)| (WatchedQueue::Messages(id), depth));
         let mut problems = Vec::new();
         for (queue, depth) in events.chain(messages) {
             let dead = self.dead_letters(queue, depth, last);
             let backlog = self.backlog(queue, depth, millis(settings.backlog), is_alerted);
             match queue {
-                Queue::Messages(id) if !settings.destinations.iter().any(|to| to == id) => {
+                WatchedQueue::Messages(id) if !settings.destinations.iter().any(|to| to == id) => {
                     let is_retired = settings.retired.iter().any(|to| to == id);
                     let remedy = removed_remedy(id, is_retired);
                     problems.extend(dead.map(|problem| problem.with_detail(&remedy)));
@@ -200,13 +213,15 @@ impl Facts {
 
     fn dead_letters(
         &self,
-        queue: Queue<'_>,
+        queue: WatchedQueue<'_>,
         depth: &QueueDepth,
         last: &LastFailures,
     ) -> Option<HealthProblem> {
         let (kind, failure) = match queue {
-            Queue::Events(id) => (ProblemKind::EventDeadLetter, last.dead_events.get(id)?),
-            Queue::Messages(id) => (ProblemKind::MessageDeadLetter, last.dead_messages.get(id)?),
+            WatchedQueue::Events(id) => (ProblemKind::EventDeadLetter, last.dead_events.get(id)?),
+            WatchedQueue::Messages(id) => {
+                (ProblemKind::MessageDeadLetter, last.dead_messages.get(id)?)
+            }
         };
         let (id, [owner, _], filter) = (queue.id(), queue.words(), queue.filter("failed"));
         let text = format!(
@@ -214,9 +229,9 @@ impl Facts {
             counted(depth.dead_letters, "dead letter")
         );
         let retry = match queue {
-            Queue::Events(_) => format!("sekali events redrive {filter}"),
+            WatchedQueue::Events(_) => format!("sekali events redrive {filter}"),
             // The other destinations may not want their dead letters.
-            Queue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
+            WatchedQueue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
         };
         let cause = self.cause(queue, failure);
         let detail = match &cause {
@@ -238,18 +253,18 @@ impl Facts {
 
     fn backlog(
         &self,
-        queue: Queue<'_>,
+        queue: WatchedQueue<'_>,
         depth: &QueueDepth,
         max_wait_ms: i64,
         is_alerted: IsAlerted<'_>,
     ) -> Option<HealthProblem> {
         let (kind, list) = match queue {
-            Queue::Events(id) => (
+            WatchedQueue::Events(id) => (
                 ProblemKind::EventBacklog,
                 format!("sekali events list --source {id} --status received"),
             ),
-            Queue::Messages(id) if self.is_paused(id) => return None,
-            Queue::Messages(id) => (
+            WatchedQueue::Messages(id) if self.is_paused(id) => return None,
+            WatchedQueue::Messages(id) => (
                 ProblemKind::MessageBacklog,
                 format!("sekali messages list --to {id}"),
             ),
@@ -307,7 +322,7 @@ impl Facts {
         if lasted < timings::UNREACHABLE_AFTER.ms() && !keeps_failing && !is_alerted(kind, id) {
             return None;
         }
-        let cause = self.cause(Queue::Messages(id), last);
+        let cause = self.cause(WatchedQueue::Messages(id), last);
         let lasted = duration(lasted);
         let text = match &cause {
             Some(cause) if cause.is_unreachable() => {
@@ -318,9 +333,10 @@ impl Facts {
         };
         let waiting = self.depth.destinations.get(id);
         let waiting = waiting.map_or(0, |queue| queue.pending);
-        let advice = cause
-            .as_ref()
-            .map_or("check that it runs and accepts Sekali", Cause::advice);
+        let advice = cause.as_ref().map_or(
+            "check that it runs and accepts Sekali",
+            FailureCause::advice,
+        );
         let detail = if waiting > 0 {
             format!(
                 "{} waiting; {advice}. Then `sekali events redrive --result retrying` retries at once",
@@ -342,10 +358,10 @@ impl Facts {
     fn keeps_failing(
         &self,
         kind: ProblemKind,
-        queue: Queue<'_>,
-        failing: &Failing,
+        queue: WatchedQueue<'_>,
+        failing: &FailingItems,
     ) -> HealthProblem {
-        let Failing {
+        let FailingItems {
             count, since, last, ..
         } = failing;
         let (id, [owner, item], filter) = (queue.id(), queue.words(), queue.filter("retrying"));
@@ -356,11 +372,11 @@ impl Facts {
         );
         let cause = self.cause(queue, last);
         let (text, advice) = match (&cause, queue) {
-            (Some(cause), Queue::Events(_)) => (
+            (Some(cause), WatchedQueue::Events(_)) => (
                 format!("{text} at its application: {cause}"),
                 format!("{}.", cause.advice()),
             ),
-            (Some(cause), Queue::Messages(_)) => {
+            (Some(cause), WatchedQueue::Messages(_)) => {
                 (format!("{text}: {cause}"), format!("{}.", cause.advice()))
             }
             (None, _) => (text, last.reason.map_or("", Reason::sentence).to_owned()),
@@ -423,11 +439,11 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
 
     // Locks end and providers recover by themselves. A server that starts may bring an effect that fits its table.
     let level = if stall.error.is_none() || stall.waits_for_lock || stall.waits_for_provider {
-        Level::Warning
+        DoctorLevel::Warning
     } else if stall.waits_for_table {
-        Level::ErrorWhileServing
+        DoctorLevel::ErrorWhileServing
     } else {
-        Level::Error
+        DoctorLevel::Error
     };
     let problem = HealthProblem::new(
         ProblemKind::Stalled,

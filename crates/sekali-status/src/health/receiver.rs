@@ -8,7 +8,7 @@ use sekali_engine::store::Ping;
 use sekali_model::error::chain;
 use sekali_model::text::{counted, duration, time};
 
-use super::{ALERTS, Facts, Finding, HealthProblem, HealthSettings, ProblemKind};
+use super::{ALERTS, DetectedProblem, HealthFacts, HealthProblem, HealthSettings, ProblemKind};
 use crate::nodes::{Node, NodeState, PROBE_BYTES};
 use crate::outages::{Outage, OutageKind, RECENT_MS};
 
@@ -18,18 +18,18 @@ const STORE_ADVICE: &str = "deliveries are answered 503 until the database accep
 pub(super) struct ReceiverFacts {
     is_disk_full: bool,
     /// Set if no receiving node has reported, and a failure of the store does not explain that.
-    absence: Option<Absence>,
+    absence: Option<AbsenceEvidence>,
 }
 
 /// The evidence of why no receiving node has reported.
-struct Absence {
+struct AbsenceEvidence {
     /// Whether a server holds the lock of a SQLite file. `None` for other databases.
     is_served: Option<bool>,
     /// Why a write has failed, if the database is unavailable.
     write_error: Option<String>,
 }
 
-pub(super) async fn read(store: &Store, facts: &Facts) -> ReceiverFacts {
+pub(super) async fn read(store: &Store, facts: &HealthFacts) -> ReceiverFacts {
     let free_bytes = store.database().free_bytes().and_then(Result::ok);
     let is_disk_full = free_bytes.is_some_and(|free| free < PROBE_BYTES as u64);
     let is_absent = facts.may_read_nodes && !facts.nodes.running().any(|node| node.receives);
@@ -44,7 +44,7 @@ pub(super) async fn read(store: &Store, facts: &Facts) -> ReceiverFacts {
     }
 }
 
-async fn read_absence(store: &Store, cannot_store: bool) -> Option<Absence> {
+async fn read_absence(store: &Store, cannot_store: bool) -> Option<AbsenceEvidence> {
     // A server that cannot store deliveries cannot store its report either.
     let is_served = store.database().is_served();
     if cannot_store && is_served != Some(false) {
@@ -53,17 +53,17 @@ async fn read_absence(store: &Store, cannot_store: bool) -> Option<Absence> {
 
     let is_unavailable = |error: &Error| matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Unavailable);
     let write_error = store.read(Ping).await.err().filter(is_unavailable);
-    Some(Absence {
+    Some(AbsenceEvidence {
         is_served,
         write_error: write_error.map(|error| chain(&error)),
     })
 }
 
 pub(super) fn detect(
-    facts: &Facts,
+    facts: &HealthFacts,
     own: &ReceiverFacts,
     settings: &HealthSettings,
-) -> Vec<Finding> {
+) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     if let Some(failure) = facts.store_failure() {
         findings.push(failure.into());
@@ -76,7 +76,7 @@ pub(super) fn detect(
     }
 
     if !facts.may_read_nodes {
-        findings.push(Finding::Note(
+        findings.push(DetectedProblem::Note(
             "the database role may not read webhook_nodes, so it is unknown which servers run; run this release's grants".to_owned(),
         ));
     }
@@ -90,7 +90,7 @@ pub(super) fn detect(
     findings
 }
 
-impl Facts {
+impl HealthFacts {
     fn store_failure(&self) -> Option<HealthProblem> {
         let failing = self
             .nodes
@@ -125,7 +125,7 @@ impl Facts {
     }
 
     /// Explains why no receiving node has reported.
-    fn explain_absence(&self, absence: &Absence) -> Finding {
+    fn explain_absence(&self, absence: &AbsenceEvidence) -> DetectedProblem {
         let last = self.nodes.last_receiver();
         let has_gone = last.is_some_and(|last| last.state == NodeState::Gone);
         if let Some(error) = &absence.write_error {
@@ -143,13 +143,13 @@ impl Facts {
         {
             let note = "no node reports, so it is unknown whether a server runs and has loaded its config file; \
                 nodes of 0.1.1 do not report, nor do Rust applications or roles without this release's grants";
-            Finding::Note(note.to_owned())
+            DetectedProblem::Note(note.to_owned())
         } else {
             no_server(last, self.traffic.now_ms).into()
         }
     }
 
-    fn unloaded_configs(&self) -> Vec<Finding> {
+    fn unloaded_configs(&self) -> Vec<DetectedProblem> {
         let mut findings = Vec::new();
         let (comparable, piped): (Vec<_>, Vec<_>) = self
             .nodes
@@ -157,7 +157,7 @@ impl Facts {
             .partition(|node| node.config.is_comparable);
         for node in piped {
             let (name, path) = (&node.name, &node.config.path);
-            findings.push(Finding::Note(match &node.config.lag {
+            findings.push(DetectedProblem::Note(match &node.config.lag {
                 Some(lag) => format!("node {name} {}: {}", lag.text(), lag.detail()),
                 None => format!("node {name} cannot read {path} again, as with a pipe, so it is unknown whether its configuration is current"),
             }));
@@ -184,7 +184,7 @@ impl Facts {
     }
 
     /// Reports the deliveries that an outage has lost, or may have lost.
-    fn losses(&self, settings: &HealthSettings) -> Vec<Finding> {
+    fn losses(&self, settings: &HealthSettings) -> Vec<DetectedProblem> {
         let mut findings = Vec::new();
         for lost in self
             .outages
@@ -210,7 +210,7 @@ impl Facts {
             .filter(|_| !at_risk.is_empty())
         {
             let (span, sources) = (span(outage), at_risk.join(", "));
-            findings.push(Finding::Note(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time")));
+            findings.push(DetectedProblem::Note(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time")));
         }
         findings
     }

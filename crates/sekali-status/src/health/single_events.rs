@@ -6,10 +6,10 @@ use sekali_db::Store;
 use sekali_db::error::Result;
 use sekali_model::text::counted;
 
-use super::{Finding, HealthProblem, ProblemKind};
+use super::{DetectedProblem, HealthProblem, ProblemKind};
 use crate::reports::EventRow;
 use crate::reports::results::ReadResults;
-use crate::watch::event_types::{Account, Dismissal, Dismissed, IdleCause, Mismatch};
+use crate::watch::event_types::{Dismissal, Dismissals, EventTypeStats, IdleCause, Mismatch};
 
 /// The most events that a problem names.
 const MAX_NAMED: usize = 20;
@@ -30,13 +30,13 @@ struct EventGroup {
     seqs: Vec<i64>,
     text: String,
     advice: &'static str,
-    causes: Dismissed,
+    causes: Dismissals,
 }
 
 pub(super) async fn read(
     store: &Store,
-    account: &Account,
-    dismissed: &Dismissed,
+    account: &EventTypeStats,
+    dismissed: &Dismissals,
 ) -> Result<SingleEvents> {
     let mut mismatches = account.mismatches.clone();
     if dismissed.contains(&Dismissal::Idle(IdleCause::Untyped)) {
@@ -71,7 +71,7 @@ pub(super) async fn read(
 }
 
 /// `lacks_types` says that `events_ignored` already reports the source's events without a type.
-pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<Finding> {
+pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<DetectedProblem> {
     let mut mismatches = events.mismatches.clone();
     if lacks_types {
         mismatches.retain(|_, one| has_type(one));
@@ -79,7 +79,7 @@ pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<
     [mismatched(id, mismatches), shifted(id, &events.shifted)]
         .into_iter()
         .filter_map(|group| group.report(id, &events.newest))
-        .map(Finding::Problem)
+        .map(DetectedProblem::Problem)
         .collect()
 }
 
@@ -106,7 +106,7 @@ impl EventGroup {
 fn shifted(id: &str, seqs: &[i64]) -> EventGroup {
     EventGroup {
         kind: ProblemKind::TimesShifted,
-        causes: Dismissed::from_iter(seqs.last().copied().map(Dismissal::ShiftedUpTo)),
+        causes: Dismissals::from_iter(seqs.last().copied().map(Dismissal::ShiftedUpTo)),
         text: format!(
             "{} of source {id} lost against an older event, which was stored with another time_offset",
             counted(seqs.len(), "event")

@@ -11,7 +11,9 @@ use sekali_engine::store::{
 use sekali_model::clock::millis;
 use sekali_model::text::{counted, duration};
 
-use super::{Facts, Finding, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules};
+use super::{
+    DetectedProblem, HealthFacts, HealthProblem, HealthSettings, IsAlerted, ProblemKind, rules,
+};
 use crate::reports::{AlertCondition, AllExcluded, Completeness, CountRepeats, ReadContradicted};
 use crate::watch::fields::{FieldProblems, ReadFieldProblems};
 use crate::watch::traffic::{HOUR_MS, Series};
@@ -26,7 +28,7 @@ pub(super) struct SourceFacts {
     repeats: BTreeMap<String, i64>,
 }
 
-pub(super) async fn read(store: &Store, facts: &Facts) -> Result<SourceFacts> {
+pub(super) async fn read(store: &Store, facts: &HealthFacts) -> Result<SourceFacts> {
     let mut own = SourceFacts {
         fields: if_granted(store.read(ReadFieldProblems).await)?.unwrap_or_default(),
         refused: store.read(ReadRefusedSources).await?,
@@ -48,11 +50,11 @@ pub(super) async fn read(store: &Store, facts: &Facts) -> Result<SourceFacts> {
 }
 
 pub(super) fn detect(
-    facts: &Facts,
+    facts: &HealthFacts,
     own: &SourceFacts,
     settings: &HealthSettings,
     is_alerted: IsAlerted<'_>,
-) -> Vec<Finding> {
+) -> Vec<DetectedProblem> {
     let mut problems = Vec::new();
     for (source, found) in &facts.excluded {
         problems.push(all_excluded(source, found));
@@ -91,10 +93,10 @@ pub(super) fn detect(
             own.repeats.get(id).copied().unwrap_or(0),
         ));
     }
-    problems.into_iter().map(Finding::Problem).collect()
+    problems.into_iter().map(DetectedProblem::Problem).collect()
 }
 
-impl Facts {
+impl HealthFacts {
     fn silence(
         &self,
         id: &str,

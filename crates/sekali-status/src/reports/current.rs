@@ -10,8 +10,8 @@ use sekali_db::error::Result;
 use sekali_db::{Cell, ReadRow, Store};
 use sekali_engine::apply::side_paths::stored::plan_rows;
 use sekali_engine::sources::effect::{
-    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Tables, Transition,
-    ValueDefinition, ValuePath,
+    Effect, EventField, FieldRef, OrderedTable, PlannedRow, RowEffect, Transition, ValueDefinition,
+    ValuePath, WrittenTables,
 };
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::{ReadPast, decode_origins};
@@ -94,7 +94,7 @@ pub async fn current_entity(
 ) -> Result<CurrentEntity> {
     let (state, seqs) = store.read(ReadOrigins(entity.clone())).await?;
     let origins = decode_origins(entity, &state)?;
-    let tables = Tables::new(source.effects.iter());
+    let tables = WrittenTables::new(source.effects.iter());
     let events = origin_events(store, source, seqs).await?;
     let mut rows = Vec::new();
     for table in source.ordered_tables() {
@@ -168,7 +168,7 @@ struct RowReader<'a> {
     source: &'a Source,
     entity: &'a EntityKey,
     table: &'a OrderedTable,
-    tables: &'a Tables,
+    tables: &'a WrittenTables,
     /// The origins among the entity's own events.
     origins: RowOrigins<&'a Position>,
     /// Whether the events of other entities may have written the row, too.
@@ -283,7 +283,7 @@ impl<'a> RowReader<'a> {
             .collect()
     }
 
-    /// Returns what a column's origin wrote to the row with this key, or [`Cell::Keep`].
+    /// Returns what a column's origin wrote to the row with this key, or [`Cell::KeepDuration`].
     fn written(&self, column: &str, key: &[Cell]) -> Cell {
         if self.is_looked_up(column) || self.only_fills_new_row(column) {
             return Cell::Keep;

@@ -31,7 +31,10 @@ pub async fn recent_environments(
         .await?
         .chunks(CHUNK)
     {
-        for environment in store.read(ReadMarks(source.clone(), seqs.to_vec())).await? {
+        for environment in store
+            .read(ReadEnvironmentMarks(source.clone(), seqs.to_vec()))
+            .await?
+        {
             *counts.entry(environment).or_default() += 1;
         }
     }
@@ -53,9 +56,9 @@ impl Transaction for ReadRecent {
     }
 }
 
-struct ReadMarks(Arc<Source>, Vec<i64>);
+struct ReadEnvironmentMarks(Arc<Source>, Vec<i64>);
 
-impl Transaction for ReadMarks {
+impl Transaction for ReadEnvironmentMarks {
     type Output = Vec<Environment>;
     const STEP: &'static str = STEP;
 
@@ -107,9 +110,10 @@ impl Transaction for FindAllExcluded {
         {
             return Ok(None);
         }
-        let marks = ReadMarks(source.clone(), rows.iter().map(|(seq, ..)| *seq).collect())
-            .run(conn)
-            .await?;
+        let marks =
+            ReadEnvironmentMarks(source.clone(), rows.iter().map(|(seq, ..)| *seq).collect())
+                .run(conn)
+                .await?;
         let is_own = |mark: &Environment| Some(*mark) == source.only_environment();
         if marks.is_empty() || marks.iter().any(is_own) || has_run_any(conn, source).await? {
             return Ok(None);

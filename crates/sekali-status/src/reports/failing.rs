@@ -17,7 +17,7 @@ const MIN_FAILED_ONCE: i64 = 3;
 
 /// The events of a source, or the messages of a destination, that keep failing.
 #[derive(Clone, Debug)]
-pub(crate) struct Failing {
+pub(crate) struct FailingItems {
     pub(crate) subject: String,
     pub(crate) count: i64,
     /// When the oldest was stored, in milliseconds UTC.
@@ -44,7 +44,7 @@ pub(crate) struct LastFailure {
 pub(crate) struct ReadFailing;
 
 /// The names in which the inbox and the outbox differ.
-struct Queue {
+struct QueueNames {
     table: &'static str,
     subject: &'static str,
     stored_at: &'static str,
@@ -55,7 +55,7 @@ struct Queue {
 }
 
 /// Only its client can retry the event of a route.
-const EVENTS: Queue = Queue {
+const EVENTS: QueueNames = QueueNames {
     table: "webhook_inbox",
     subject: "source",
     stored_at: "received_at",
@@ -64,7 +64,7 @@ const EVENTS: Queue = Queue {
 };
 
 /// An outage has a rule of its own, which ends when the destination answers again.
-const MESSAGES: Queue = Queue {
+const MESSAGES: QueueNames = QueueNames {
     table: "webhook_outbox",
     subject: "destination",
     stored_at: "created_at",
@@ -73,13 +73,13 @@ const MESSAGES: Queue = Queue {
 };
 
 /// The messages that [`MESSAGES`] leaves out.
-const UNANSWERED: Queue = Queue {
+const UNANSWERED: QueueNames = QueueNames {
     condition: "status_reason = 'destination_unavailable' and coalesce(http_status, 503) in (502, 503, 504)",
     ..MESSAGES
 };
 
 impl Transaction for ReadFailing {
-    type Output = [Vec<Failing>; 2];
+    type Output = [Vec<FailingItems>; 2];
     const STEP: &'static str = "read what keeps failing";
 
     fn within(&self) -> Duration {
@@ -103,7 +103,7 @@ impl Transaction for ReadFailing {
 
 /// Returns whether the destination took a later message between two failed attempts of the oldest one. That tells a
 /// handler that hangs for some events from an outage whose messages still wait for their retry.
-async fn was_passed_over(conn: &mut Conn<'_>, failing: &Failing) -> Result<bool, DbError> {
+async fn was_passed_over(conn: &mut Conn<'_>, failing: &FailingItems) -> Result<bool, DbError> {
     const TAKEN: &str = "select count(*) \
         from (select destination, processing_status, processed_at from webhook_outbox where seq > ? order by seq limit 1000) later, \
         (select min(started_at) as first_at, max(started_at) as last_at from webhook_outbox_attempts where message_seq = ?) tried \
@@ -113,8 +113,12 @@ async fn was_passed_over(conn: &mut Conn<'_>, failing: &Failing) -> Result<bool,
     Ok(conn.query_value::<i64>(TAKEN, &values).await? > Some(0))
 }
 
-impl Queue {
-    async fn failing(&self, conn: &mut Conn<'_>, before: i64) -> Result<Vec<Failing>, DbError> {
+impl QueueNames {
+    async fn failing(
+        &self,
+        conn: &mut Conn<'_>,
+        before: i64,
+    ) -> Result<Vec<FailingItems>, DbError> {
         let Self {
             table,
             subject,
@@ -135,7 +139,7 @@ impl Queue {
         );
         let groups = conn
             .query(&failed, &[NEVER_MS.into(), before.into()], |row| {
-                let failing = from_row!(row => Failing {
+                let failing = from_row!(row => FailingItems {
                     subject,
                     count: row.get("total")?,
                     since, oldest,

@@ -25,7 +25,7 @@ mod retryable;
 mod search;
 mod variants;
 
-pub use bodies::{ReadEvents, StoredEvent};
+pub use bodies::{EventWithBody, ReadEvents};
 pub use counts::{CountStatuses, StatusCounts};
 pub use entity::{EntityHistory, GapRow, ShowEntity};
 pub use entity_list::{EntityRow, EntityTypes, FindEntity, ListEntities};

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction, Value};
 use sekali_engine::apply::side_paths::stored::PlannedEvent;
-use sekali_engine::sources::effect::{Effect, Plan, RowEffect};
+use sekali_engine::sources::effect::{Effect, EffectPlan, RowEffect};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::read_event;
 use sekali_model::warning::{Warning, WarningCode};
@@ -43,7 +43,7 @@ pub async fn event_warnings(store: &Store, sources: &Sources) -> Result<Vec<Warn
 
 /// What some events gave one effect.
 #[derive(Default)]
-struct Tally {
+struct NullTally {
     events: usize,
     /// For each column, whether any event had a value.
     is_filled: Vec<bool>,
@@ -51,7 +51,7 @@ struct Tally {
     cut_short: usize,
 }
 
-impl Tally {
+impl NullTally {
     fn fill(&mut self, has_values: Vec<bool>) {
         self.is_filled
             .resize(has_values.len().max(self.is_filled.len()), false);
@@ -86,15 +86,15 @@ async fn tallies(
     store: &Store,
     sources: &Sources,
     source: &Source,
-) -> Result<BTreeMap<usize, Tally>> {
+) -> Result<BTreeMap<usize, NullTally>> {
     let writes = |index: &usize| {
         source.effects[*index]
             .any_row()
             .is_some_and(|row| !row.write.kind().deletes())
     };
-    let mut tallies: BTreeMap<usize, Tally> = (0..source.effects.len())
+    let mut tallies: BTreeMap<usize, NullTally> = (0..source.effects.len())
         .filter(writes)
-        .map(|index| (index, Tally::default()))
+        .map(|index| (index, NullTally::default()))
         .collect();
     if tallies.is_empty() {
         return Ok(tallies);
@@ -151,7 +151,7 @@ struct ReadTallies {
 
 impl Transaction for ReadTallies {
     /// A tally for each effect, by its index.
-    type Output = BTreeMap<usize, Tally>;
+    type Output = BTreeMap<usize, NullTally>;
     const STEP: &'static str = "look for columns without values";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -167,12 +167,14 @@ impl Transaction for ReadTallies {
             };
             for (index, plan) in event.plans() {
                 let (effect, rows, is_cut_short) = match plan {
-                    Plan::Row(row) => (&row.effect, std::slice::from_ref(&row.cells), false),
-                    Plan::List(list) => (list.effect.row(), &list.rows[..], list.is_cut_short),
-                    Plan::Statements(_)
-                    | Plan::Transition(_)
-                    | Plan::Message(_)
-                    | Plan::Handler(_) => continue,
+                    EffectPlan::Row(row) => (&row.effect, std::slice::from_ref(&row.cells), false),
+                    EffectPlan::List(list) => {
+                        (list.effect.row(), &list.rows[..], list.is_cut_short)
+                    }
+                    EffectPlan::Statements(_)
+                    | EffectPlan::Transition(_)
+                    | EffectPlan::Message(_)
+                    | EffectPlan::Handler(_) => continue,
                 };
                 let tally = tallies.entry(index).or_default();
                 let mut is_counted = is_cut_short;

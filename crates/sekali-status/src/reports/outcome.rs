@@ -92,11 +92,11 @@ impl Transaction for ReadReplayOutcome {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
         let replay = self.0.run(conn).await?;
-        let notes = Notes {
+        let notes = ActionAttempts {
             subject: replay
                 .destination
                 .as_deref()
-                .map_or(Subject::Events, Subject::NewMessages),
+                .map_or(OutcomeRows::Events, OutcomeRows::NewMessages),
             pattern: format!("replay {} by %", replay.id),
             since: replay.started_at,
             until: replay.ended_at.unwrap_or(replay.due_at),
@@ -158,13 +158,13 @@ impl Transaction for RetryReceipt {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
-        let notes = Notes {
+        let notes = ActionAttempts {
             subject: if self.destination.is_some() {
-                Subject::Messages
+                OutcomeRows::Messages
             } else if self.is_by_result {
-                Subject::Results
+                OutcomeRows::Results
             } else {
-                Subject::Events
+                OutcomeRows::Events
             },
             pattern: format!("{}%", self.label()),
             since: self.since,
@@ -180,7 +180,7 @@ impl Transaction for RetryReceipt {
 
 /// The rows whose status decides an outcome.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Subject<'s> {
+enum OutcomeRows<'s> {
     Events,
     /// Events together with their messages.
     Results,
@@ -190,15 +190,15 @@ enum Subject<'s> {
 }
 
 /// The attempt rows that one action wrote.
-struct Notes<'n> {
-    subject: Subject<'n>,
+struct ActionAttempts<'n> {
+    subject: OutcomeRows<'n>,
     pattern: String,
     since: i64,
     until: i64,
     count: i64,
 }
 
-impl Notes<'_> {
+impl ActionAttempts<'_> {
     async fn outcome(&self, conn: &mut Conn<'_>) -> Result<BulkOutcome> {
         let mut ranks = [0; 5];
         for slack in SLACKS_MS {
@@ -213,24 +213,24 @@ impl Notes<'_> {
             pending,
             ignored,
             unknown: (self.count - ignored - succeeded - failed - pending).max(0),
-            is_delivery: !matches!(self.subject, Subject::Events | Subject::Results),
+            is_delivery: !matches!(self.subject, OutcomeRows::Events | OutcomeRows::Results),
             is_all_queued: false,
         })
     }
 
     async fn count_ranks(&self, conn: &mut Conn<'_>, slack_ms: i64) -> Result<[i64; 5]> {
         let (table, rows, mut values) = match self.subject {
-            Subject::Events | Subject::Results => (
+            OutcomeRows::Events | OutcomeRows::Results => (
                 "webhook_attempts",
                 "webhook_inbox i where i.seq = a.inbox_seq",
                 Vec::new(),
             ),
-            Subject::Messages => (
+            OutcomeRows::Messages => (
                 "webhook_outbox_attempts",
                 "webhook_outbox o where o.seq = a.message_seq",
                 Vec::new(),
             ),
-            Subject::NewMessages(to) => (
+            OutcomeRows::NewMessages(to) => (
                 "webhook_attempts",
                 "webhook_outbox o where o.inbox_seq = a.inbox_seq and o.created_at = a.started_at \
                  and coalesce(o.destination, '') = ?",
@@ -238,12 +238,14 @@ impl Notes<'_> {
             ),
         };
         let is_note = match self.subject {
-            Subject::Messages => IS_RETRY_NOTE,
-            Subject::Events | Subject::Results | Subject::NewMessages(_) => "a.attempt = 0",
+            OutcomeRows::Messages => IS_RETRY_NOTE,
+            OutcomeRows::Events | OutcomeRows::Results | OutcomeRows::NewMessages(_) => {
+                "a.attempt = 0"
+            }
         };
         values.push(Value::Text(&self.pattern));
         let column = match self.subject {
-            Subject::Results => "a.inbox_seq".to_owned(),
+            OutcomeRows::Results => "a.inbox_seq".to_owned(),
             _ => format!("(select max({RANK}) from {rows})"),
         };
         let sql = format!(
@@ -258,7 +260,7 @@ impl Notes<'_> {
             let mut values = values.clone();
             values.extend([Value::Int(from), Value::Int(below)]);
             let mut found: Vec<Option<i64>> = conn.query_column(&sql, &values).await.step(STEP)?;
-            if self.subject == Subject::Results {
+            if self.subject == OutcomeRows::Results {
                 found = rank_results(conn, &found).await?;
             }
             for rank in found {

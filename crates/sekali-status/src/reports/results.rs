@@ -8,7 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, from_row};
 use sekali_model::reason::Status;
 use serde::Serialize;
@@ -19,7 +19,7 @@ use crate::is_replaced;
 mod parts;
 pub(super) mod unfinished;
 
-use parts::{Evidence, Message};
+use parts::{MessageSummary, ResultEvidence};
 pub use unfinished::REFUSALS_AMONG;
 
 const STEP: &str = "read the results of events";
@@ -174,8 +174,8 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
     if events.is_empty() {
         return Ok(());
     }
-    let seqs: Rows<'_> = events.iter().map(|event| event.seq).collect();
-    let mut evidence = vec![Evidence::default(); events.len()];
+    let seqs: ValueRows<'_> = events.iter().map(|event| event.seq).collect();
+    let mut evidence = vec![ResultEvidence::default(); events.len()];
 
     let attempts = conn.select_all(&DECISIONS, &seqs, |index, row| {
         Ok((index, row.get::<String>("decisions")?))
@@ -188,7 +188,7 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
     }
     let messages = conn.select_all(&MESSAGES, &seqs, |index, row| {
         let status: Option<Status> = row.get("processing_status")?;
-        let message = from_row!(row => Message {
+        let message = from_row!(row => MessageSummary {
             seq, destination, effect, is_for_handlers, revises_tie, is_replaced,
             status: status.unwrap_or(Status::Received),
             reason: row.get("status_reason")?,

@@ -4,7 +4,7 @@
 //! The price is that two nodes may read the same round. Only the one that moves the cursor saves it.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
 /// Follows a table, and keeps a summary of its rows.
@@ -18,7 +18,7 @@ pub(super) trait Watcher: Sized + 'static {
     fn observe(
         &mut self,
         store: &Store,
-    ) -> impl Future<Output = Result<Option<Round<Self>>>> + Send;
+    ) -> impl Future<Output = Result<Option<WatchBatch<Self>>>> + Send;
 
     /// Writes the changes of a round.
     fn save(
@@ -28,7 +28,7 @@ pub(super) trait Watcher: Sized + 'static {
 }
 
 /// What a watcher has made of the rows between two positions of its cursor.
-pub(super) struct Round<W: Watcher> {
+pub(super) struct WatchBatch<W: Watcher> {
     /// The name of the cursor in `webhook_cursors`.
     pub(super) cursor: &'static str,
     /// Its stored position, which starts at 0.
@@ -57,7 +57,7 @@ static NEW_CURSOR: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-impl<W: Watcher> Transaction for Round<W> {
+impl<W: Watcher> Transaction for WatchBatch<W> {
     /// False if another node has moved the cursor.
     type Output = bool;
     const STEP: &'static str = W::STEP;
@@ -65,7 +65,7 @@ impl<W: Watcher> Transaction for Round<W> {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         const MOVE: &str = "update webhook_cursors set last_id = ? where name = ? and last_id = ?";
         if self.from == 0 {
-            let mut rows = Rows::with_capacity(2, 1);
+            let mut rows = ValueRows::with_capacity(2, 1);
             rows.push([Value::Text(self.cursor), Value::Int(0)]);
             conn.change(BulkWrite::insert(&NEW_CURSOR, rows))
                 .await

@@ -16,7 +16,7 @@ mod store;
 pub(crate) use mismatches::Mismatch;
 pub use report::{EventTypeRow, ResultCount, SourceTypes, read_event_types};
 pub use store::count_event_types;
-pub use store::{Accounts, DismissCauses, ReadDismissed};
+pub use store::{AllEventTypeStats, DismissCauses, ReadDismissed};
 
 /// The most types of a source that are counted separately. Senders choose the types.
 const MAX_TYPES: usize = 250;
@@ -26,7 +26,7 @@ const MAX_NEWEST: usize = 100;
 /// The events of one source. The serialized names are stored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Account {
+pub(crate) struct EventTypeStats {
     /// When the first counted event arrived, in milliseconds UTC.
     since: Option<i64>,
     pub(crate) types: BTreeMap<String, TypeCount>,
@@ -106,7 +106,7 @@ pub enum Dismissal {
 }
 
 /// All that an operator has accepted for a source.
-pub(crate) type Dismissed = BTreeSet<Dismissal>;
+pub(crate) type Dismissals = BTreeSet<Dismissal>;
 
 /// Returns whether a [`Dismissal::Found`] covers a cause that `count` rows or events have now.
 ///
@@ -116,7 +116,7 @@ pub(crate) type Dismissed = BTreeSet<Dismissal>;
 /// Example: an import at noon finds 3 missing rows, and an operator dismisses them. Later imports may find up to 3 missing
 /// rows. But if one finds none and the next finds 1, that row is reported.
 pub(crate) fn is_dismissed(
-    dismissed: &Dismissed,
+    dismissed: &Dismissals,
     cause: &str,
     count: u64,
     since_ms: Option<i64>,
@@ -136,7 +136,7 @@ pub(crate) fn is_dismissed(
     })
 }
 
-impl Account {
+impl EventTypeStats {
     /// Counts an event. Events must come in the order of `seq`, and [`Self::trim`] must follow the last.
     fn add(&mut self, event_type: &str, seq: i64, received_at: i64) {
         self.since.get_or_insert(received_at);
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_dismissed_cause_returns_when_it_grows_or_appears_again() {
-        let dismissed = Dismissed::from([Dismissal::Found {
+        let dismissed = Dismissals::from([Dismissal::Found {
             cause: "row missing".to_owned(),
             count: 3,
             at: 1000,
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn endless_types_lose_no_event_and_push_out_no_frequent_type() {
-        let mut account = Account::default();
+        let mut account = EventTypeStats::default();
         for seq in 1..=30_000 {
             let is_real = seq > 20_000 && seq % 10 == 0;
             let name = if is_real {

@@ -15,7 +15,7 @@ use sekali_engine::store::find_event;
 use sekali_model::headers;
 use sekali_model::limits::MAX_KEY_BYTES;
 
-use super::cursor::{Round, Watcher, follow};
+use super::cursor::{WatchBatch, Watcher, follow};
 use state::{FieldState, MIN_STEADY};
 use store::{CURSOR, FieldStates, ListSamples, ReadFieldProgress, ReadFieldStates, TypeKey};
 
@@ -52,7 +52,7 @@ impl Watcher for FieldWatcher {
     type Changes = BTreeMap<TypeKey, FieldStates>;
     const STEP: &'static str = store::STEP;
 
-    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
+    async fn observe(&mut self, store: &Store) -> Result<Option<WatchBatch<Self>>> {
         read_round(store, &self.0).await
     }
 
@@ -61,7 +61,7 @@ impl Watcher for FieldWatcher {
     }
 }
 
-async fn read_round(store: &Store, sources: &Sources) -> Result<Option<Round<FieldWatcher>>> {
+async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatch<FieldWatcher>>> {
     let progress = store.read(ReadFieldProgress).await?;
     let (old_cursor, last_seq) = (progress.cursor, progress.last_seq);
     if old_cursor == last_seq && still_mapped(sources, &progress.alerting) == progress.alerting {
@@ -99,7 +99,7 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<Round<Fie
         }
     }
     states.retain(|key, fields| stored.get(key) != Some(&*fields));
-    Ok(Some(Round {
+    Ok(Some(WatchBatch {
         cursor: CURSOR,
         from: old_cursor,
         to: new_cursor,

@@ -15,7 +15,7 @@ use crate::traffic::SendReply;
 pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Result<bool> {
     print_table(replies);
     let statuses = store
-        .read(Query(
+        .read(ReadTextRows(
             "select processing_status, count(*) from webhook_inbox group by 1 order by 1",
         ))
         .await?;
@@ -28,13 +28,15 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
         inbox.join(", ")
     ));
     let variants = store
-        .read(Query("select count(*), 'kept' from webhook_variants"))
+        .read(ReadTextRows(
+            "select count(*), 'kept' from webhook_variants",
+        ))
         .await?;
     output::line(&format!(
         "Bodies kept as evidence: {}.",
         variants.first().map_or("0", |row| &row[0])
     ));
-    let found = store.read(Query(DOCUMENTS)).await?;
+    let found = store.read(ReadTextRows(DOCUMENTS)).await?;
     let problems = compare(&expected()?, &found);
     let accepted = replies
         .iter()
@@ -90,9 +92,9 @@ const DOCUMENTS: &str = "select entity_id, current_source_version, last_event_id
     updated_at from research_documents order by 1";
 
 /// Reads rows of text.
-struct Query(&'static str);
+struct ReadTextRows(&'static str);
 
-impl Transaction for Query {
+impl Transaction for ReadTextRows {
     type Output = Vec<Vec<String>>;
     const STEP: &'static str = "read the result";
 

@@ -20,7 +20,7 @@ use super::plan::InitPlan;
 use super::{guesses, quoted};
 use crate::samples::Sample;
 use crate::samples::scenarios;
-use crate::samples::scenarios::Ending;
+use crate::samples::scenarios::FinalState;
 use crate::test::preview;
 
 impl InitPlan {
@@ -90,7 +90,7 @@ impl InitPlan {
         let mut origin = format!("the scenario {} ({})", scenario.name, scenario.about);
         // An empty table would show nothing of the mapping.
         if samples
-            .pop_if(|last| last.ending == Some(Ending::Gone))
+            .pop_if(|last| last.ending == Some(FinalState::Gone))
             .is_some()
         {
             origin += ", before its last event,";

@@ -1,6 +1,6 @@
 //! Decides whether a new config file gives Sekali's tables a PostgreSQL schema of their own.
 
-use sekali_db::{Database, DirectConnection, Survey};
+use sekali_db::{Database, DirectConnection, NamespaceSurvey};
 use sekali_node::config::Config;
 use sekali_terminal::output;
 
@@ -16,7 +16,7 @@ pub(super) async fn line(config: &Config) -> String {
 }
 
 /// Chooses a new schema only for a database that has none of Sekali's tables.
-fn choose(survey: &Survey) -> Option<&str> {
+fn choose(survey: &NamespaceSurvey) -> Option<&str> {
     // A schema with the name of a role is that role's default schema, also in the user's application.
     let new = if survey.role() == "sekali" {
         "sekali_store"
@@ -36,7 +36,7 @@ fn choose(survey: &Survey) -> Option<&str> {
     }
 }
 
-async fn survey(config: &Config) -> Option<Survey> {
+async fn survey(config: &Config) -> Option<NamespaceSurvey> {
     let Ok(database @ Database::Postgres(_)) = config.database() else {
         return None;
     };

@@ -21,14 +21,14 @@ const SHORTEST_ID: usize = 5;
 #[derive(Clone, Debug)]
 pub(crate) struct Assignment {
     written: String,
-    target: Target,
+    target: AssignedField,
     value: String,
     /// Whether it was written with `:=`, so that the value is JSON. Otherwise it takes the type of the value that it replaces.
     is_json: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Target {
+enum AssignedField {
     Path(Pointer),
     Header(HeaderName),
     /// Every string or number with this text.
@@ -47,14 +47,14 @@ impl FromStr for Assignment {
             Json::parse(value.as_bytes()).map_err(|_| format!("{value} is not JSON"))?;
         }
         let target = if let Some(name) = target.strip_prefix("header:") {
-            Target::Header(
+            AssignedField::Header(
                 name.parse()
                     .map_err(|_| format!("{name} is not a valid header name"))?,
             )
         } else if target.starts_with('/') {
-            Target::Path(target.parse().map_err(|problem| format!("{problem}"))?)
+            AssignedField::Path(target.parse().map_err(|problem| format!("{problem}"))?)
         } else {
-            Target::Value(target.to_owned())
+            AssignedField::Value(target.to_owned())
         };
         Ok(Self {
             written: text.to_owned(),
@@ -75,7 +75,7 @@ impl Assignment {
     /// Edits the events. Fails if it fits none of them.
     pub(super) fn apply(&self, samples: &mut [Sample]) -> anyhow::Result<()> {
         match &self.target {
-            Target::Header(name) => {
+            AssignedField::Header(name) => {
                 let value: http::HeaderValue = self
                     .value
                     .parse()
@@ -84,11 +84,11 @@ impl Assignment {
                     sample.headers.insert(name, value.clone());
                 }
             }
-            Target::Value(old) => ensure!(
+            AssignedField::Value(old) => ensure!(
                 self.replace_everywhere(samples, old),
                 "no event has the value {old}; a path is written like /data/object/id"
             ),
-            Target::Path(path) => self.set(samples, path)?,
+            AssignedField::Path(path) => self.set(samples, path)?,
         }
         Ok(())
     }

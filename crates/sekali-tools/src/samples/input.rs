@@ -146,7 +146,7 @@ impl EventInput {
                 reader.read_to_end(&mut body)?
             };
             if self.has_lines && opens_indented(&body) {
-                let (first, mut nesting, mut start) = (self.line, Nesting::default(), 0);
+                let (first, mut nesting, mut start) = (self.line, BracketCounter::default(), 0);
                 while nesting.is_open_after(&body[start..]) && reader.limit() > 0 {
                     start = body.len();
                     ensure!(
@@ -188,11 +188,11 @@ fn opens_indented(line: &[u8]) -> bool {
 
 /// Counts the open brackets of JSON that is read line by line.
 #[derive(Default)]
-struct Nesting {
+struct BracketCounter {
     depth: usize,
 }
 
-impl Nesting {
+impl BracketCounter {
     fn is_open_after(&mut self, line: &[u8]) -> bool {
         let (mut bytes, mut is_in_string) = (line.iter(), false);
         while let Some(byte) = bytes.next() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::Deserialize;
 
-use super::scenarios::{Ending, Scenario, ScenarioEvent};
+use super::scenarios::{FinalState, Scenario, ScenarioEvent};
 
 /// The `[payments]` of a scenario file.
 ///
@@ -12,7 +12,7 @@ use super::scenarios::{Ending, Scenario, ScenarioEvent};
 /// variables their values, and may have a `body` of its own. A state of which the provider sends no event is left out.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Payments {
+pub(super) struct PaymentScenario {
     tests: Vec<String>,
     #[serde(default)]
     headers: HashMap<String, String>,
@@ -25,21 +25,21 @@ pub(super) struct Payments {
 
 type Variables = BTreeMap<String, String>;
 /// The number of a payment attempt, the state that it reaches, and what that means for the order.
-type Step<'p> = (u8, Option<&'p Variables>, Option<Ending>);
+type PaymentStep<'p> = (u8, Option<&'p Variables>, Option<FinalState>);
 
 /// The variables that are empty unless a state gives them a value.
 const OPTIONAL: [&str; 2] = ["$MORE", "$FIRST"];
 
-impl Payments {
+impl PaymentScenario {
     pub(super) fn scenarios(&self) -> Vec<Scenario> {
         let [pending, failed, refunded] =
             [&self.pending, &self.failed, &self.refunded].map(Option::as_ref);
         let paid = Some(&self.paid);
-        let last = Some(Ending::Final);
+        let last = Some(FinalState::Final);
         let (two_payments, second) = if refunded.is_some() {
             (
                 "an order is paid twice, and the second payment is refunded",
-                Some(Ending::Refunded),
+                Some(FinalState::Refunded),
             )
         } else {
             ("an order is paid twice", last)
@@ -67,7 +67,7 @@ impl Payments {
                 "an order is paid, and then refunded",
                 &[
                     (1, pending, None),
-                    (1, paid, Some(Ending::Refunded)),
+                    (1, paid, Some(FinalState::Refunded)),
                     (1, refunded, last),
                 ],
             )
@@ -75,7 +75,7 @@ impl Payments {
         all
     }
 
-    fn scenario(&self, name: &str, about: &str, steps: &[Step<'_>]) -> Scenario {
+    fn scenario(&self, name: &str, about: &str, steps: &[PaymentStep<'_>]) -> Scenario {
         let steps = steps
             .iter()
             .filter_map(|(attempt, state, ending)| Some((attempt, (*state)?, *ending)));

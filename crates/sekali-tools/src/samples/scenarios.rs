@@ -85,7 +85,7 @@ struct ScenarioFile {
     objects: BTreeMap<String, String>,
     #[serde(default)]
     scenario: Vec<Scenario>,
-    payments: Option<super::payments::Payments>,
+    payments: Option<super::payments::PaymentScenario>,
 }
 
 /// The events of one story, in the order in which they happened.
@@ -110,13 +110,13 @@ pub(super) struct ScenarioEvent {
     #[serde(default)]
     pub(super) headers: HashMap<String, String>,
     pub(super) body: String,
-    pub(super) ending: Option<Ending>,
+    pub(super) ending: Option<FinalState>,
 }
 
 /// What an event says about the end of its story.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Ending {
+pub(crate) enum FinalState {
     /// It holds the final state of its entity.
     Final,
     /// It deletes its entity for good.
@@ -135,7 +135,7 @@ pub(crate) fn of(preset: &Preset) -> Vec<Scenario> {
     file.scenario.extend(
         file.payments
             .iter()
-            .flat_map(super::payments::Payments::scenarios),
+            .flat_map(super::payments::PaymentScenario::scenarios),
     );
     for event in file
         .scenario

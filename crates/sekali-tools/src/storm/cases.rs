@@ -8,7 +8,7 @@ use sekali_model::text::counted;
 use super::attacks::Attack;
 use super::endpoint::Cut;
 use crate::trial::orders;
-use crate::trial::orders::Order;
+use crate::trial::orders::DeliveryOrder;
 
 /// How many shuffled orders are sent.
 const SHUFFLES: usize = 4;
@@ -40,7 +40,7 @@ pub(super) enum Kind {
 #[derive(Clone, Debug)]
 pub(super) enum Way {
     /// One after the other, in this order.
-    Sequence(Order),
+    Sequence(DeliveryOrder),
     /// Each as several concurrent copies.
     Twins { copies: usize, apart: Duration },
     /// Different ones concurrently.

@@ -11,7 +11,7 @@ use sekali_status::reports::messages::MessageRow;
 use tokio::time::{Instant, sleep};
 
 use super::inside::{self, Inside};
-use crate::trial::{Case, CaseResult, Report};
+use crate::trial::{CaseResult, TrialCase, TrialReport};
 
 const NAME: &str = "handlers";
 const POLL: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ pub(super) async fn findings(inside: Option<&Inside>, within: Duration) -> Findi
             Err(error) => {
                 let why = format!("could not read their answers from Sekali's store: {error:#}");
                 return Findings {
-                    case: Some(Case::new(NAME, CaseResult::Skipped, why)),
+                    case: Some(TrialCase::new(NAME, CaseResult::Skipped, why)),
                     notes: Vec::new(),
                 };
             }
@@ -45,7 +45,7 @@ pub(super) async fn findings(inside: Option<&Inside>, within: Duration) -> Findi
 #[derive(Default)]
 pub(super) struct Findings {
     /// `None` if no message went to an application.
-    case: Option<Case>,
+    case: Option<TrialCase>,
     notes: Vec<String>,
 }
 
@@ -54,7 +54,7 @@ impl Findings {
         self.case.as_ref().map(|case| case.result) == Some(CaseResult::Fault)
     }
 
-    pub(super) fn add_to(self, report: &mut Report) {
+    pub(super) fn add_to(self, report: &mut TrialReport) {
         let notes = self.notes.iter().map(|said| format!("{NAME}: {said}"));
         report.notes.extend(notes);
         report.cases.extend(self.case);
@@ -83,20 +83,20 @@ fn judge(messages: &[MessageRow]) -> Findings {
         }
     }
     let case = match failures.split_first() {
-        Some((first, others)) => Case {
+        Some((first, others)) => TrialCase {
             details: others.to_vec(),
             remedy: Some(
                 "fix this first; `sekali messages list` shows the messages that are retried"
                     .to_owned(),
             ),
-            ..Case::new(NAME, CaseResult::Fault, first)
+            ..TrialCase::new(NAME, CaseResult::Fault, first)
         },
         None if unanswered > 0 => {
             let count = counted(unanswered, "message");
             let why = format!("{count} had no answer yet, and may still fail; raise --within");
-            Case::new(NAME, CaseResult::Skipped, why)
+            TrialCase::new(NAME, CaseResult::Skipped, why)
         }
-        None => Case::new(NAME, CaseResult::Ok, "none failed"),
+        None => TrialCase::new(NAME, CaseResult::Ok, "none failed"),
     };
     Findings {
         case: (!messages.is_empty()).then_some(case),

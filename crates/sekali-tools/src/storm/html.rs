@@ -4,7 +4,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use sekali_model::text::unsafe_text::escape;
 
 use super::round::{Played, Request};
-use crate::trial::{Case, CaseResult, Report};
+use crate::trial::{CaseResult, TrialCase, TrialReport};
 
 const STYLE: &str = "
 :root { color-scheme: light dark; --ok: #1a7f37; --fault: #d1242f; --line: #8884 }
@@ -20,7 +20,7 @@ pre { white-space: pre-wrap; padding: .75rem; background: #8881 }
 ";
 
 /// `failed` has the round of each fault that has one. `error` says why the storm could not be completed.
-pub(super) fn page(report: &Report, failed: &[Played], error: Option<&str>) -> String {
+pub(super) fn page(report: &TrialReport, failed: &[Played], error: Option<&str>) -> String {
     let faults = report
         .cases
         .iter()
@@ -55,7 +55,7 @@ pub(super) fn page(report: &Report, failed: &[Played], error: Option<&str>) -> S
     page.into_string()
 }
 
-fn fault(case: &Case, played: &Played) -> Markup {
+fn fault(case: &TrialCase, played: &Played) -> Markup {
     let mut requests: Vec<&Request> = played.requests.iter().collect();
     requests.sort_by_key(|request| request.exchange.sent);
     let began = requests.first().map(|request| request.exchange.sent);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::process::{Pid, Signal, kill_process_group};
-use sekali_db::{Database, DirectConnection, Loss, TextRows};
+use sekali_db::{DataLossRisk, Database, DirectConnection, TextRows};
 use sekali_node::config::parse_database;
 use tokio::time::timeout;
 
@@ -56,10 +56,10 @@ impl Probe {
             (None, reset) => {
                 let risk = match reset {
                     Some(sql) => reader.find_loss(sql).await.map(|loss| match loss {
-                        Loss::Rows(statement) => {
+                        DataLossRisk::Rows(statement) => {
                             format!("--reset would delete or overwrite rows: {statement}")
                         }
-                        Loss::Unknown(statement) => format!(
+                        DataLossRisk::Unknown(statement) => format!(
                             "--reset may delete rows, because it is not known what this does: {statement}"
                         ),
                     }),

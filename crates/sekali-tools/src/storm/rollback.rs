@@ -1,6 +1,6 @@
 //! The case `rollback`: an application runs its handlers for an event and rolls back, and its data must be unchanged.
 //!
-//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `Wait`. The storm signs
+//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `RowWait`. The storm signs
 //! this request itself, and sends it as it sends all others, through an [`Endpoint`]. Each event is then delivered for real, since the next
 //! one needs what it leaves.
 
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context as _, bail, ensure};
-use sekali_engine::sources::app::{Action, AppEvent, Reply, TooOld};
+use sekali_engine::sources::app::{AppEvent, AppReply, LibraryAction, TooOld};
 use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_engine::sources::outbox::{Edit, Handlers, Message};
 use sekali_engine::sources::source::Source;
@@ -176,7 +176,7 @@ async fn change(
 }
 
 impl Target {
-    async fn roll_back(&self, event: &NewEvent, source: &Source) -> Result<Reply, TooOld> {
+    async fn roll_back(&self, event: &NewEvent, source: &Source) -> Result<AppReply, TooOld> {
         let now_ms = Clock::System.now_ms();
         let body = event.body.clone();
         let message = Message {
@@ -201,7 +201,7 @@ impl Target {
             ..AppEvent::new(message, Some(source))
         };
         trial.placed.sort_key = sort_key(&event.position, now_ms);
-        let reply = self.handlers.ask(&trial, &Action::Rollback).await?;
+        let reply = self.handlers.ask(&trial, &LibraryAction::Rollback).await?;
         let report = &reply.report;
         if report.late.is_empty() || !report.beside.is_empty() || !report.outside.is_empty() {
             return Ok(reply);
@@ -209,7 +209,7 @@ impl Target {
         // Only Sekali knows the key that follows a tie or an entity's reset. The highest one comes second, because a handler that
         // commits would store it, and make all later events late.
         trial.placed.sort_key = HIGHEST_KEY.to_owned();
-        self.handlers.ask(&trial, &Action::Rollback).await
+        self.handlers.ask(&trial, &LibraryAction::Rollback).await
     }
 }
 

@@ -6,7 +6,7 @@ use sekali_db::TextRows;
 
 use super::renew::Renewed;
 use crate::samples::edit::names_an_id;
-use crate::trial::noise::{Cause, Grain, Noise, Present, VARIES};
+use crate::trial::noise::{MaskUnit, Noise, NoiseCause, RunPeriod, VARIES};
 use crate::trial::spelled;
 
 /// What differs between two calm rounds, by the index of its column.
@@ -18,7 +18,7 @@ pub(super) struct State {
     /// Empty for a command, and for a server that returned no row.
     columns: Vec<String>,
     pub(super) rows: Vec<Vec<Option<String>>>,
-    present: Present,
+    present: RunPeriod,
 }
 
 impl PartialEq for State {
@@ -40,7 +40,7 @@ impl State {
         Self {
             columns,
             rows,
-            present: Present::since(began_ms, None),
+            present: RunPeriod::since(began_ms, None),
         }
     }
 
@@ -70,7 +70,7 @@ impl State {
                 continue;
             }
             let noise = varying.entry(index).or_default();
-            noise.learn(&runs, Cause::ChanceOrFault);
+            noise.learn(&runs, NoiseCause::ChanceOrFault);
             let is_key = self
                 .columns
                 .get(index)
@@ -81,7 +81,7 @@ impl State {
                 is_long && !value.contains([' ', '"', ','])
             };
             let is_generated =
-                noise.grain < Grain::Words || is_key || runs[0].0.iter().all(is_token);
+                noise.grain < MaskUnit::Words || is_key || runs[0].0.iter().all(is_token);
             if !is_generated || !noise.makes_alike(&runs) {
                 return Err(self.column_name(index));
             }

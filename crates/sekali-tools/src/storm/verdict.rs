@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use sekali_engine::sources::app::Reply;
+use sekali_engine::sources::app::AppReply;
 use sekali_model::text::counted;
 use serde_json::json;
 
@@ -11,18 +11,18 @@ use super::endpoint::{Answer, Cut};
 use super::remedy;
 use super::round::{Baseline, Played, Player, Role};
 use super::state::State;
-use crate::trial::{Case, CaseResult, shortened, spelled_apart};
+use crate::trial::{CaseResult, TrialCase, shortened, spelled_apart};
 
 /// How one case has ended.
 pub(super) enum Verdict {
     /// It has passed, perhaps with notes.
     Right(Vec<String>),
     Skipped(String),
-    Fault(Box<(Case, Played)>),
+    Fault(Box<(TrialCase, Played)>),
 }
 
-pub(super) fn calm(baseline: &Baseline) -> Case {
-    Case::new(
+pub(super) fn calm(baseline: &Baseline) -> TrialCase {
+    TrialCase::new(
         "calm",
         CaseResult::Ok,
         format!("the events leave {}", baseline.after.describe()),
@@ -30,38 +30,38 @@ pub(super) fn calm(baseline: &Baseline) -> Case {
 }
 
 /// Words a calm round that changed nothing.
-pub(super) fn unchanged(played: &Played, within: &str) -> Case {
+pub(super) fn unchanged(played: &Played, within: &str) -> TrialCase {
     let verdict =
         format!("acknowledged, but never applied: the check did not change within {within}");
     let sent = played.requests.iter().map(|request| request.name.clone());
-    Case {
+    TrialCase {
         details: vec![format!("sent: {}", shortened(sent.collect()).join(", ")), format!("it stayed at: {}", played.found.describe())],
         remedy: Some(
             "if the endpoint is right, send types that it handles, compare the events' ids with those in the reset and the check (see --set), or raise \
              --within".to_owned(),
         ),
         facts: facts("calm", played),
-        ..Case::new("calm", CaseResult::Fault, verdict)
+        ..TrialCase::new("calm", CaseResult::Fault, verdict)
     }
 }
 
 /// Words a calm round in which the events `names` lost to newer ones from before that round.
-pub(super) fn late(played: &Played, names: Vec<String>) -> Case {
+pub(super) fn late(played: &Played, names: Vec<String>) -> TrialCase {
     let verdict =
         "events were skipped as late, because newer ones had been handled before this round";
-    Case {
+    TrialCase {
         details: vec![format!("skipped: {}", shortened(names).join(", ")), format!("found:   {}", played.found.describe())],
         remedy: Some(
             "give the events other entity ids with --set, or start with an empty store and an empty table sekali_positions. With --as-written, \
              the reset must empty them".to_owned(),
         ),
         facts: facts("calm", played),
-        ..Case::new("calm", CaseResult::Fault, verdict)
+        ..TrialCase::new("calm", CaseResult::Fault, verdict)
     }
 }
 
 /// Words a rollback of the event `name` that has left a change, or in which the library saw a write beside the transaction.
-pub(super) fn not_rolled_back(name: &str, reply: &Reply, played: Played) -> Verdict {
+pub(super) fn not_rolled_back(name: &str, reply: &AppReply, played: Played) -> Verdict {
     let beside = reply.report.beside.join(", ");
     let (verdict, remedy) = if beside.is_empty() {
         let verdict = format!("a change by the handlers of {name} stays after a rollback");
@@ -77,11 +77,11 @@ pub(super) fn not_rolled_back(name: &str, reply: &Reply, played: Played) -> Verd
     };
     details.extend(reply.failure().map(|failure| failure.message.clone()));
     let kind = Kind::Rollback.name();
-    let case = Case {
+    let case = TrialCase {
         details,
         remedy: Some(remedy),
         facts: facts(kind, &played),
-        ..Case::new(
+        ..TrialCase::new(
             kind,
             CaseResult::Fault,
             format!("{verdict}, so a retry would repeat it"),
@@ -110,7 +110,7 @@ pub(super) fn fault(
     played: &Played,
     baseline: &Baseline,
     player: &Player<'_>,
-) -> Case {
+) -> TrialCase {
     let verdict = match case.way {
         Way::Attack(attack) if played.has_taken_attack => {
             format!("a request {} was applied", attack.description())
@@ -133,14 +133,14 @@ pub(super) fn fault(
     } else {
         ""
     };
-    Case {
+    TrialCase {
         details,
         remedy: Some(format!(
             "{doubt}{}",
             remedy::of(case, played, baseline, player)
         )),
         facts: facts(&case.name, played),
-        ..Case::new(case.kind.name(), CaseResult::Fault, verdict)
+        ..TrialCase::new(case.kind.name(), CaseResult::Fault, verdict)
     }
 }
 

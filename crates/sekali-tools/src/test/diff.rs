@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::rows::{Normalizer, Row, Tables};
+use super::rows::{Normalizer, TableContents, TestRow};
 use crate::trial::{spelled, spelled_apart};
 
 /// A value that differs, or a row that only one side has.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Difference {
+pub(super) struct RowDifference {
     pub(super) table: String,
     /// The row's key, or all its values if it has none.
     pub(super) row: String,
@@ -20,10 +20,10 @@ pub(super) struct Difference {
 }
 
 /// A table with one of its columns, or with `None` for its set of rows.
-pub(super) type Place = (String, Option<String>);
+pub(super) type TablePlace = (String, Option<String>);
 
-impl Difference {
-    pub(super) fn place(&self) -> Place {
+impl RowDifference {
+    pub(super) fn place(&self) -> TablePlace {
         (self.table.clone(), self.column.clone())
     }
 
@@ -47,19 +47,19 @@ impl Difference {
     }
 }
 
-pub(super) fn compare(normalizer: &Normalizer, sides: [&Tables; 2]) -> Vec<Difference> {
+pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Vec<RowDifference> {
     let mut differences = Vec::new();
     for table in BTreeSet::from_iter(sides.iter().flat_map(|side| side.keys())) {
         let keys = normalizer.unique.get(table).map_or(&[][..], Vec::as_slice);
         let [left, mut right] =
             surplus(sides.map(|side| side.get(table).map_or(&[][..], Vec::as_slice)));
-        let difference = |row: &Row, column: Option<&String>, values| Difference {
+        let difference = |row: &TestRow, column: Option<&String>, values| RowDifference {
             table: table.clone(),
             row: name(row, keys, column),
             column: column.cloned(),
             values,
         };
-        let whole = |row: &Row| Some(name(row, &[], None));
+        let whole = |row: &TestRow| Some(name(row, &[], None));
         for row in left {
             let Some(other) = counterpart(row, &right, keys).map(|index| right.remove(index))
             else {
@@ -83,8 +83,8 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&Tables; 2]) -> Vec<Diffe
 }
 
 /// Returns the rows of each side that the other lacks.
-fn surplus(sides: [&[Row]; 2]) -> [Vec<&Row>; 2] {
-    let mut counts = BTreeMap::<&Row, [usize; 2]>::new();
+fn surplus(sides: [&[TestRow]; 2]) -> [Vec<&TestRow>; 2] {
+    let mut counts = BTreeMap::<&TestRow, [usize; 2]>::new();
     for (side, rows) in sides.into_iter().enumerate() {
         rows.iter()
             .for_each(|row| counts.entry(row).or_default()[side] += 1);
@@ -100,9 +100,9 @@ fn surplus(sides: [&[Row]; 2]) -> [Vec<&Row>; 2] {
 }
 
 /// Finds the row with the same key. Without a key, it finds the most similar row.
-fn counterpart(row: &Row, others: &[&Row], keys: &[Vec<String>]) -> Option<usize> {
+fn counterpart(row: &TestRow, others: &[&TestRow], keys: &[Vec<String>]) -> Option<usize> {
     if let Some(key) = key_of(row, keys) {
-        let has_key = |other: &&Row| {
+        let has_key = |other: &&TestRow| {
             key.iter()
                 .all(|column| other.get(column) == row.get(column))
         };
@@ -116,13 +116,13 @@ fn counterpart(row: &Row, others: &[&Row], keys: &[Vec<String>]) -> Option<usize
     (0..others.len()).rev().max_by_key(likeness)
 }
 
-fn key_of<'k>(row: &Row, keys: &'k [Vec<String>]) -> Option<&'k Vec<String>> {
+fn key_of<'k>(row: &TestRow, keys: &'k [Vec<String>]) -> Option<&'k Vec<String>> {
     keys.iter()
         .find(|key| key.iter().all(|column| row.contains_key(column)))
 }
 
 /// Names a row by its key, or else by its values other than `except`.
-fn name(row: &Row, keys: &[Vec<String>], except: Option<&String>) -> String {
+fn name(row: &TestRow, keys: &[Vec<String>], except: Option<&String>) -> String {
     let key = key_of(row, keys);
     let is_shown = |column: &String| key.map_or(Some(column) != except, |key| key.contains(column));
     let shown = row.iter().filter(|(column, _)| is_shown(column));

@@ -13,27 +13,27 @@ use sekali_engine::sources::effect::{Effect, matches_pattern};
 use sekali_model::reason::Status;
 use serde_json::json;
 
-use super::diff::Difference;
+use super::diff::RowDifference;
 use super::rows::values;
-use super::runner::{Run, Runner};
-use super::search::{Found, differences};
-use super::subject::{Subject, TestEvent};
-use crate::samples::scenarios::Ending;
-use crate::trial::{Case, CaseResult, shortened};
+use super::runner::{OrderResult, Runner};
+use super::search::{SearchResult, differences};
+use super::subject::{TestEvent, TestSubject};
+use crate::samples::scenarios::FinalState;
+use crate::trial::{CaseResult, TrialCase, shortened};
 
 /// The columns that differ from what one final event gives them.
 pub(super) struct WrongEnding {
     event: usize,
     /// The indexes of the effects that write them.
     effects: Vec<usize>,
-    differences: Vec<Difference>,
+    differences: Vec<RowDifference>,
     /// Whether the story leaves one row in their table. With more, an event's row may not be that of its entity.
     is_certain: bool,
 }
 
 pub(super) async fn find_wrong(
     runner: &Runner<'_>,
-    given: &Run,
+    given: &OrderResult,
 ) -> anyhow::Result<Vec<WrongEnding>> {
     let subject = runner.subject;
     let mut changes = BTreeMap::new();
@@ -49,7 +49,7 @@ pub(super) async fn find_wrong(
             );
         }
     }
-    let is_refunded = |event: usize| subject.events[event].ending == Some(Ending::Refunded);
+    let is_refunded = |event: usize| subject.events[event].ending == Some(FinalState::Refunded);
     let has_one_row = |table: &str| {
         given
             .after
@@ -57,7 +57,7 @@ pub(super) async fn find_wrong(
             .is_some_and(|left| left.rows.len() == 1)
     };
     // The final events of several entities may write one column. It is right if it shows any of them.
-    let shows_any = |difference: &Difference| {
+    let shows_any = |difference: &RowDifference| {
         let writes = |event: usize| !writers(subject, event, difference).is_empty();
         changes.iter().any(|(event, changed)| {
             let is_unchanged = changed
@@ -87,7 +87,7 @@ pub(super) async fn find_wrong(
 }
 
 /// Returns whether a final event should have the last word on a column, and a second run of it can tell.
-fn is_due(subject: &Subject, given: &Run, index: usize, place: &Difference) -> bool {
+fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowDifference) -> bool {
     let last = &subject.events[index];
     let later: Vec<&TestEvent> = (index + 1..subject.events.len())
         .filter(|other| !writers(subject, *other, place).is_empty())
@@ -117,7 +117,7 @@ fn is_due(subject: &Subject, given: &Run, index: usize, place: &Difference) -> b
 ///
 /// A condition such as `.status == "active"` on a column `status` leaves a cancelled subscription active, so that effect counts.
 /// A table of settled payments does the same on purpose.
-fn mirroring(subject: &Subject, event: &TestEvent) -> Vec<usize> {
+fn mirroring(subject: &TestSubject, event: &TestEvent) -> Vec<usize> {
     let effects = subject.source.effects.iter().enumerate();
     let is_meant = |(index, effect): &(usize, &Effect)| {
         let is_filtered_out = || {
@@ -134,7 +134,7 @@ fn mirroring(subject: &Subject, event: &TestEvent) -> Vec<usize> {
     effects.filter(is_meant).map(|(index, _)| index).collect()
 }
 
-fn is_payment(subject: &Subject, event: &TestEvent) -> bool {
+fn is_payment(subject: &TestSubject, event: &TestEvent) -> bool {
     subject.source.payloads().objects.values().any(|object| {
         object.is_payment()
             && object
@@ -144,7 +144,7 @@ fn is_payment(subject: &Subject, event: &TestEvent) -> bool {
 }
 
 /// Lists the effects by which an event would write a column.
-fn writers(subject: &Subject, event: usize, place: &Difference) -> Vec<usize> {
+fn writers(subject: &TestSubject, event: usize, place: &RowDifference) -> Vec<usize> {
     let mut effects = subject
         .events
         .get(event)
@@ -155,7 +155,7 @@ fn writers(subject: &Subject, event: usize, place: &Difference) -> Vec<usize> {
     effects
 }
 
-fn writes_table(subject: &Subject, event: &TestEvent, table: &str) -> bool {
+fn writes_table(subject: &TestSubject, event: &TestEvent, table: &str) -> bool {
     let mut effects = subject.source.effects.iter().enumerate();
     effects.any(|(index, effect)| {
         event.is_taken_by(index) && effect.written_tables().any(|own| is_same_table(own, table))
@@ -163,7 +163,7 @@ fn writes_table(subject: &Subject, event: &TestEvent, table: &str) -> bool {
 }
 
 /// Returns whether the ending alone decides a value: no sum, clock or guard has a part in it.
-fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
+fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDifference) -> bool {
     let table = &difference.table;
     let Some(column) = &difference.column else {
         return false;
@@ -186,12 +186,12 @@ fn is_decided(subject: &Subject, given: &Run, difference: &Difference) -> bool {
 }
 
 /// Returns the case of an ending without faults, if an effect takes one of its events.
-pub(super) fn passed(subject: &Subject, found: &Found) -> Option<Case> {
+pub(super) fn passed(subject: &TestSubject, found: &SearchResult) -> Option<TrialCase> {
     let mut finals = subject.events.iter().filter(|event| event.ending.is_some());
     let is_compared =
         found.troubles.is_empty() && finals.any(|event| !mirroring(subject, event).is_empty());
     (is_compared && found.wrong_endings.is_empty()).then(|| {
-        Case::new(
+        TrialCase::new(
             "ending",
             CaseResult::Ok,
             "no row differs from a final event that its effect takes",
@@ -200,7 +200,7 @@ pub(super) fn passed(subject: &Subject, found: &Found) -> Option<Case> {
 }
 
 /// Returns a fault for each wrong ending that is certain.
-pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
+pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
     let fault = |wrong: &WrongEnding| {
         let event = &subject.events[wrong.event];
         let effect = wrong.effects[0];
@@ -228,7 +228,7 @@ pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
             "the story ends with {}, but {} does not show it",
             event.name, wrong.differences[0].table
         );
-        Case {
+        TrialCase {
             details,
             remedy: Some(format!(
                 "{remedy}. If you mean these rows, keep them with --expect FILE --update"
@@ -236,7 +236,7 @@ pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
             facts: [("differences".to_owned(), json!(wrong.differences))]
                 .into_iter()
                 .collect(),
-            ..Case::new("ending", CaseResult::Fault, verdict)
+            ..TrialCase::new("ending", CaseResult::Fault, verdict)
         }
     };
     found
@@ -248,7 +248,7 @@ pub(super) fn faults(subject: &Subject, found: &Found) -> Vec<Case> {
 }
 
 /// Describes the uncertain differences, and the final events that reach no effect, or not every table of their entity.
-pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
+pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
     let effects = || subject.source.effects.iter().enumerate();
     let mut notes = Vec::new();
     for wrong in found.wrong_endings.iter().filter(|wrong| !wrong.is_certain) {
@@ -256,11 +256,12 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
         notes.push(wrong.differences[0].describe(["after the story", &last]));
     }
     for (number, last) in (1..).zip(&subject.events) {
-        if !matches!(last.ending, Some(Ending::Final | Ending::Gone)) {
+        if !matches!(last.ending, Some(FinalState::Final | FinalState::Gone)) {
             continue;
         }
         let is_of_entity = |event: &&TestEvent| {
-            event.event.entity_id == last.event.entity_id || event.ending == Some(Ending::Refunded)
+            event.event.entity_id == last.event.entity_id
+                || event.ending == Some(FinalState::Refunded)
         };
         let stale: BTreeSet<&str> = effects()
             .filter(|(_, effect)| effect.is_ordered() && !effect.keeps_log(&subject.source.mapping))
@@ -289,7 +290,7 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
             if number == subject.events.len() && subject.source.forward().is_none() {
                 notes.push(format!("no effect takes the final event {name}"));
             }
-        } else if last.ending == Some(Ending::Gone)
+        } else if last.ending == Some(FinalState::Gone)
             && takers.all(|effect| is_blind_to_deletion(subject, effect, last))
         {
             notes.push(format!(
@@ -300,7 +301,7 @@ pub(super) fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     notes
 }
 
-fn has_rows(found: &Found, table: &str) -> bool {
+fn has_rows(found: &SearchResult, table: &str) -> bool {
     found
         .given
         .after
@@ -309,7 +310,7 @@ fn has_rows(found: &Found, table: &str) -> bool {
 }
 
 /// Returns whether an effect writes a deletion as it writes the other events.
-fn is_blind_to_deletion(subject: &Subject, effect: &Effect, deletion: &TestEvent) -> bool {
+fn is_blind_to_deletion(subject: &TestSubject, effect: &Effect, deletion: &TestEvent) -> bool {
     let mut types = subject.events.iter().map(|other| &other.event.event_type);
     let tells_apart = |from: String| {
         ["delet", "type", "action"]

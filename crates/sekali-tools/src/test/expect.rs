@@ -8,15 +8,15 @@ use anyhow::{Context as _, bail};
 use sekali_model::text::unsafe_text::escape_json;
 use toml::Value;
 
-use super::rows::{Row, Tables};
-use super::search::Found;
+use super::rows::{TableContents, TestRow};
+use super::search::SearchResult;
 use super::{diff, read_text};
 use crate::samples::edit;
-use crate::trial::{Case, CaseResult, Report, shortened};
+use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
 const HEAD: &str = "# The rows that `sekali test` expects. `--update` writes this file. NULL and generated keys are left out.\n";
 
-pub(super) fn read(path: &Path) -> anyhow::Result<Tables> {
+pub(super) fn read(path: &Path) -> anyhow::Result<TableContents> {
     let name = path.display();
     if !path.exists() {
         bail!("--expect: there is no file {name}; --update writes it");
@@ -34,7 +34,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Tables> {
     let table = |rows: Vec<toml::Table>| {
         rows.into_iter()
             .map(|row| row.into_iter().map(cell).collect())
-            .collect::<anyhow::Result<Vec<Row>>>()
+            .collect::<anyhow::Result<Vec<TestRow>>>()
     };
     written
         .into_iter()
@@ -42,7 +42,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<Tables> {
         .collect()
 }
 
-pub(super) fn compare(path: &Path, expected: &Tables, found: &Found) -> Case {
+pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResult) -> TrialCase {
     let (name, normalizer) = (path.display(), &found.normalizer);
     let mut expected = expected.clone();
     for (table, column) in &normalizer.ignored {
@@ -56,21 +56,21 @@ pub(super) fn compare(path: &Path, expected: &Tables, found: &Found) -> Case {
     }
     let differences = diff::compare(normalizer, [&found.rows(true), &expected]);
     if differences.is_empty() {
-        return Case::new(
+        return TrialCase::new(
             "expect",
             CaseResult::Ok,
             format!("the rows are those in {name}"),
         );
     }
     let describe =
-        |difference: &diff::Difference| difference.describe(["after the events", "in the file"]);
-    Case {
+        |difference: &diff::RowDifference| difference.describe(["after the events", "in the file"]);
+    TrialCase {
         details: shortened(differences.iter().map(describe).collect()),
         remedy: Some("if the rows are right, run again with --update".to_owned()),
         facts: [("differences".to_owned(), serde_json::json!(differences))]
             .into_iter()
             .collect(),
-        ..Case::new(
+        ..TrialCase::new(
             "expect",
             CaseResult::Fault,
             format!("the rows differ from those in {name}"),
@@ -79,10 +79,14 @@ pub(super) fn compare(path: &Path, expected: &Tables, found: &Found) -> Case {
 }
 
 /// Writes the file, unless the report has a fault. The rows would then not be worth expecting.
-pub(super) fn update(path: &Path, found: &Found, report: &Report) -> anyhow::Result<Case> {
+pub(super) fn update(
+    path: &Path,
+    found: &SearchResult,
+    report: &TrialReport,
+) -> anyhow::Result<TrialCase> {
     let name = path.display();
     if report.count(CaseResult::Fault) > 0 {
-        return Ok(Case::new(
+        return Ok(TrialCase::new(
             "expect",
             CaseResult::Skipped,
             format!("{name} was not written, because of the faults"),
@@ -98,7 +102,7 @@ pub(super) fn update(path: &Path, found: &Found, report: &Report) -> anyhow::Res
         }
     }
     replace(path, &text).with_context(|| format!("could not write {name}"))?;
-    Ok(Case::new(
+    Ok(TrialCase::new(
         "expect",
         CaseResult::Ok,
         format!("{name} was written"),

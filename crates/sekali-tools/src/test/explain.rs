@@ -4,32 +4,32 @@ use std::collections::BTreeSet;
 
 use sekali_db::error::Violation;
 use sekali_db::is_same_table;
-use sekali_engine::sources::effect::{Disorder, Effect};
+use sekali_engine::sources::effect::{Effect, OrderDifference};
 use sekali_model::event::NewEvent;
 use sekali_model::reason::{Outcome, Reason, Status};
 use sekali_model::text::counted;
 use serde_json::json;
 
-use super::diff::Difference;
+use super::diff::RowDifference;
 use super::rows::{MESSAGES, listing};
-use super::runner::{Fate, Message};
-use super::search::{Found, Occurrence, Pair, Trouble};
-use super::subject::Subject;
+use super::runner::{CapturedMessage, DeliveryOutcome};
+use super::search::{DifferingOrders, LossKind, LossOccurrence, SearchResult};
+use super::subject::TestSubject;
 use crate::samples::edit::names_an_id;
-use crate::trial::noise::Grain;
-use crate::trial::{Case, CaseResult, Report, shortened};
+use crate::trial::noise::MaskUnit;
+use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
 /// How many troubled events are explained.
 const MAX_TROUBLES: usize = 10;
 const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"";
 
-pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
+pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut TrialReport) {
     let (ran, differing) = found.orders;
     let rows = found.rows(false);
-    let mut add = |name: &str, faults: Vec<Case>, verdict: String| {
+    let mut add = |name: &str, faults: Vec<TrialCase>, verdict: String| {
         let passed = faults
             .is_empty()
-            .then(|| Case::new(name, CaseResult::Ok, verdict));
+            .then(|| TrialCase::new(name, CaseResult::Ok, verdict));
         report.cases.extend(faults.into_iter().chain(passed));
     };
     let pairs = |has_duplicates: bool| {
@@ -57,10 +57,10 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     );
     if found.has_effect {
         let mut faults = pairs(true);
-        faults.extend(found.failed_duplicate.iter().map(|fate| Case {
+        faults.extend(found.failed_duplicate.iter().map(|fate| TrialCase {
             details: Vec::from_iter(cause(fate)),
             remedy: Some(NEEDS_IDS.to_owned()),
-            ..Case::new(
+            ..TrialCase::new(
                 "duplicates",
                 CaseResult::Fault,
                 format!(
@@ -105,9 +105,9 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     ]);
 }
 
-fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
+fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
     let troubles = found.troubles.iter().take(MAX_TROUBLES);
-    let mut faults: Vec<Case> = troubles
+    let mut faults: Vec<TrialCase> = troubles
         .map(|((_, trouble), seen)| explain_trouble(subject, *trouble, seen, found.orders.0))
         .collect();
     if let (more @ 1.., Some(last)) = (found.troubles.len() - faults.len(), faults.last_mut()) {
@@ -121,7 +121,7 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
             message.to,
             message.problem.as_ref()?
         );
-        Some(Case::new("events", CaseResult::Fault, verdict))
+        Some(TrialCase::new("events", CaseResult::Fault, verdict))
     }));
     if faults.is_empty() && !found.has_effect {
         let is_all_compared = !found.normalizer.has_masks() && found.normalizer.ignored.is_empty();
@@ -135,9 +135,9 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
         } else {
             "compare the events' types with the effects' when, and create the rows that they update with --before"
         };
-        faults.push(Case {
+        faults.push(TrialCase {
             remedy: Some(remedy.to_owned()),
-            ..Case::new(
+            ..TrialCase::new(
                 "events",
                 CaseResult::Fault,
                 format!("they change nothing{which}, so nothing was tested"),
@@ -147,25 +147,30 @@ fn event_faults(subject: &Subject, found: &Found) -> Vec<Case> {
     faults
 }
 
-fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, orders: usize) -> Case {
-    let Occurrence { order, fate, runs } = seen;
+fn explain_trouble(
+    subject: &TestSubject,
+    trouble: LossKind,
+    seen: &LossOccurrence,
+    orders: usize,
+) -> TrialCase {
+    let LossOccurrence { order, fate, runs } = seen;
     let (what, remedy) = match (trouble, fate.outcome) {
-        (Trouble::WaitsForEver, _) if fate.has_waited_for_row => (
+        (LossKind::WaitsForEver, _) if fate.has_waited_for_row => (
             "waits for ever for a row",
             Some(
                 "if your application creates that row, create it with --before; if an event does, add that event and an effect for it",
             ),
         ),
-        (Trouble::WaitsForEver, _) => (
+        (LossKind::WaitsForEver, _) => (
             "waits for ever",
             Some("add the events that come before it, or the transition that it needs"),
         ),
-        (Trouble::DeadLetter, _) => ("becomes a dead letter", None),
-        (Trouble::Refused, Outcome::Replay) => (
+        (LossKind::DeadLetter, _) => ("becomes a dead letter", None),
+        (LossKind::Refused, Outcome::Replay) => (
             "is dropped as a replay, because an event with another id has the same body",
             Some("if the provider really sends both, write replay_guard = false"),
         ),
-        (Trouble::Refused, _) => (
+        (LossKind::Refused, _) => (
             "is dropped, because an event with other content has the same id",
             Some(
                 "give each event its own id, or add a field that tells them apart to map.event_id",
@@ -179,7 +184,7 @@ fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, order
         String::new()
     };
     let example = (*runs < orders).then(|| format!("as in: {}", spell_order(subject, order)));
-    Case {
+    TrialCase {
         details: cause(fate).into_iter().chain(example).collect(),
         remedy: remedy.map(str::to_owned),
         facts: [
@@ -188,11 +193,11 @@ fn explain_trouble(subject: &Subject, trouble: Trouble, seen: &Occurrence, order
         ]
         .into_iter()
         .collect(),
-        ..Case::new("events", CaseResult::Fault, format!("{name} {what}{when}"))
+        ..TrialCase::new("events", CaseResult::Fault, format!("{name} {what}{when}"))
     }
 }
 
-pub(super) fn cause(fate: &Fate) -> Option<String> {
+pub(super) fn cause(fate: &DeliveryOutcome) -> Option<String> {
     let (reason, message) = (reason(fate)?, fate.result.as_ref()?.message.as_deref());
     Some(format!(
         "{reason}: {}",
@@ -200,15 +205,15 @@ pub(super) fn cause(fate: &Fate) -> Option<String> {
     ))
 }
 
-fn event<'s>(subject: &'s Subject, fate: &Fate) -> &'s NewEvent {
+fn event<'s>(subject: &'s TestSubject, fate: &DeliveryOutcome) -> &'s NewEvent {
     &subject.events[fate.event].event
 }
 
-fn name(subject: &Subject, fate: &Fate) -> String {
+fn name(subject: &TestSubject, fate: &DeliveryOutcome) -> String {
     subject.events[fate.event].name.clone()
 }
 
-fn spell_order(subject: &Subject, order: &[usize]) -> String {
+fn spell_order(subject: &TestSubject, order: &[usize]) -> String {
     shortened(
         subject
             .spell(order)
@@ -219,7 +224,7 @@ fn spell_order(subject: &Subject, order: &[usize]) -> String {
     .join(", ")
 }
 
-fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
+fn explain_pair(subject: &TestSubject, found: &SearchResult, pair: &DifferingOrders) -> TrialCase {
     let differences = found.differences(pair);
     let places = differences
         .iter()
@@ -271,23 +276,23 @@ fn explain_pair(subject: &Subject, found: &Found, pair: &Pair) -> Case {
         ("differences", json!(differences)),
         ("effects", json!(names)),
     ];
-    Case {
+    TrialCase {
         details,
         remedy: Some(remedy(subject, found, pair, &differences, &writers)),
         facts: facts
             .into_iter()
             .map(|(name, value)| (name.to_owned(), value))
             .collect(),
-        ..Case::new(name, CaseResult::Fault, verdict)
+        ..TrialCase::new(name, CaseResult::Fault, verdict)
     }
 }
 
 /// Lists the effects that the pair's events match and that may write what differs, each with its index.
 fn writers<'s>(
-    subject: &'s Subject,
-    found: &Found,
-    pair: &Pair,
-    differences: &[Difference],
+    subject: &'s TestSubject,
+    found: &SearchResult,
+    pair: &DifferingOrders,
+    differences: &[RowDifference],
 ) -> Vec<(usize, &'s Effect)> {
     let effects = subject.source.effects.iter().enumerate();
     let matching = effects.filter(|(_, effect)| {
@@ -323,17 +328,17 @@ fn writers<'s>(
 }
 
 fn remedy(
-    subject: &Subject,
-    found: &Found,
-    pair: &Pair,
-    differences: &[Difference],
+    subject: &TestSubject,
+    found: &SearchResult,
+    pair: &DifferingOrders,
+    differences: &[RowDifference],
     writers: &[(usize, &Effect)],
 ) -> String {
     if pair.has_duplicates {
         return NEEDS_IDS.to_owned();
     }
     let fates = || pair.runs.iter().flat_map(|run| &run.fates);
-    let is_lost = |fate: &Fate| {
+    let is_lost = |fate: &DeliveryOutcome| {
         found.troubles.keys().any(|(event, _)| *event == fate.event) && !is_finished(fate)
     };
     let lost = pair.runs.each_ref().map(|run| {
@@ -365,7 +370,7 @@ fn remedy(
             .as_ref()
             .is_some_and(|text| text.parse::<u16>().is_ok())
     };
-    let may_be_key = |one: &Difference| {
+    let may_be_key = |one: &RowDifference| {
         one.column.as_deref().is_some_and(names_an_id) && one.values.iter().all(is_number)
     };
     let doubt = if differences.iter().all(may_be_key) {
@@ -384,7 +389,7 @@ fn remedy(
                 .as_deref()
                 .filter(|name| effect.may_write(&found.table, Some(name)))
         });
-        let remedy = effect.remedy(Disorder {
+        let remedy = effect.remedy(OrderDifference {
             column: columns.next(),
             has_missed_row: own().any(|fate| reason(fate) == Some(Reason::Unchanged)),
             has_several_entities: BTreeSet::from_iter(entities).len() > 1,
@@ -404,7 +409,7 @@ fn remedy(
 }
 
 /// Suggests a remedy if no effect is to blame.
-fn of_events(subject: &Subject, pair: &Pair, is_indirect: bool) -> &'static str {
+fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -> &'static str {
     let events: Vec<&NewEvent> = pair.runs[0]
         .fates
         .iter()
@@ -435,24 +440,24 @@ fn of_events(subject: &Subject, pair: &Pair, is_indirect: bool) -> &'static str 
     }
 }
 
-fn reason(fate: &Fate) -> Option<Reason> {
+fn reason(fate: &DeliveryOutcome) -> Option<Reason> {
     fate.result.as_ref()?.reason
 }
 
-fn is_finished(fate: &Fate) -> bool {
+fn is_finished(fate: &DeliveryOutcome) -> bool {
     let status = fate.result.as_ref().and_then(|result| result.status);
     status.is_some_and(|status| !status.is_pending() && status != Status::DeadLetter)
 }
 
-fn notes(subject: &Subject, found: &Found) -> Vec<String> {
+fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
     let list = |what: &str, names: Vec<String>| {
         (!names.is_empty()).then(|| format!("{what}: {}", shortened(names).join(", ")))
     };
-    let with = |is_meant: &dyn Fn(&Fate) -> bool| {
+    let with = |is_meant: &dyn Fn(&DeliveryOutcome) -> bool| {
         let fates = found.given.fates.iter().filter(|fate| is_meant(fate));
         fates.map(|fate| name(subject, fate)).collect()
     };
-    let has_status = |fate: &Fate, status| {
+    let has_status = |fate: &DeliveryOutcome, status| {
         fate.result
             .as_ref()
             .is_some_and(|result| result.status == Some(status))
@@ -461,7 +466,7 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
     let varying = |is_whole: bool| {
         let all = found.normalizer.varying.iter();
         let meant = all.filter(|(column, noise)| {
-            (noise.grain == Grain::Values) == is_whole
+            (noise.grain == MaskUnit::Values) == is_whole
                 && !found.normalizer.ignored.contains(*column)
         });
         meant
@@ -511,13 +516,13 @@ fn notes(subject: &Subject, found: &Found) -> Vec<String> {
 }
 
 fn describe_message(
-    Message {
+    CapturedMessage {
         event,
         to,
         topic,
         body,
         ..
-    }: &Message,
+    }: &CapturedMessage,
 ) -> String {
     let topic = topic.iter().map(|topic| format!(" with the topic {topic}"));
     let body = body.iter().map(|body| format!(": {body}"));

@@ -8,14 +8,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::rows::{Column, Normalizer, RawTables, Row, Tables, values};
+use super::rows::{Normalizer, RawTables, TableAndColumn, TableContents, TestRow, values};
 
 /// How many references a name follows. They may form a cycle.
 const MAX_DEPTH: usize = 8;
 
 /// A value that is not NULL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Cell<'t> {
+enum KeyCell<'t> {
     Text(&'t str),
     /// The row's own generated key.
     OwnKey,
@@ -25,30 +25,34 @@ enum Cell<'t> {
 
 struct KeyedRow<'t> {
     table: &'t str,
-    cells: BTreeMap<&'t str, Cell<'t>>,
+    cells: BTreeMap<&'t str, KeyCell<'t>>,
     /// The columns of a unique key whose values are the same in every run.
     natural_key: Option<&'t [String]>,
 }
 
-pub(super) fn rename(normalizer: &Normalizer, tables: &RawTables, before: &RawTables) -> Tables {
+pub(super) fn rename(
+    normalizer: &Normalizer,
+    tables: &RawTables,
+    before: &RawTables,
+) -> TableContents {
     let rows = link(normalizer, tables, before);
     let references = rows.iter().flat_map(|row| row.cells.values());
     let unnamed = references.filter_map(|cell| match cell {
-        Cell::Reference(index) if rows[*index].natural_key.is_none() => Some(*index),
+        KeyCell::Reference(index) if rows[*index].natural_key.is_none() => Some(*index),
         _ => None,
     });
     let numbers = number(&rows, &unnamed.collect());
-    let mut renamed = Tables::new();
+    let mut renamed = TableContents::new();
     for (index, row) in rows.iter().enumerate() {
-        let text = |cell: &Cell<'_>| match *cell {
-            Cell::Text(text) => Some(text.to_owned()),
-            Cell::OwnKey => numbers
+        let text = |cell: &KeyCell<'_>| match *cell {
+            KeyCell::Text(text) => Some(text.to_owned()),
+            KeyCell::OwnKey => numbers
                 .contains_key(&index)
                 .then(|| name(&rows, &numbers, index, 0)),
-            Cell::Reference(other) => Some(name(&rows, &numbers, other, 0)),
+            KeyCell::Reference(other) => Some(name(&rows, &numbers, other, 0)),
         };
         let cells = row.cells.iter();
-        let cells: Row = cells
+        let cells: TestRow = cells
             .filter_map(|(column, cell)| Some(((*column).to_owned(), text(cell)?)))
             .collect();
         renamed.entry(row.table.to_owned()).or_default().push(cells);
@@ -64,9 +68,9 @@ fn name(
 ) -> String {
     let row = &rows[index];
     let part = |column: &String| match row.cells[&**column] {
-        Cell::Text(text) => text.to_owned(),
-        Cell::Reference(other) if depth < MAX_DEPTH => name(rows, numbers, other, depth + 1),
-        Cell::Reference(_) | Cell::OwnKey => "…".to_owned(),
+        KeyCell::Text(text) => text.to_owned(),
+        KeyCell::Reference(other) if depth < MAX_DEPTH => name(rows, numbers, other, depth + 1),
+        KeyCell::Reference(_) | KeyCell::OwnKey => "…".to_owned(),
     };
     match row.natural_key {
         Some(columns) => format!(
@@ -85,10 +89,10 @@ fn link<'t>(
     before: &RawTables,
 ) -> Vec<KeyedRow<'t>> {
     let mut rows = Vec::new();
-    let mut owners = HashMap::<(Column, &str), usize>::new();
+    let mut owners = HashMap::<(TableAndColumn, &str), usize>::new();
     let mut referring = Vec::new();
     for (table, found) in tables {
-        let columns: Vec<Column> = found
+        let columns: Vec<TableAndColumn> = found
             .columns
             .iter()
             .map(|name| (table.clone(), name.clone()))
@@ -99,8 +103,8 @@ fn link<'t>(
         {
             continue;
         }
-        let is_varying = |column: &Column| normalizer.varying.contains_key(column);
-        let is_own_key = |column: &Column| normalizer.key_of(column) == Some(column);
+        let is_varying = |column: &TableAndColumn| normalizer.varying.contains_key(column);
+        let is_own_key = |column: &TableAndColumn| normalizer.key_of(column) == Some(column);
         let is_stable = |name: &String| {
             let column = (table.clone(), name.clone());
             !is_varying(&column) && !is_own_key(&column) && !normalizer.ignored.contains(&column)
@@ -134,9 +138,9 @@ fn link<'t>(
                 let cell = if is_own_key(column) && !is_given && (natural_key.is_some() || !is_old)
                 {
                     owners.insert((column.clone(), value), rows.len());
-                    Cell::OwnKey
+                    KeyCell::OwnKey
                 } else {
-                    Cell::Text(value)
+                    KeyCell::Text(value)
                 };
                 if normalizer.ignored.contains(column) {
                     continue;
@@ -162,9 +166,10 @@ fn link<'t>(
                 "<no such row>"
             }
         };
-        let cell = owners
-            .get(&key)
-            .map_or_else(|| Cell::Text(unowned()), |owner| Cell::Reference(*owner));
+        let cell = owners.get(&key).map_or_else(
+            || KeyCell::Text(unowned()),
+            |owner| KeyCell::Reference(*owner),
+        );
         rows[index].cells.insert(name, cell);
     }
     rows
@@ -214,9 +219,9 @@ fn refine(rows: &[KeyedRow<'_>], classes: &mut Vec<usize>) {
         for (row, class) in rows.iter().zip(&*classes) {
             let mut cells = row.cells.clone();
             for (column, cell) in &mut cells {
-                if let Cell::Reference(other) = *cell {
+                if let KeyCell::Reference(other) = *cell {
                     referrers[other].push((*class, *column));
-                    *cell = Cell::Reference(classes[other]);
+                    *cell = KeyCell::Reference(classes[other]);
                 }
             }
             contents.push((*class, row.table, cells));
@@ -244,7 +249,7 @@ mod tests {
     use super::*;
 
     /// Normalizes orders `(id, note)` without a unique key, and their items `(order, sku)`.
-    fn normalized(orders: &[[&str; 2]], items: &[[&str; 2]]) -> Tables {
+    fn normalized(orders: &[[&str; 2]], items: &[[&str; 2]]) -> TableContents {
         let table = |columns: [&str; 2], rows: &[[&str; 2]]| TextRows {
             columns: columns.map(str::to_owned).into(),
             rows: rows

@@ -8,8 +8,8 @@ use sekali_model::clock::Clock;
 use sekali_node::config::Config;
 
 use super::runner::Runner;
-use super::search::Trouble;
-use super::subject::Subject;
+use super::search::LossKind;
+use super::subject::TestSubject;
 use super::{explain, rows};
 use crate::samples::{Sample, with_events};
 
@@ -19,7 +19,7 @@ pub(crate) async fn preview(
     schema: String,
     samples: Vec<Sample>,
 ) -> anyhow::Result<Vec<String>> {
-    let mut subject = Subject::new(config, None, |source| with_events(samples, source))?;
+    let mut subject = TestSubject::new(config, None, |source| with_events(samples, source))?;
     let needed = rows_of_application(&subject);
     subject.setup = Some(schema + &needed.iter().map(insert).collect::<String>());
     let folder = tempfile::tempdir()?;
@@ -42,7 +42,7 @@ pub(crate) async fn preview(
             "the trial began with the rows that these events need in {table}"
         ));
     }
-    if let Some(fate) = run.fates.iter().find(|fate| Trouble::of(fate).is_some()) {
+    if let Some(fate) = run.fates.iter().find(|fate| LossKind::of(fate).is_some()) {
         let cause = explain::cause(fate).unwrap_or_default();
         lines.push(format!(
             "warning: {} was not applied: {cause}",
@@ -56,7 +56,7 @@ pub(crate) async fn preview(
 }
 
 /// Lists the rows that the events need, and that no effect creates.
-fn rows_of_application(subject: &Subject) -> BTreeSet<NeededRow> {
+fn rows_of_application(subject: &TestSubject) -> BTreeSet<NeededRow> {
     let is_created = |table: &str| {
         let mut rows = subject.source.effects.iter().filter_map(Effect::any_row);
         rows.any(|row| row.write.kind().inserts() && is_same_table(row.key.table(), table))

@@ -13,7 +13,7 @@ use sekali_engine::sources::source::Source;
 
 use super::{keys, tables};
 use crate::samples::edit::names_an_id;
-use crate::trial::noise::{Cause, Noise, Present};
+use crate::trial::noise::{Noise, NoiseCause, RunPeriod};
 use crate::trial::{shortened, spelled_apart};
 
 /// The name under which messages are compared and expected, as if they were a table.
@@ -22,11 +22,11 @@ pub(super) const MESSAGES: &str = "sekali.messages";
 /// The tables that have rows, as the database returned them.
 pub(super) type RawTables = BTreeMap<String, TextRows>;
 /// The columns of a row that are not NULL.
-pub(super) type Row = BTreeMap<String, String>;
+pub(super) type TestRow = BTreeMap<String, String>;
 /// The tables that have rows. Each table's rows are sorted.
-pub(super) type Tables = BTreeMap<String, Vec<Row>>;
+pub(super) type TableContents = BTreeMap<String, Vec<TestRow>>;
 /// A table and one of its columns.
-pub(super) type Column = (String, String);
+pub(super) type TableAndColumn = (String, String);
 
 /// What is known about the columns of the watched tables.
 #[derive(Default)]
@@ -34,16 +34,16 @@ pub(super) struct Normalizer {
     /// The unique keys of each table, the shortest first.
     pub(super) unique: BTreeMap<String, Vec<Vec<String>>>,
     /// The keys whose values a counter gives.
-    pub(super) counted: BTreeSet<Column>,
+    pub(super) counted: BTreeSet<TableAndColumn>,
     /// The keys whose values are random, unless an event gives one.
-    pub(super) random: BTreeMap<Column, Noise>,
+    pub(super) random: BTreeMap<TableAndColumn, Noise>,
     /// The column that each referring column takes its values from.
-    pub(super) references: BTreeMap<Column, Column>,
+    pub(super) references: BTreeMap<TableAndColumn, TableAndColumn>,
     /// The referring columns for which only their name speaks.
-    pub(super) guessed: BTreeSet<Column>,
-    pub(super) varying: BTreeMap<Column, Noise>,
+    pub(super) guessed: BTreeSet<TableAndColumn>,
+    pub(super) varying: BTreeMap<TableAndColumn, Noise>,
     /// The columns that `--ignore` names.
-    pub(super) ignored: BTreeSet<Column>,
+    pub(super) ignored: BTreeSet<TableAndColumn>,
 }
 
 impl Normalizer {
@@ -55,7 +55,7 @@ impl Normalizer {
         database: &Database,
     ) -> Self {
         let mut normalizer = Self::default();
-        let resolve = |table: &str, column: &str| -> Option<Column> {
+        let resolve = |table: &str, column: &str| -> Option<TableAndColumn> {
             let name = &tables::find(watched, table)?.name;
             let mut columns = described.get(name)?.columns.iter();
             let found = columns.find(|known| known.name.eq_ignore_ascii_case(column))?;
@@ -95,7 +95,7 @@ impl Normalizer {
             let counted = table
                 .counted_columns(database)
                 .map(|column| (name.clone(), column.to_owned()));
-            let is_left_to_counter = |column: &Column| {
+            let is_left_to_counter = |column: &TableAndColumn| {
                 let position = table
                     .columns
                     .iter()
@@ -129,7 +129,7 @@ impl Normalizer {
     }
 
     /// Finds the counted key that a column such as `customer_id` refers to without a foreign key, as Rails and Laravel allow.
-    fn key_named_by(&self, column: &Column, filled: &[&str]) -> Option<Column> {
+    fn key_named_by(&self, column: &TableAndColumn, filled: &[&str]) -> Option<TableAndColumn> {
         let name =
             Some(&column.1).filter(|name| names_an_id(name) && !self.counted.contains(column))?;
         let plain = |text: &str| text.to_ascii_lowercase().replace('_', "");
@@ -172,14 +172,14 @@ impl Normalizer {
     }
 
     /// Returns the generated key whose values a column holds. That may be the column itself.
-    pub(super) fn key_of<'n>(&'n self, column: &'n Column) -> Option<&'n Column> {
+    pub(super) fn key_of<'n>(&'n self, column: &'n TableAndColumn) -> Option<&'n TableAndColumn> {
         let chain = std::iter::successors(Some(column), |column| self.references.get(*column));
         let mut chain = chain.take(self.references.len() + 1);
         chain.find(|column| self.counted.contains(*column) || self.random.contains_key(*column))
     }
 
     /// Returns whether a value in a column of random keys is not random.
-    pub(super) fn is_given(&self, key: &Column, value: &str) -> bool {
+    pub(super) fn is_given(&self, key: &TableAndColumn, value: &str) -> bool {
         self.random
             .get(key)
             .is_some_and(|noise| noise.is_stable(value))
@@ -191,7 +191,7 @@ impl Normalizer {
     }
 
     /// Learns from runs of one order which columns differ anyway, and how.
-    pub(super) fn learn(&mut self, runs: &[(&RawTables, &Present)]) {
+    pub(super) fn learn(&mut self, runs: &[(&RawTables, &RunPeriod)]) {
         let first = runs[0].0;
         let columns = first.iter().flat_map(|(name, table)| {
             table
@@ -199,11 +199,12 @@ impl Normalizer {
                 .iter()
                 .map(|column| (name.clone(), column.clone()))
         });
-        let (differing, alike): (Vec<Column>, Vec<Column>) = columns.partition(|column| {
-            let values = sorted_values(first, column);
-            runs.iter()
-                .any(|(other, _)| sorted_values(other, column) != values)
-        });
+        let (differing, alike): (Vec<TableAndColumn>, Vec<TableAndColumn>) =
+            columns.partition(|column| {
+                let values = sorted_values(first, column);
+                runs.iter()
+                    .any(|(other, _)| sorted_values(other, column) != values)
+            });
         for column in &differing {
             let is_unique = self
                 .unique
@@ -221,7 +222,7 @@ impl Normalizer {
             .cloned()
             .collect::<Vec<_>>()
         {
-            let holds = |key: &&Column| {
+            let holds = |key: &&TableAndColumn| {
                 runs.iter()
                     .all(|(run, _)| values(run, &column).is_subset(&values(run, key)))
             };
@@ -247,7 +248,7 @@ impl Normalizer {
                 let values = runs
                     .iter()
                     .map(|(run, present)| (sorted_values(run, column), *present));
-                noise.learn(&values.collect::<Vec<_>>(), Cause::OnlyChance);
+                noise.learn(&values.collect::<Vec<_>>(), NoiseCause::OnlyChance);
             }
         }
     }
@@ -257,8 +258,8 @@ impl Normalizer {
         &self,
         tables: &RawTables,
         before: &RawTables,
-        present: &Present,
-    ) -> Tables {
+        present: &RunPeriod,
+    ) -> TableContents {
         let mut masked = Cow::Borrowed(tables);
         for (column, noise) in &self.varying {
             let table = masked.to_mut().get_mut(&column.0);
@@ -277,8 +278,8 @@ impl Normalizer {
 }
 
 /// Shows rows, each on a line. NULL is left out, and long values are cut.
-pub(super) fn listing(tables: &Tables) -> Vec<String> {
-    let line = |row: &Row| {
+pub(super) fn listing(tables: &TableContents) -> Vec<String> {
+    let line = |row: &TestRow| {
         let cell = |(column, value): (&String, &String)| {
             let [shown, _] = spelled_apart([Some(value), None]);
             format!("{column} = {shown}")
@@ -298,7 +299,7 @@ fn position(table: &TextRows, column: &str) -> Option<usize> {
 }
 
 /// Lists the values of a column that are not NULL.
-fn sorted_values<'t>(tables: &'t RawTables, (table, column): &Column) -> Vec<&'t str> {
+fn sorted_values<'t>(tables: &'t RawTables, (table, column): &TableAndColumn) -> Vec<&'t str> {
     let found = tables
         .get(table)
         .and_then(|table| Some((table, position(table, column)?)));
@@ -311,6 +312,6 @@ fn sorted_values<'t>(tables: &'t RawTables, (table, column): &Column) -> Vec<&'t
 }
 
 /// Returns the distinct values of a column.
-pub(super) fn values<'t>(tables: &'t RawTables, column: &Column) -> BTreeSet<&'t str> {
+pub(super) fn values<'t>(tables: &'t RawTables, column: &TableAndColumn) -> BTreeSet<&'t str> {
     sorted_values(tables, column).into_iter().collect()
 }

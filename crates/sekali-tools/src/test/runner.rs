@@ -10,17 +10,17 @@ use anyhow::{Context as _, ensure};
 use sekali_db::{Database, ReadTable, Sandbox, TableName, TextRows};
 use sekali_engine::engine::{EngineOptions, Stepper};
 use sekali_engine::sources::source::{Source, Sources};
-use sekali_engine::store::results::{EventResult, ReadEventResults, ReadQueuedMessages};
+use sekali_engine::store::results::{EventState, ReadEventResults, ReadQueuedMessages};
 use sekali_model::clock::Clock;
 use sekali_model::event::Delivery;
 use sekali_model::reason::{Outcome, Reason, Status};
 use serde::Serialize;
 
 use super::rows::{MESSAGES, Normalizer, RawTables};
-use super::subject::Subject;
-use super::tables::{self, Filled};
-use crate::trial::noise::Present;
-use crate::trial::orders::Order;
+use super::subject::TestSubject;
+use super::tables::{self, FilledTables};
+use crate::trial::noise::RunPeriod;
+use crate::trial::orders::DeliveryOrder;
 
 /// The resolution of `current_timestamp` on SQLite and MySQL.
 const CLOCK_TICK: Duration = Duration::from_secs(1);
@@ -30,11 +30,11 @@ const LATER_MS: i64 = ((24 + 1) * 3600 + 61) * 1000 + 1;
 const LEAPS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
 
 pub(super) struct Runner<'s> {
-    pub(super) subject: &'s Subject,
+    pub(super) subject: &'s TestSubject,
     pub(super) normalizer: Normalizer,
     sandbox: &'s Sandbox,
     options: EngineOptions,
-    filled: Filled,
+    filled: FilledTables,
     /// The rows of the filled tables after the set-up statements.
     untouched: RawTables,
     watched: Vec<TableName>,
@@ -46,32 +46,32 @@ pub(super) struct Runner<'s> {
 }
 
 /// How one order ended.
-pub(super) struct Run {
-    pub(super) order: Order,
+pub(super) struct OrderResult {
+    pub(super) order: DeliveryOrder,
     /// The rows before the first event.
     pub(super) before: Arc<RawTables>,
     /// The rows at the end, and the messages as if they were a table.
     pub(super) after: RawTables,
-    pub(super) present: Present,
+    pub(super) present: RunPeriod,
     ended: Instant,
-    pub(super) fates: Vec<Fate>,
-    pub(super) messages: Vec<Message>,
+    pub(super) fates: Vec<DeliveryOutcome>,
+    pub(super) messages: Vec<CapturedMessage>,
 }
 
 /// What became of one delivery of an event.
 #[derive(Clone, Debug)]
-pub(super) struct Fate {
+pub(super) struct DeliveryOutcome {
     /// The event's index.
     pub(super) event: usize,
     pub(super) outcome: Outcome,
     /// The event's state at the end, if this delivery stored it.
-    pub(super) result: Option<EventResult>,
+    pub(super) result: Option<EventState>,
     pub(super) has_waited_for_row: bool,
 }
 
 /// A message or a forward that would have been sent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct Message {
+pub(super) struct CapturedMessage {
     #[serde(skip)]
     index: usize,
     pub(super) event: String,
@@ -86,7 +86,7 @@ pub(super) struct Message {
 impl<'s> Runner<'s> {
     /// Prepares the sandbox, and checks the effects against its tables.
     pub(super) async fn start(
-        subject: &'s Subject,
+        subject: &'s TestSubject,
         sandbox: &'s Sandbox,
         ignore: &[String],
     ) -> anyhow::Result<Self> {
@@ -95,7 +95,7 @@ impl<'s> Runner<'s> {
             normalizer: Normalizer::default(),
             sandbox,
             options: subject.engine_options(sandbox.store().clock()),
-            filled: Filled::find(sandbox, subject).await?,
+            filled: FilledTables::find(sandbox, subject).await?,
             untouched: RawTables::new(),
             watched: Vec::new(),
             before: Arc::default(),
@@ -125,7 +125,10 @@ impl<'s> Runner<'s> {
     ///
     /// They are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a server, the
     /// second also gets other keys from the counters.
-    pub(super) async fn repeat(&mut self, firsts: &[&Run]) -> anyhow::Result<Vec<[Run; 2]>> {
+    pub(super) async fn repeat(
+        &mut self,
+        firsts: &[&OrderResult],
+    ) -> anyhow::Result<Vec<[OrderResult; 2]>> {
         for first in firsts {
             tokio::time::sleep_until((first.ended + CLOCK_TICK).into()).await;
         }
@@ -174,19 +177,19 @@ impl<'s> Runner<'s> {
     }
 
     /// Runs an order from the start.
-    pub(super) async fn run(&self, order: &[usize]) -> anyhow::Result<Run> {
+    pub(super) async fn run(&self, order: &[usize]) -> anyhow::Result<OrderResult> {
         self.rewind().await?;
         self.deliver(order, &self.subject.source, &self.options)
             .await
     }
 
-    /// Runs an order from the start, and then delivers further events to a [variant](Subject::variant) of the source.
+    /// Runs an order from the start, and then delivers further events to a [variant](TestSubject::variant) of the source.
     pub(super) async fn run_with(
         &self,
         order: &[usize],
         further: &[usize],
         variant: Sources,
-    ) -> anyhow::Result<Run> {
+    ) -> anyhow::Result<OrderResult> {
         self.run(order).await?;
         let source = variant
             .iter()
@@ -214,7 +217,7 @@ impl<'s> Runner<'s> {
         order: &[usize],
         source: &Source,
         options: &EngineOptions,
-    ) -> anyhow::Result<Run> {
+    ) -> anyhow::Result<OrderResult> {
         let clock = &options.clock;
         let engine = Stepper::new(self.sandbox.store(), options);
         let (mut fates, mut stored) = (Vec::new(), BTreeMap::new());
@@ -227,7 +230,7 @@ impl<'s> Runner<'s> {
                 if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
                     stored.insert(seq, fates.len());
                 }
-                fates.push(Fate {
+                fates.push(DeliveryOutcome {
                     event: *index,
                     outcome: receipt.outcome,
                     result: None,
@@ -239,11 +242,11 @@ impl<'s> Runner<'s> {
         let mut after = tables::read(self.sandbox, &self.watched).await?;
         let messages = self.messages(&stored, &fates).await?;
         after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
-        Ok(Run {
+        Ok(OrderResult {
             order: order.to_vec(),
             before: self.before.clone(),
             after,
-            present: Present::since(self.began_ms, Some(self.arrival_ms)),
+            present: RunPeriod::since(self.began_ms, Some(self.arrival_ms)),
             ended: Instant::now(),
             fates,
             messages,
@@ -293,7 +296,7 @@ impl<'s> Runner<'s> {
         &self,
         engine: &Stepper,
         stored: &BTreeMap<i64, usize>,
-        fates: &mut [Fate],
+        fates: &mut [DeliveryOutcome],
     ) -> anyhow::Result<()> {
         let Some(&from_seq) = stored.keys().next() else {
             return Ok(());
@@ -332,10 +335,10 @@ impl<'s> Runner<'s> {
     async fn messages(
         &self,
         stored: &BTreeMap<i64, usize>,
-        fates: &[Fate],
-    ) -> anyhow::Result<Vec<Message>> {
+        fates: &[DeliveryOutcome],
+    ) -> anyhow::Result<Vec<CapturedMessage>> {
         let source = &self.subject.source;
-        let message = |fate: &Fate, to: &str| Message {
+        let message = |fate: &DeliveryOutcome, to: &str| CapturedMessage {
             index: fate.event,
             event: self.subject.events[fate.event].name.clone(),
             to: to.to_owned(),
@@ -343,7 +346,7 @@ impl<'s> Runner<'s> {
             body: None,
             problem: None,
         };
-        let is_forwarded = |fate: &&Fate| {
+        let is_forwarded = |fate: &&DeliveryOutcome| {
             source.forward().is_some()
                 && fate
                     .result
@@ -367,7 +370,7 @@ impl<'s> Runner<'s> {
                 .await?
             {
                 messages.extend(stored.get(&queued.inbox_seq).map(|index| {
-                    Message {
+                    CapturedMessage {
                         topic: queued.topic,
                         body: queued
                             .body
@@ -383,9 +386,9 @@ impl<'s> Runner<'s> {
     }
 }
 
-fn as_table(messages: &[Message]) -> TextRows {
-    let row = |message: &Message| {
-        let Message {
+fn as_table(messages: &[CapturedMessage]) -> TextRows {
+    let row = |message: &CapturedMessage| {
+        let CapturedMessage {
             event,
             to,
             topic,

@@ -11,15 +11,15 @@ use anyhow::ensure;
 use sekali_model::reason::{Outcome, Reason, Status};
 use sekali_terminal::output;
 
-use super::diff::{self, Difference, Place};
+use super::diff::{self, RowDifference, TablePlace};
 use super::ending::{self, WrongEnding};
-use super::rows::{MESSAGES, Normalizer, Tables};
-use super::runner::{Fate, Run, Runner};
+use super::rows::{MESSAGES, Normalizer, TableContents};
+use super::runner::{DeliveryOutcome, OrderResult, Runner};
 use super::unused;
-use crate::trial::Progress;
+use crate::trial::TrialProgress;
 use crate::trial::noise::without_offsets;
 use crate::trial::orders;
-use crate::trial::orders::{MAX_EXHAUSTIVE, Order};
+use crate::trial::orders::{DeliveryOrder, MAX_EXHAUSTIVE};
 
 /// The search ends after this many pairs. More would mostly repeat their causes.
 const MAX_PAIRS: usize = 5;
@@ -29,19 +29,19 @@ const MAX_REPEATED: usize = 10;
 const MANY_ORDERS: usize = 100;
 
 /// The result of a search.
-pub(super) struct Found {
+pub(super) struct SearchResult {
     pub(super) normalizer: Normalizer,
     /// The run of the given order.
-    pub(super) given: Run,
+    pub(super) given: OrderResult,
     /// Whether the given order changes a row at any point, or queues a message.
     pub(super) has_effect: bool,
     /// How many orders were run, without those that have duplicates, and how many of them ended differently.
     pub(super) orders: (usize, usize),
-    pub(super) pairs: Vec<Pair>,
+    pub(super) pairs: Vec<DifferingOrders>,
     /// What went wrong with each event.
-    pub(super) troubles: BTreeMap<(usize, Trouble), Occurrence>,
+    pub(super) troubles: BTreeMap<(usize, LossKind), LossOccurrence>,
     /// A duplicate that was taken for a new event, and then failed.
-    pub(super) failed_duplicate: Option<Fate>,
+    pub(super) failed_duplicate: Option<DeliveryOutcome>,
     /// The tables in which a change would not have been noticed.
     pub(super) unchecked: Vec<String>,
     /// Whether an order queued other messages than the given one.
@@ -53,14 +53,14 @@ pub(super) struct Found {
 }
 
 /// Two orders of the same events that end differently.
-pub(super) struct Pair {
-    pub(super) runs: [Run; 2],
+pub(super) struct DifferingOrders {
+    pub(super) runs: [OrderResult; 2],
     pub(super) has_duplicates: bool,
 }
 
 /// A way in which an event is lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Trouble {
+pub(super) enum LossKind {
     DeadLetter,
     WaitsForEver,
     /// Admission took it for a variant or a replay of another event.
@@ -68,26 +68,26 @@ pub(super) enum Trouble {
 }
 
 /// The first run with a trouble, and the number of all such runs.
-pub(super) struct Occurrence {
-    pub(super) order: Order,
-    pub(super) fate: Fate,
+pub(super) struct LossOccurrence {
+    pub(super) order: DeliveryOrder,
+    pub(super) fate: DeliveryOutcome,
     pub(super) runs: usize,
 }
 
-pub(super) struct Search<'s> {
+pub(super) struct OrderSearch<'s> {
     runner: Runner<'s>,
-    given: Run,
+    given: OrderResult,
     /// The given order's rows, normalized with what is known so far.
-    expected: Tables,
+    expected: TableContents,
     /// The places that a pair already explains.
-    explained: BTreeSet<Place>,
-    pairs: Vec<Pair>,
-    troubles: BTreeMap<(usize, Trouble), Occurrence>,
+    explained: BTreeSet<TablePlace>,
+    pairs: Vec<DifferingOrders>,
+    troubles: BTreeMap<(usize, LossKind), LossOccurrence>,
 }
 
-impl Found {
+impl SearchResult {
     /// Returns the rows that the given order left, and with `has_messages` its messages too.
-    pub(super) fn rows(&self, has_messages: bool) -> Tables {
+    pub(super) fn rows(&self, has_messages: bool) -> TableContents {
         let mut tables = rows(&self.normalizer, &self.given, has_messages);
         for value in tables
             .values_mut()
@@ -99,7 +99,7 @@ impl Found {
         tables
     }
 
-    pub(super) fn differences(&self, pair: &Pair) -> Vec<Difference> {
+    pub(super) fn differences(&self, pair: &DifferingOrders) -> Vec<RowDifference> {
         differences(
             &self.normalizer,
             &pair.runs[0],
@@ -109,7 +109,7 @@ impl Found {
     }
 }
 
-fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
+fn rows(normalizer: &Normalizer, run: &OrderResult, has_messages: bool) -> TableContents {
     let mut tables = normalizer.normalize(&run.after, &run.before, &run.present);
     if !has_messages {
         tables.remove(MESSAGES);
@@ -119,22 +119,25 @@ fn rows(normalizer: &Normalizer, run: &Run, has_messages: bool) -> Tables {
 
 pub(super) fn differences(
     normalizer: &Normalizer,
-    one: &Run,
-    other: &Run,
+    one: &OrderResult,
+    other: &OrderResult,
     has_messages: bool,
-) -> Vec<Difference> {
+) -> Vec<RowDifference> {
     let [one, other] = [one, other].map(|run| rows(normalizer, run, has_messages));
     diff::compare(normalizer, [&one, &other])
 }
 
-impl<'s> Search<'s> {
+impl<'s> OrderSearch<'s> {
     /// `orders` starts with the given order.
-    pub(super) async fn run(runner: Runner<'s>, orders: &[Order]) -> anyhow::Result<Found> {
+    pub(super) async fn run(
+        runner: Runner<'s>,
+        orders: &[DeliveryOrder],
+    ) -> anyhow::Result<SearchResult> {
         let duplicated = orders::with_duplicates(orders[0].len());
         let given = runner.run(&orders[0]).await?;
         runner.check_last_run().await?;
         announce(&runner, orders).await?;
-        let mut progress = Progress::new(orders.len());
+        let mut progress = TrialProgress::new(orders.len());
         progress.step("orders");
         let mut search = Self {
             expected: rows(&runner.normalizer, &given, false),
@@ -151,7 +154,7 @@ impl<'s> Search<'s> {
             failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
             search.compare(&run, true).await?;
         }
-        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Arc<Run>>);
+        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Arc<OrderResult>>);
         // For each event, a run in which it comes last and that seems to end alike.
         let mut lasts = BTreeMap::new();
         for order in &orders[1..] {
@@ -170,8 +173,9 @@ impl<'s> Search<'s> {
             } else if lasts.len() < MAX_REPEATED {
                 lasts.entry(order.last()).or_insert_with(|| run.clone());
             }
-            let differs =
-                |run: &Run| run.messages != search.given.messages && search.has_other_messages(run);
+            let differs = |run: &OrderResult| {
+                run.messages != search.given.messages && search.has_other_messages(run)
+            };
             if !other_messages.as_deref().is_some_and(differs) && differs(&run) {
                 other_messages = Some(run);
             }
@@ -192,12 +196,12 @@ impl<'s> Search<'s> {
             .given
             .fates
             .iter()
-            .all(|fate| Trouble::of(fate).is_none())
+            .all(|fate| LossKind::of(fate).is_none())
         {
             wrong_endings = ending::find_wrong(&search.runner, &search.given).await?;
             idle_effects = unused::find_idle(&search.runner, &search.given).await?;
         }
-        Ok(Found {
+        Ok(SearchResult {
             wrong_endings,
             idle_effects,
             has_effect: search.has_effect().await?,
@@ -213,21 +217,21 @@ impl<'s> Search<'s> {
     }
 
     /// Finds a delivery that fails although its event does not in the given order.
-    fn failed_duplicate(&self, run: &Run) -> Option<Fate> {
+    fn failed_duplicate(&self, run: &OrderResult) -> Option<DeliveryOutcome> {
         let is_troubled = |event| self.troubles.keys().any(|(other, _)| *other == event);
-        let has_failed = |fate: &&Fate| {
-            fate.result.is_some() && Trouble::of(fate).is_some() && !is_troubled(fate.event)
+        let has_failed = |fate: &&DeliveryOutcome| {
+            fate.result.is_some() && LossKind::of(fate).is_some() && !is_troubled(fate.event)
         };
         run.fates.iter().find(has_failed).cloned()
     }
 
-    fn has_other_messages(&self, run: &Run) -> bool {
+    fn has_other_messages(&self, run: &OrderResult) -> bool {
         let places = self.places(&self.given, run, true);
         places.iter().any(|(table, _)| table == MESSAGES)
     }
 
     /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
-    async fn compare(&mut self, run: &Run, has_duplicates: bool) -> anyhow::Result<bool> {
+    async fn compare(&mut self, run: &OrderResult, has_duplicates: bool) -> anyhow::Result<bool> {
         if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
             return Ok(false);
         }
@@ -248,13 +252,18 @@ impl<'s> Search<'s> {
         Ok(!self.places(&self.given, run, has_duplicates).is_empty())
     }
 
-    fn places(&self, one: &Run, other: &Run, has_messages: bool) -> BTreeSet<Place> {
+    fn places(
+        &self,
+        one: &OrderResult,
+        other: &OrderResult,
+        has_messages: bool,
+    ) -> BTreeSet<TablePlace> {
         let all = differences(&self.runner.normalizer, one, other, has_messages);
-        all.iter().map(Difference::place).collect()
+        all.iter().map(RowDifference::place).collect()
     }
 
     /// Repeats the given order and those of `others`. Fails if the results of one order cannot be made equal.
-    async fn repeat(&mut self, others: &[&Run]) -> anyhow::Result<()> {
+    async fn repeat(&mut self, others: &[&OrderResult]) -> anyhow::Result<()> {
         let firsts = [&[&self.given], others].concat();
         for (first, again) in firsts.iter().zip(self.runner.repeat(&firsts).await?) {
             let places = again
@@ -277,10 +286,10 @@ impl<'s> Search<'s> {
     /// enough events, it then tries every order of every smaller set.
     async fn shorten(
         &self,
-        order: &Order,
-        places: &BTreeSet<Place>,
+        order: &DeliveryOrder,
+        places: &BTreeSet<TablePlace>,
         has_duplicates: bool,
-    ) -> anyhow::Result<Pair> {
+    ) -> anyhow::Result<DifferingOrders> {
         let mut best = self.pair(order.clone(), has_duplicates).await?;
         let mut len = best.runs[0].order.len().div_ceil(2);
         loop {
@@ -311,7 +320,7 @@ impl<'s> Search<'s> {
             for order in orders::all(&events).into_iter().skip(1) {
                 let run = self.runner.run(&order).await?;
                 if !self.places(&natural, &run, false).is_disjoint(places) {
-                    return Ok(Pair {
+                    return Ok(DifferingOrders {
                         runs: [natural, run],
                         has_duplicates,
                     });
@@ -322,9 +331,13 @@ impl<'s> Search<'s> {
     }
 
     /// Runs an order, and its events once each in the given order.
-    async fn pair(&self, order: Order, has_duplicates: bool) -> anyhow::Result<Pair> {
-        let natural = Order::from_iter(BTreeSet::from_iter(order.iter().copied()));
-        Ok(Pair {
+    async fn pair(
+        &self,
+        order: DeliveryOrder,
+        has_duplicates: bool,
+    ) -> anyhow::Result<DifferingOrders> {
+        let natural = DeliveryOrder::from_iter(BTreeSet::from_iter(order.iter().copied()));
+        Ok(DifferingOrders {
             runs: [
                 self.runner.run(&natural).await?,
                 self.runner.run(&order).await?,
@@ -333,7 +346,7 @@ impl<'s> Search<'s> {
         })
     }
 
-    fn shows(&self, pair: &Pair, places: &BTreeSet<Place>) -> bool {
+    fn shows(&self, pair: &DifferingOrders, places: &BTreeSet<TablePlace>) -> bool {
         !self
             .places(&pair.runs[0], &pair.runs[1], pair.has_duplicates)
             .is_disjoint(places)
@@ -342,7 +355,7 @@ impl<'s> Search<'s> {
     /// Later events may undo earlier ones, so the shorter beginnings of the given order count too.
     async fn has_effect(&self) -> anyhow::Result<bool> {
         let normalizer = &self.runner.normalizer;
-        let has_changed = |run: &Run| {
+        let has_changed = |run: &OrderResult| {
             rows(normalizer, run, true)
                 != normalizer.normalize(&run.before, &run.before, &run.present)
         };
@@ -350,7 +363,7 @@ impl<'s> Search<'s> {
         if has_changed(given) {
             return Ok(true);
         }
-        let is_applied = |fate: &&Fate| {
+        let is_applied = |fate: &&DeliveryOutcome| {
             fate.result
                 .as_ref()
                 .is_some_and(|result| result.status == Some(Status::Processed))
@@ -365,7 +378,7 @@ impl<'s> Search<'s> {
 }
 
 /// Says how long many orders will take. It times one of them, since the first run also prepares every statement.
-async fn announce(runner: &Runner<'_>, orders: &[Order]) -> anyhow::Result<()> {
+async fn announce(runner: &Runner<'_>, orders: &[DeliveryOrder]) -> anyhow::Result<()> {
     let len = orders.len();
     if len >= MANY_ORDERS {
         let began = Instant::now();
@@ -382,37 +395,38 @@ async fn announce(runner: &Runner<'_>, orders: &[Order]) -> anyhow::Result<()> {
 }
 
 /// Lists the sets of at least two and fewer than `limit` events, the smallest first.
-fn subsets(events: &[usize], limit: usize) -> Vec<Order> {
+fn subsets(events: &[usize], limit: usize) -> Vec<DeliveryOrder> {
     let chosen = |mask: u32| {
         let members = events
             .iter()
             .enumerate()
             .filter(|(bit, _)| mask >> bit & 1 == 1);
-        members.map(|(_, event)| *event).collect::<Order>()
+        members.map(|(_, event)| *event).collect::<DeliveryOrder>()
     };
-    let mut all: Vec<Order> = (0..1 << events.len()).map(chosen).collect();
+    let mut all: Vec<DeliveryOrder> = (0..1 << events.len()).map(chosen).collect();
     all.retain(|set| (2..limit).contains(&set.len()));
     all.sort_by_key(Vec::len);
     all
 }
 
-fn note_troubles(troubles: &mut BTreeMap<(usize, Trouble), Occurrence>, run: &Run) {
+fn note_troubles(troubles: &mut BTreeMap<(usize, LossKind), LossOccurrence>, run: &OrderResult) {
     for fate in &run.fates {
-        if let Some(trouble) = Trouble::of(fate) {
-            let occurrence = troubles
-                .entry((fate.event, trouble))
-                .or_insert_with(|| Occurrence {
-                    order: run.order.clone(),
-                    fate: fate.clone(),
-                    runs: 0,
-                });
+        if let Some(trouble) = LossKind::of(fate) {
+            let occurrence =
+                troubles
+                    .entry((fate.event, trouble))
+                    .or_insert_with(|| LossOccurrence {
+                        order: run.order.clone(),
+                        fate: fate.clone(),
+                        runs: 0,
+                    });
             occurrence.runs += 1;
         }
     }
 }
 
-impl Trouble {
-    pub(super) fn of(fate: &Fate) -> Option<Self> {
+impl LossKind {
+    pub(super) fn of(fate: &DeliveryOutcome) -> Option<Self> {
         let Some(result) = &fate.result else {
             return (fate.outcome != Outcome::Duplicate).then_some(Self::Refused);
         };

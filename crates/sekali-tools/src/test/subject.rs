@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_engine::engine::EngineOptions;
-use sekali_engine::sources::effect::{EffectDefinition, Reading};
+use sekali_engine::sources::effect::{EffectDefinition, EffectValues};
 use sekali_engine::sources::forward::{Call, Calling, Forwarder};
 use sekali_engine::sources::outbox::Destination;
 use sekali_engine::sources::source::{Source, Sources};
@@ -13,8 +13,8 @@ use sekali_model::event::{ClaimedEvent, NewEvent, StoredAnswer};
 use sekali_model::limits::Limits;
 use sekali_node::config::Config;
 
-use super::{Test, read_text};
-use crate::samples::scenarios::Ending;
+use super::{TestArgs, read_text};
+use crate::samples::scenarios::FinalState;
 use crate::samples::{Sample, describe};
 
 /// A busy CI machine must not turn an effect into a dead letter.
@@ -22,7 +22,7 @@ const EFFECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Long enough that no lease is renewed, which would interleave with the transaction that holds it.
 const LEASE: Duration = Duration::from_secs(3600);
 
-pub(super) struct Subject {
+pub(super) struct TestSubject {
     pub(super) config: Config,
     pub(super) source: Arc<Source>,
     pub(super) events: Vec<TestEvent>,
@@ -38,9 +38,9 @@ pub(super) struct TestEvent {
     pub(super) event: NewEvent,
     /// Whether the source has no ids, and so gives each delivery another.
     pub(super) has_random_id: bool,
-    pub(super) ending: Option<Ending>,
+    pub(super) ending: Option<FinalState>,
     /// What each effect finds in it, if that effect matches its type.
-    pub(super) readings: Vec<Option<Reading>>,
+    pub(super) readings: Vec<Option<EffectValues>>,
     /// Whether it is of the environment that the source does not run.
     pub(super) is_kept_out: bool,
 }
@@ -55,9 +55,9 @@ impl TestEvent {
 }
 
 /// Takes the place of an application, and accepts every event.
-struct Accepting;
+struct AcceptingForwarder;
 
-impl Forwarder for Accepting {
+impl Forwarder for AcceptingForwarder {
     fn call(&self, call: Call) -> Calling<'_> {
         // Handlers have to name the receipt of the request.
         let line = call
@@ -76,8 +76,8 @@ impl Forwarder for Accepting {
     }
 }
 
-impl Subject {
-    pub(super) fn read(test: &Test) -> anyhow::Result<Self> {
+impl TestSubject {
+    pub(super) fn read(test: &TestArgs) -> anyhow::Result<Self> {
         let mut config = test.config.load()?;
         // A scenario is made up, so it belongs to no environment.
         if test.samples.scenario.is_some() {
@@ -180,7 +180,7 @@ impl Subject {
                 ..limits
             },
             clock: clock.clone(),
-            forwarder: Some(Arc::new(Accepting)),
+            forwarder: Some(Arc::new(AcceptingForwarder)),
             ..EngineOptions::new(self.sources.clone())
         }
     }

@@ -8,7 +8,7 @@ use sekali_db::{Database, Sandbox, TableName, is_same_table};
 use sekali_engine::sources::effect::Effect;
 
 use super::rows::RawTables;
-use super::subject::Subject;
+use super::subject::TestSubject;
 
 /// Sekali's tables that applying an event writes.
 const OWN_WRITTEN: [&str; 10] = [
@@ -29,11 +29,11 @@ const MAX_ROWS: usize = 1_000_000;
 const MAX_CHECKED_ROWS: usize = 10_000;
 
 /// The tables that had rows when the test began, and those that the role may not read.
-pub(super) struct Filled(Vec<TableName>);
+pub(super) struct FilledTables(Vec<TableName>);
 
-impl Filled {
+impl FilledTables {
     /// Finds them. Fails if the source writes one of them.
-    pub(super) async fn find(sandbox: &Sandbox, subject: &Subject) -> anyhow::Result<Self> {
+    pub(super) async fn find(sandbox: &Sandbox, subject: &TestSubject) -> anyhow::Result<Self> {
         let all = sandbox.tables().await?;
         let filled = sandbox.filled(&all).await?.into_iter();
         let filled: Vec<TableName> = filled.map(|index| all[index].clone()).collect();
@@ -109,7 +109,7 @@ impl Filled {
 /// Finds the tables that the source writes. Fails if one of them, or one that `--before` or a trigger names, could not be watched or restored.
 async fn written<'t>(
     sandbox: &Sandbox,
-    subject: &Subject,
+    subject: &TestSubject,
     all: &'t [TableName],
 ) -> anyhow::Result<Vec<&'t TableName>> {
     let is_mysql = matches!(sandbox.store().database(), Database::MySql(_));

@@ -4,15 +4,18 @@
 
 use std::collections::BTreeMap;
 
-use sekali_engine::sources::effect::{Effect, Reading, UnknownName};
+use sekali_engine::sources::effect::{Effect, EffectValues, UnknownName};
 
-use super::runner::{Run, Runner};
-use super::search::{Found, differences};
-use super::subject::Subject;
-use crate::trial::{Case, CaseResult, Report, shortened};
+use super::runner::{OrderResult, Runner};
+use super::search::{SearchResult, differences};
+use super::subject::TestSubject;
+use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
 /// Finds the effects that look for a row, and without which the given order ends with the same rows.
-pub(super) async fn find_idle(runner: &Runner<'_>, given: &Run) -> anyhow::Result<Vec<usize>> {
+pub(super) async fn find_idle(
+    runner: &Runner<'_>,
+    given: &OrderResult,
+) -> anyhow::Result<Vec<usize>> {
     let subject = runner.subject;
     let mut idle = Vec::new();
     for (index, effect) in subject.source.effects.iter().enumerate() {
@@ -48,11 +51,11 @@ pub(super) async fn find_idle(runner: &Runner<'_>, given: &Run) -> anyhow::Resul
     Ok(idle)
 }
 
-pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
+pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut TrialReport) {
     let payloads = subject.source.payloads();
     for (index, effect) in subject.source.effects.iter().enumerate() {
         let name = subject.effect_name(index);
-        let readings: Vec<&Reading> = subject
+        let readings: Vec<&EffectValues> = subject
             .events
             .iter()
             .filter_map(|event| event.readings[index].as_ref())
@@ -103,15 +106,15 @@ pub(super) fn report(subject: &Subject, found: &Found, report: &mut Report) {
     }
 }
 
-fn report_unknown(unknown: UnknownName, report: &mut Report) {
+fn report_unknown(unknown: UnknownName, report: &mut TrialReport) {
     let code = unknown.warning.code;
     if unknown.is_fatal {
         let remedy = format!(
             "correct it; if the provider has added it since, write accept = [\"{code}\"] under [check]"
         );
-        report.cases.push(Case {
+        report.cases.push(TrialCase {
             remedy: Some(remedy),
-            ..Case::new("names", CaseResult::Fault, unknown.warning.message)
+            ..TrialCase::new("names", CaseResult::Fault, unknown.warning.message)
         });
     } else {
         report.prominent_notes.push(unknown.warning.message);
@@ -119,7 +122,7 @@ fn report_unknown(unknown: UnknownName, report: &mut Report) {
 }
 
 /// Returns for each pattern of an effect's `when` whether it matched an event.
-fn matched_types<'e>(subject: &Subject, effect: &'e Effect) -> BTreeMap<&'e str, bool> {
+fn matched_types<'e>(subject: &TestSubject, effect: &'e Effect) -> BTreeMap<&'e str, bool> {
     let has_matched = |pattern| {
         subject
             .events
@@ -133,7 +136,7 @@ fn matched_types<'e>(subject: &Subject, effect: &'e Effect) -> BTreeMap<&'e str,
 }
 
 /// Returns for each path that an effect looked for whether any event had it.
-fn found_paths<'r>(readings: &[&'r Reading]) -> BTreeMap<&'r str, bool> {
+fn found_paths<'r>(readings: &[&'r EffectValues]) -> BTreeMap<&'r str, bool> {
     let mut paths = BTreeMap::new();
     for (path, is_found) in readings
         .iter()

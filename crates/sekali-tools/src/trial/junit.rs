@@ -5,10 +5,15 @@ use std::time::Duration;
 
 use sekali_model::text::unsafe_text;
 
-use super::{CaseResult, Report};
+use super::{CaseResult, TrialReport};
 
 /// `error` says why the run could not be completed.
-pub(super) fn write(command: &str, report: &Report, error: Option<&str>, took: Duration) -> String {
+pub(super) fn write(
+    command: &str,
+    report: &TrialReport,
+    error: Option<&str>,
+    took: Duration,
+) -> String {
     let errors = usize::from(error.is_some());
     let counts = format!(
         r#"tests="{}" failures="{}" errors="{errors}" skipped="{}" time="{:.3}""#,

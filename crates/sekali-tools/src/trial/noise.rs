@@ -2,7 +2,7 @@
 //!
 //! As little as possible is masked, because a mask could hide a fault. A column with the default `now()` may also hold dates from
 //! events, and a JSON document may hold a time beside the status that matters. So a value that was the same in all runs is never
-//! masked, and other values are masked at the finest [`Grain`] that makes those runs alike. A [plain word](plain) is not masked at any grain.
+//! masked, and other values are masked at the finest [`MaskUnit`] that makes those runs alike. A [plain word](plain) is not masked at any grain.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use sekali_verify::{NumberUnit, parse_any};
 
 mod plain;
 
-use plain::{Shape, is_plain};
+use plain::{TokenShape, is_plain};
 
 /// What takes the place of a masked value or word.
 pub(crate) const VARIES: &str = "<varies>";
@@ -22,14 +22,14 @@ const SKEW: i64 = 5;
 
 /// When a run took place, in seconds UTC.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Present {
+pub(crate) struct RunPeriod {
     /// Its first and last second by the real clock, and then by the engine's if that is simulated.
     clocks: Vec<[i64; 2]>,
 }
 
 /// What is masked. Each grain also masks what those before it do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Grain {
+pub(crate) enum MaskUnit {
     /// Times that are at a known distance from the present. `now() + 30 days` still differs from `now() + 365 days`.
     #[default]
     Present,
@@ -42,7 +42,7 @@ pub(crate) enum Grain {
 
 /// Why runs that should be alike may differ.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Cause {
+pub(crate) enum NoiseCause {
     /// Nothing else can differ between the runs, so even a word that looks plain is generated.
     OnlyChance,
     /// A race may also have changed a status.
@@ -52,16 +52,16 @@ pub(crate) enum Cause {
 /// What varies in one column.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Noise {
-    pub(crate) grain: Grain,
+    pub(crate) grain: MaskUnit,
     /// The values and words that repeated runs had in common.
     stable: BTreeSet<String>,
     /// The index of a clock, and the minutes by which times were ahead of it in every run.
     offsets: BTreeSet<(usize, i64)>,
     /// The shapes of the words that were generated.
-    shapes: BTreeSet<Shape>,
+    shapes: BTreeSet<TokenShape>,
 }
 
-impl Present {
+impl RunPeriod {
     /// Describes a run that ends now. `arrival_ms` is when its events arrived by a simulated clock.
     pub(crate) fn since(began_ms: i64, arrival_ms: Option<i64>) -> Self {
         let real = [began_ms / 1000 - SKEW, Clock::System.now_ms() / 1000 + SKEW];
@@ -84,14 +84,14 @@ impl Noise {
     /// Masks every value but these.
     pub(crate) fn all_but(stable: BTreeSet<String>) -> Self {
         Self {
-            grain: Grain::Values,
+            grain: MaskUnit::Values,
             stable,
             ..Self::default()
         }
     }
 
     /// Learns from the column's values in runs that should be alike. They must be at least a second apart.
-    pub(crate) fn learn(&mut self, runs: &[(Vec<&str>, &Present)], cause: Cause) {
+    pub(crate) fn learn(&mut self, runs: &[(Vec<&str>, &RunPeriod)], cause: NoiseCause) {
         let stable = common(runs, |values, _| {
             let all = values.iter().flat_map(|value| words(value).chain([*value]));
             all.map(str::to_owned).collect()
@@ -101,15 +101,20 @@ impl Noise {
         let generated = values
             .flat_map(|value| words(value))
             .filter(|word| !self.stable.contains(*word))
-            .filter(|word| cause == Cause::OnlyChance || !is_plain(word));
-        self.shapes.extend(generated.map(Shape::of));
+            .filter(|word| cause == NoiseCause::OnlyChance || !is_plain(word));
+        self.shapes.extend(generated.map(TokenShape::of));
         let offsets = common(runs, |values, present| {
             let all = values.iter().flat_map(|value| words(value));
             let times = all.filter(|word| !self.is_stable(word)).filter_map(second);
             times.flat_map(|second| present.offsets(second)).collect()
         });
         self.offsets.extend(offsets);
-        for coarser in [Grain::Tokens, Grain::Times, Grain::Words, Grain::Values] {
+        for coarser in [
+            MaskUnit::Tokens,
+            MaskUnit::Times,
+            MaskUnit::Words,
+            MaskUnit::Values,
+        ] {
             if !self.makes_alike(runs) {
                 self.grain = self.grain.max(coarser);
             }
@@ -117,7 +122,7 @@ impl Noise {
     }
 
     /// Returns whether the runs have the same values once they are masked.
-    pub(crate) fn makes_alike(&self, runs: &[(Vec<&str>, &Present)]) -> bool {
+    pub(crate) fn makes_alike(&self, runs: &[(Vec<&str>, &RunPeriod)]) -> bool {
         let masked = runs.iter().map(|(values, present)| {
             let mut masked = Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
             masked.sort_unstable();
@@ -133,13 +138,13 @@ impl Noise {
 
     /// Returns whether a word is one that a person wrote. Among tokens such as `inv_x7k2m9`, `inv_kemabo` is just another one.
     fn is_written(&self, word: &str) -> bool {
-        is_plain(word) && !self.shapes.contains(&Shape::of(word))
+        is_plain(word) && !self.shapes.contains(&TokenShape::of(word))
     }
 
-    pub(crate) fn mask(&self, value: &str, present: &Present) -> String {
+    pub(crate) fn mask(&self, value: &str, present: &RunPeriod) -> String {
         if words(value).all(is_plain) && words(value).any(|word| self.is_written(word)) {
             return value.to_owned();
-        } else if self.grain == Grain::Values && !self.is_stable(value) {
+        } else if self.grain == MaskUnit::Values && !self.is_stable(value) {
             return VARIES.to_owned();
         }
         replace_words(value, |word| {
@@ -151,13 +156,13 @@ impl Noise {
             });
             let needed = match known {
                 _ if self.is_stable(word) || self.is_written(word) => return None,
-                Some((_, 0)) => Grain::Present,
-                Some((_, minutes)) if self.grain < Grain::Times => {
+                Some((_, 0)) => MaskUnit::Present,
+                Some((_, minutes)) if self.grain < MaskUnit::Times => {
                     return Some(format!("<varies {minutes:+} min>"));
                 }
-                _ if time.is_some() => Grain::Times,
-                _ if word.len() >= SHORTEST_TOKEN => Grain::Tokens,
-                _ => Grain::Words,
+                _ if time.is_some() => MaskUnit::Times,
+                _ if word.len() >= SHORTEST_TOKEN => MaskUnit::Tokens,
+                _ => MaskUnit::Words,
             };
             (self.grain >= needed).then(|| VARIES.to_owned())
         })
@@ -166,8 +171,8 @@ impl Noise {
 
 /// Returns what `find` finds in every run.
 fn common<T: Ord + Clone>(
-    runs: &[(Vec<&str>, &Present)],
-    find: impl Fn(&[&str], &Present) -> BTreeSet<T>,
+    runs: &[(Vec<&str>, &RunPeriod)],
+    find: impl Fn(&[&str], &RunPeriod) -> BTreeSet<T>,
 ) -> BTreeSet<T> {
     let all = runs.iter().map(|(values, present)| find(values, present));
     all.reduce(|one, other| &one & &other).unwrap_or_default()
@@ -247,13 +252,13 @@ mod tests {
 
     /// Learns from two runs in the first ten seconds of 2026.
     fn learnt(one: &[&str], other: &[&str]) -> impl Fn(&str) -> String + use<> {
-        let present = Present {
+        let present = RunPeriod {
             clocks: vec![[1_767_225_600, 1_767_225_610]],
         };
         let mut noise = Noise::default();
         noise.learn(
             &[(one.to_vec(), &present), (other.to_vec(), &present)],
-            Cause::ChanceOrFault,
+            NoiseCause::ChanceOrFault,
         );
         move |value| noise.mask(value, &present)
     }
@@ -341,9 +346,9 @@ mod tests {
 
     #[test]
     fn words_that_only_chance_can_have_changed_are_masked() {
-        let (present, mut noise) = (Present::default(), Noise::default());
+        let (present, mut noise) = (RunPeriod::default(), Noise::default());
         let runs = [(vec!["kemabo"], &present), (vec!["tulira"], &present)];
-        noise.learn(&runs, Cause::OnlyChance);
+        noise.learn(&runs, NoiseCause::OnlyChance);
         let masked = ["sonave", "canceled"].map(|word| noise.mask(word, &present));
         assert_eq!(masked, [VARIES, "canceled"]);
     }

@@ -4,13 +4,13 @@
 pub(crate) const MAX_EXHAUSTIVE: usize = 6;
 
 /// The indexes of events, in the order of their deliveries.
-pub(crate) type Order = Vec<usize>;
+pub(crate) type DeliveryOrder = Vec<usize>;
 
 /// Lists every order of these events. Those that need the fewest swaps of neighbours come first.
-pub(crate) fn all(events: &[usize]) -> Vec<Order> {
-    let mut orders = vec![Order::new()];
+pub(crate) fn all(events: &[usize]) -> Vec<DeliveryOrder> {
+    let mut orders = vec![DeliveryOrder::new()];
     for event in events {
-        let insert = |order: &Order, at| [&order[..at], &[*event], &order[at..]].concat();
+        let insert = |order: &DeliveryOrder, at| [&order[..at], &[*event], &order[at..]].concat();
         let longer = orders
             .iter()
             .flat_map(|order| (0..=order.len()).map(move |at| insert(order, at)));
@@ -31,28 +31,28 @@ fn inversions(order: &[usize]) -> usize {
 }
 
 /// Lists the orders in which one event has swapped with its successor.
-pub(crate) fn swaps(len: usize) -> impl Iterator<Item = Order> {
+pub(crate) fn swaps(len: usize) -> impl Iterator<Item = DeliveryOrder> {
     (1..len).map(move |second| {
-        let mut order = Order::from_iter(0..len);
+        let mut order = DeliveryOrder::from_iter(0..len);
         order.swap(second - 1, second);
         order
     })
 }
 
 /// Generates random orders. The same seed gives the same ones.
-pub(crate) fn shuffles(len: usize, seed: u64) -> impl Iterator<Item = Order> {
+pub(crate) fn shuffles(len: usize, seed: u64) -> impl Iterator<Item = DeliveryOrder> {
     let mut random = fastrand::Rng::with_seed(seed);
     std::iter::repeat_with(move || {
-        let mut order = Order::from_iter(0..len);
+        let mut order = DeliveryOrder::from_iter(0..len);
         random.shuffle(&mut order);
         order
     })
 }
 
 /// Lists the given order, every swap of neighbours, the reverse order, and at most `count` random ones. None is listed twice.
-pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<Order> {
-    let given = std::iter::once(Order::from_iter(0..len));
-    let reversed = Order::from_iter((0..len).rev());
+pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<DeliveryOrder> {
+    let given = std::iter::once(DeliveryOrder::from_iter(0..len));
+    let reversed = DeliveryOrder::from_iter((0..len).rev());
     let mut seen = std::collections::HashSet::new();
     let all = given.chain(swaps(len)).chain([reversed]);
     all.chain(shuffles(len, seed).take(count))
@@ -61,7 +61,7 @@ pub(crate) fn sample(len: usize, seed: u64, count: usize) -> Vec<Order> {
 }
 
 /// Returns two orders with duplicates: each event twice in a row, and all events followed by all in reverse.
-pub(crate) fn with_duplicates(len: usize) -> [Order; 2] {
+pub(crate) fn with_duplicates(len: usize) -> [DeliveryOrder; 2] {
     [
         (0..len).flat_map(|event| [event, event]).collect(),
         (0..len).chain((0..len).rev()).collect(),

@@ -48,7 +48,7 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
         )),
     }
     if let Ok(json) = Json::parse(body) {
-        for style in Style::ALL {
+        for style in JsonStyle::ALL {
             for escapes in Escapes::ALL {
                 let (code, message) = match escapes {
                     Escapes::None => ("body_printed_again", RESERIALIZED),
@@ -64,13 +64,13 @@ pub(super) fn variants(body: &Bytes) -> Vec<BodyVariant> {
 
 /// The whitespace that a JSON serializer writes.
 #[derive(Clone, Copy)]
-struct Style {
+struct JsonStyle {
     indent: usize,
     after_comma: &'static str,
     after_colon: &'static str,
 }
 
-impl Style {
+impl JsonStyle {
     /// JavaScript and Go, Python, and pretty printers.
     const ALL: [Self; 4] = [
         Self::of(0, "", ""),
@@ -109,8 +109,8 @@ impl Escapes {
     ];
 }
 
-fn print(json: &Json<'_>, style: Style, escapes: Escapes) -> String {
-    let mut printer = Printer {
+fn print(json: &Json<'_>, style: JsonStyle, escapes: Escapes) -> String {
+    let mut printer = JsonPrinter {
         out: String::new(),
         style,
         escapes,
@@ -119,13 +119,13 @@ fn print(json: &Json<'_>, style: Style, escapes: Escapes) -> String {
     printer.out
 }
 
-struct Printer {
+struct JsonPrinter {
     out: String,
-    style: Style,
+    style: JsonStyle,
     escapes: Escapes,
 }
 
-impl Printer {
+impl JsonPrinter {
     fn value(&mut self, json: &Json<'_>, depth: usize) {
         match json {
             Json::Null => self.out.push_str("null"),

@@ -1,6 +1,6 @@
 //! Detects secrets that have expired or that the sender decodes differently.
 
-use super::{Case, Finding, finding};
+use super::{DiagnosisInput, Finding, finding};
 use crate::scheme::{KeyForm, Scheme};
 use crate::secret::Secret;
 
@@ -38,7 +38,7 @@ const FORMS: [(&str, KeyForm, bool, &str); 5] = [
     ),
 ];
 
-impl Case<'_> {
+impl DiagnosisInput<'_> {
     pub(super) fn expired_secrets(&self) -> Vec<Finding> {
         let all: Vec<Secret> = self
             .suspect

@@ -2,11 +2,11 @@
 
 use http::{HeaderMap, HeaderValue};
 
-use super::{Case, Finding, finding};
+use super::{DiagnosisInput, Finding, finding};
 use crate::request::Request;
 use crate::scheme::{Algorithm, Encoding, RequestField, Scheme, TimeUnit};
 
-impl Case<'_> {
+impl DiagnosisInput<'_> {
     pub(super) fn signature_forms(&self) -> Vec<Finding> {
         let all = |change: &dyn Fn(&Scheme) -> Scheme| -> Vec<Scheme> {
             self.suspect.schemes.iter().map(change).collect()

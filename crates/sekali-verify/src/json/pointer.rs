@@ -37,9 +37,9 @@ impl Pointer {
         document: &'j Json<'a>,
     ) -> Result<Option<&'j Json<'a>>, Ambiguous> {
         match self.walk(document) {
-            Walk::Found(value) => Ok(Some(value)),
-            Walk::EndsAt(_) => Ok(None),
-            Walk::DuplicateKey { step } => Err(self.ambiguous(step)),
+            PointerTarget::Found(value) => Ok(Some(value)),
+            PointerTarget::EndsAt(_) => Ok(None),
+            PointerTarget::DuplicateKey { step } => Err(self.ambiguous(step)),
         }
     }
 
@@ -48,8 +48,8 @@ impl Pointer {
     #[doc(hidden)]
     pub fn find_raw<'j>(&self, document: &'j RawValue) -> Option<&'j RawValue> {
         match self.walk(document) {
-            Walk::Found(value) => Some(value),
-            Walk::EndsAt(_) | Walk::DuplicateKey { .. } => None,
+            PointerTarget::Found(value) => Some(value),
+            PointerTarget::EndsAt(_) | PointerTarget::DuplicateKey { .. } => None,
         }
     }
 
@@ -58,19 +58,19 @@ impl Pointer {
     pub fn is_cleared_in(&self, document: &Json<'_>) -> bool {
         matches!(
             self.walk(document),
-            Walk::Found(Json::Null) | Walk::EndsAt(Json::Null | Json::Array(_))
+            PointerTarget::Found(Json::Null) | PointerTarget::EndsAt(Json::Null | Json::Array(_))
         )
     }
 
-    fn walk<N: Node>(&self, mut node: N) -> Walk<N> {
+    fn walk<N: JsonNode>(&self, mut node: N) -> PointerTarget<N> {
         for (step, token) in self.steps.iter().enumerate() {
             node = match node.child(token) {
                 Ok(Some(child)) => child,
-                Ok(None) => return Walk::EndsAt(node),
-                Err(DuplicateKey) => return Walk::DuplicateKey { step },
+                Ok(None) => return PointerTarget::EndsAt(node),
+                Err(DuplicateKey) => return PointerTarget::DuplicateKey { step },
             };
         }
-        Walk::Found(node)
+        PointerTarget::Found(node)
     }
 
     /// Creates the error for a duplicate key at step `index`.
@@ -138,7 +138,7 @@ impl Json<'_> {
 }
 
 /// Where a pointer leads.
-enum Walk<N> {
+enum PointerTarget<N> {
     Found(N),
     /// This value lacks the next key or index.
     EndsAt(N),
@@ -150,12 +150,12 @@ enum Walk<N> {
 struct DuplicateKey;
 
 /// A JSON value that a pointer can descend into.
-trait Node: Copy {
+trait JsonNode: Copy {
     /// Returns the member of an object, or the item of an array, that a token names.
     fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey>;
 }
 
-impl Node for &Json<'_> {
+impl JsonNode for &Json<'_> {
     fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
         match self {
             Json::Object(members) => member(members, token),
@@ -165,7 +165,7 @@ impl Node for &Json<'_> {
     }
 }
 
-impl Node for &RawValue {
+impl JsonNode for &RawValue {
     fn child(self, token: &str) -> Result<Option<Self>, DuplicateKey> {
         Ok(
             match serde_json::from_str::<HashMap<String, Self>>(self.get()) {

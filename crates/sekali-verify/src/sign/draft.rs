@@ -11,13 +11,13 @@ use crate::scheme::{Part, RequestField, Scheme};
 use crate::settings::Settings;
 
 /// A request that is being signed.
-pub(super) struct Draft<'s> {
+pub(super) struct DraftRequest<'s> {
     pub(super) request: Outgoing,
     pub(super) scheme: &'s Scheme,
     pub(super) settings: &'s Settings,
 }
 
-impl Draft<'_> {
+impl DraftRequest<'_> {
     /// Adds the fields that the scheme signs: the time, missing ids in the headers and body, and the body hash.
     pub(super) fn complete(&mut self, id: &str, time: Option<&str>) -> Option<()> {
         if matches!(self.scheme.signature.spot, RequestField::Form(_)) && !self.is_form() {

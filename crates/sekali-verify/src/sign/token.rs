@@ -7,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 use super::Outgoing;
 use crate::json::{Json, Text};
-use crate::key::Key;
+use crate::key::VerifyingKey;
 use crate::scheme::{Algorithm, JwtRules};
 use crate::settings::Settings;
 
@@ -55,6 +55,6 @@ pub(super) fn sign(
         encode(claims.to_string().as_bytes())
     );
     let signature =
-        Key::hmac_sha256(secret)?.sign(Algorithm::HmacSha256, &[signed.clone().into()])?;
+        VerifyingKey::hmac_sha256(secret)?.sign(Algorithm::HmacSha256, &[signed.clone().into()])?;
     Some(format!("{signed}.{}", encode(&signature)))
 }

@@ -9,7 +9,7 @@ use crate::batch::elements;
 use crate::context::{SigningInputs, VerificationContext, with_and_without_port};
 use crate::documents::KeyDocuments;
 use crate::fetched_keys;
-use crate::key::Key;
+use crate::key::VerifyingKey;
 use crate::problem::{SignatureProblem, TimestampProblem};
 use crate::rejection::Rejection;
 use crate::scheme::{Algorithm, KeyForm, RequestField, Time};
@@ -117,7 +117,7 @@ impl SchemeAttempt<'_> {
         &self,
         context: &VerificationContext<'_, '_>,
         inputs: SigningInputs<'_>,
-        keys: impl Iterator<Item = &'k Key>,
+        keys: impl Iterator<Item = &'k VerifyingKey>,
         signatures: &[Vec<u8>],
     ) -> Result<Option<Vec<Bytes>>, Rejection> {
         let (scheme, request) = (&self.keyed.scheme, &context.lazy.request);
@@ -163,7 +163,10 @@ impl SchemeAttempt<'_> {
     }
 
     /// Returns the key of the request's certificate, if the scheme uses certificates.
-    fn fetched_key(&self, context: &VerificationContext<'_, '_>) -> Result<Option<Key>, Rejection> {
+    fn fetched_key(
+        &self,
+        context: &VerificationContext<'_, '_>,
+    ) -> Result<Option<VerifyingKey>, Rejection> {
         let (KeyForm::Certificate, Some(rules)) = (self.keyed.scheme.key, &self.keyed.scheme.keys)
         else {
             return Ok(None);
@@ -173,7 +176,7 @@ impl SchemeAttempt<'_> {
             return Err(Rejection::KeyNeeded(Box::new(document)));
         };
         let info = fetched_keys::certified_key(&pem, rules, self.documents, self.now_ms)?;
-        let key = Key::from_spki(&info).ok_or(SignatureProblem::UntrustedKey)?;
+        let key = VerifyingKey::from_spki(&info).ok_or(SignatureProblem::UntrustedKey)?;
         Ok(Some(key))
     }
 }

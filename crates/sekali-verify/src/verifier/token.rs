@@ -8,7 +8,7 @@ use crate::documents::KeyDocument;
 use crate::fetched_keys;
 use crate::json::Json;
 use crate::jwt::{self, Jwt};
-use crate::key::Key;
+use crate::key::VerifyingKey;
 use crate::problem::SignatureProblem;
 use crate::rejection::Rejection;
 use crate::scheme::{RequestField, Time};
@@ -58,7 +58,7 @@ impl SchemeAttempt<'_> {
         &self,
         context: &VerificationContext<'_, '_>,
         token: &Jwt,
-        header: &jwt::Header,
+        header: &jwt::JwtHeader,
     ) -> Result<bool, Rejection> {
         let active = self
             .keyed
@@ -68,8 +68,8 @@ impl SchemeAttempt<'_> {
         let mut has_key = false;
         for (_, key) in active {
             let verifies = match key {
-                Key::Jwks(set) => token.verify_with_key_set(header, set),
-                Key::Plain(secret) => {
+                VerifyingKey::Jwks(set) => token.verify_with_key_set(header, set),
+                VerifyingKey::Plain(secret) => {
                     Some(header.algorithm == "HS256" && token.verify_with_secret(secret))
                 }
                 _ => None,

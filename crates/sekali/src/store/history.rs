@@ -14,7 +14,9 @@ use crate::{Result, Status};
 /// The inner items, under their released names.
 mod reports {
     pub(super) use sekali_status::reports::messages::{ListMessages, MessageRow};
-    pub(super) use sekali_status::reports::{EventHistory as Story, *};
+    pub(super) use sekali_status::reports::{
+        EventHistory as Story, EventWithBody as StoredEvent, *,
+    };
 }
 
 /// Declares structs, and converts to each from its namesake. A field that ends in `= f` is passed through `f`.

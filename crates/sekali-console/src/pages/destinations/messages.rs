@@ -12,7 +12,7 @@ use crate::auth::Visitor;
 use crate::pages::components::{at, due_at, form_key, reason, status, table, text, url};
 use crate::pages::handler::PageResult;
 use crate::pages::retry::bounds_fields;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 const TABS: [(Status, &str); 3] = [
     (Status::Received, "Waiting"),
@@ -22,7 +22,7 @@ const TABS: [(Status, &str); 3] = [
 
 /// Renders a page of messages. Unless a tab is chosen, it shows the first that has any.
 pub(super) async fn list(
-    admin: &Admin,
+    admin: &ConsoleState,
     visitor: &Visitor,
     id: &str,
     depth: &QueueDepth,
@@ -74,7 +74,7 @@ pub(super) async fn list(
     })
 }
 
-async fn bulk_forms(admin: &Admin, visitor: &Visitor, id: &str) -> PageResult {
+async fn bulk_forms(admin: &ConsoleState, visitor: &Visitor, id: &str) -> PageResult {
     if !visitor.is_operator() {
         return Ok(html! {});
     }

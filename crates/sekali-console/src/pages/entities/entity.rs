@@ -23,22 +23,25 @@ use crate::pages::event_rows::{EVENT_HEAD, event_rows};
 use crate::pages::handler::{query, render_page};
 use crate::problem::Problem;
 use crate::queries::EntityQuery;
-use crate::state::Admin;
+use crate::state::ConsoleState;
 
 /// The last event of the previous page.
 #[derive(Deserialize)]
-struct Cursor {
+struct HistoryCursor {
     before_version: Option<i64>,
     before: Option<i64>,
 }
 
-pub(in crate::pages) async fn show(State(admin): State<Arc<Admin>>, request: Parts) -> Response {
+pub(in crate::pages) async fn show(
+    State(admin): State<Arc<ConsoleState>>,
+    request: Parts,
+) -> Response {
     render_page(&admin, &request, "Entities", async |visitor| {
         let (cursor, fields): (Vec<_>, Vec<_>) = query(&request).into_iter().partition(|(name, _)| name.starts_with("before"));
         if fields.iter().any(|(_, value)| value.contains('\0')) {
             return Err(Problem::invalid("an id cannot contain a NUL").into());
         }
-        let (cursor, one): (Cursor, EntityQuery) = (read(cursor)?, read(fields)?);
+        let (cursor, one): (HistoryCursor, EntityQuery) = (read(cursor)?, read(fields)?);
         let before = cursor.before_version.zip(cursor.before);
         let key = EntityKey { source: one.source.into(), scope: one.scope, entity_type: one.entity_type, entity_id: one.id };
         let mut page = admin.store.read(ReadEntityPage::new(key.clone(), before)).await?;

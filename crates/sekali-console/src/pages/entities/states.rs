@@ -10,7 +10,7 @@ use sekali_status::reports::{ColumnChange, EntityPage, EventRow, GapRow};
 
 use crate::pages::components::{at, shown_status};
 
-enum Item<'p> {
+enum StateItem<'p> {
     Gap(&'p GapRow),
     State {
         /// `None` for events that were not applied and follow no state.
@@ -37,7 +37,7 @@ fn new_state<'p>(page: &'p EntityPage, changes: &'p [ColumnChange], seq: i64) ->
 }
 
 /// Groups the page's events, oldest first.
-fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<Item<'p>> {
+fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<StateItem<'p>> {
     let mut items = Vec::new();
     let mut gaps = page.history.gaps.iter().rev().peekable();
     let mut state = page
@@ -46,7 +46,7 @@ fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<Item<'p>>
         .and_then(|event| new_state(page, changes, event.seq));
     for event in page.history.events.iter().rev() {
         while let Some(gap) = gaps.next_if(|gap| Some(gap.to) < event.source_version) {
-            items.push(Item::Gap(gap));
+            items.push(StateItem::Gap(gap));
         }
         state = new_state(page, changes, event.seq).or(state);
         let fallback = if event.event_type == "unknown" {
@@ -56,10 +56,10 @@ fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<Item<'p>>
         };
         let reached = is_applied(event).then_some(state.unwrap_or(fallback));
         match items.last_mut() {
-            Some(Item::State { name, events }) if reached.is_none() || reached == *name => {
+            Some(StateItem::State { name, events }) if reached.is_none() || reached == *name => {
                 events.push(event)
             }
-            _ => items.push(Item::State {
+            _ => items.push(StateItem::State {
                 name: reached,
                 events: vec![event],
             }),
@@ -99,10 +99,10 @@ pub(super) fn states(page: &EntityPage, changes: &[ColumnChange]) -> Markup {
         ol.timeline {
             @for item in items(page, changes).into_iter().rev() {
                 @match item {
-                    Item::Gap(gap) => {
+                    StateItem::Gap(gap) => {
                         li.gap { strong { "Missing " (versions(gap.from, gap.to)) } ": never received, or no longer stored" }
                     }
-                    Item::State { name, events } => { (state_item(name, &events)) }
+                    StateItem::State { name, events } => { (state_item(name, &events)) }
                 }
             }
         }

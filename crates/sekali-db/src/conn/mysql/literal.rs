@@ -106,7 +106,7 @@ fn push_base64(out: &mut String, bytes: &[u8]) {
 mod tests {
     use super::*;
     use crate::Kind;
-    use crate::rows::Rows;
+    use crate::rows::ValueRows;
 
     #[test]
     fn nothing_in_a_value_can_end_its_literal() {
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn rows_are_separated_by_commas() {
-        let mut two = Rows::with_capacity(2, 2);
+        let mut two = ValueRows::with_capacity(2, 2);
         two.push([1.into(), "a".into()]);
         two.push([2.into(), Value::Bytes(b"\xff")]);
         assert_eq!(rows(two.iter()), "(1, 'a'), (2, x'ff')");

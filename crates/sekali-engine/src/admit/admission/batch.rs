@@ -20,7 +20,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 use super::QueuedRequest;
 use crate::queue::claims::{QueueConsumer, Reservation};
-use crate::store::{Admit, Admitted, FastAdmit, Leases};
+use crate::store::{AdmissionResult, Admit, FastAdmit, Leases};
 
 /// The range of a request's deliveries in a batch, and the channel for their receipts.
 type BatchSlot = (Range<usize>, ReceiptSender);
@@ -174,7 +174,7 @@ impl BatchWriter {
             deliveries: deliveries.clone(),
         };
         match self.claims.store.write_autocommit(at_once).await {
-            Ok(Admitted {
+            Ok(AdmissionResult {
                 receipts,
                 leased,
                 has_renamed,
@@ -238,7 +238,7 @@ impl BatchWriter {
             deliveries: deliveries.clone(),
             lease: worker.as_ref().map(|worker| worker.lease.clone()),
         };
-        let Admitted {
+        let AdmissionResult {
             receipts,
             leased,
             has_renamed,

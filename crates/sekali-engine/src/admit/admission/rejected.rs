@@ -27,11 +27,11 @@ type RejectionKey = (i64, Arc<str>, Outcome);
 
 /// Counts the rejections that get no row, by minute, source and outcome. The number of sources bounds its size.
 #[derive(Default)]
-pub(super) struct Overflow {
+pub(super) struct RejectionOverflow {
     counts: Mutex<HashMap<RejectionKey, i64>>,
 }
 
-impl Overflow {
+impl RejectionOverflow {
     pub(super) fn count(&self, rejected: &Rejected) {
         let key = (
             rejected.received_at / 60_000,
@@ -49,14 +49,14 @@ impl Overflow {
 pub(super) struct RejectionWriter {
     store: Store,
     per_minute: u32,
-    overflow: Arc<Overflow>,
+    overflow: Arc<RejectionOverflow>,
     minute: i64,
     written: HashMap<Arc<str>, u32>,
     secret_checks: HashMap<Arc<str>, u32>,
 }
 
 impl RejectionWriter {
-    pub(super) fn new(store: Store, per_minute: u32, overflow: Arc<Overflow>) -> Self {
+    pub(super) fn new(store: Store, per_minute: u32, overflow: Arc<RejectionOverflow>) -> Self {
         Self {
             store,
             per_minute,

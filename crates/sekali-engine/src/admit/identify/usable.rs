@@ -8,12 +8,12 @@ use sekali_model::reason::{Reason, Status};
 use sekali_verify::Unusable;
 
 use crate::sources::effect::{Effect, EventField};
-use crate::sources::mapping::{Fault, MappedFields, MappedKey};
+use crate::sources::mapping::{MappedFields, MappedKey, UnusableField};
 use crate::sources::source::Source;
 
 /// What an event must have.
 #[derive(Clone, Copy)]
-pub(super) struct Needs {
+pub(super) struct RequiredFields {
     entity: bool,
     position: bool,
     /// Whether its time must be readable, if it has one.
@@ -23,7 +23,7 @@ pub(super) struct Needs {
     is_unmatched: bool,
 }
 
-impl Needs {
+impl RequiredFields {
     /// Returns all that the source's mapping promises, whichever effects match.
     pub(super) fn of_mapping(source: &Source, found: &MappedFields<'_>) -> Self {
         let mut effects = source.effects_for(found.type_name()).peekable();
@@ -57,7 +57,7 @@ impl Needs {
         }
     }
 
-    fn is_hindered_by(&self, fault: &Fault) -> bool {
+    fn is_hindered_by(&self, fault: &UnusableField) -> bool {
         match fault.key {
             MappedKey::Body => self.json,
             MappedKey::EntityType | MappedKey::EntityId => self.entity,
@@ -71,16 +71,16 @@ impl Needs {
 }
 
 /// An event's state on entering the inbox, and its fault if it is a dead letter.
-pub(super) type Verdict = (InitialState, Option<Fault>);
+pub(super) type AdmissionVerdict = (InitialState, Option<UnusableField>);
 
 /// Returns the state in which an event enters the inbox, or the reason to refuse it.
 pub(super) fn initial_state(
     source: &Source,
     found: &MappedFields<'_>,
-    needs: Needs,
+    needs: RequiredFields,
     now_ms: i64,
-) -> Result<Verdict, Reason> {
-    let dead = |fault: Fault| {
+) -> Result<AdmissionVerdict, Reason> {
+    let dead = |fault: UnusableField| {
         Ok((
             InitialState::Settled(Status::DeadLetter, fault.reason),
             Some(fault),
@@ -93,7 +93,7 @@ pub(super) fn initial_state(
         .find(|fault| needs.is_hindered_by(fault));
     let fault = first.or_else(|| missing(source, found, needs));
     // A customer can put a NUL into a text, and no retry would be different.
-    let is_nul = |fault: &Fault| fault.reason == Reason::FieldInvalid && found.has_nul;
+    let is_nul = |fault: &UnusableField| fault.reason == Reason::FieldInvalid && found.has_nul;
     if let Some(fault) = fault.filter(|fault| source.unusable == Unusable::Refuse && !is_nul(fault))
     {
         return Err(fault.reason);
@@ -137,7 +137,7 @@ pub(super) fn initial_state(
 }
 
 /// Returns why the body cannot be read as what the source expects. A source that only reads headers expects nothing.
-fn unreadable(source: &Source, found: &MappedFields<'_>) -> Option<Fault> {
+fn unreadable(source: &Source, found: &MappedFields<'_>) -> Option<UnusableField> {
     let (mapping, view) = (&source.mapping, found.lookup.view);
     if view.json().is_some() || !(mapping.reads_the_body() || mapping.reads_forms()) {
         return None;
@@ -152,7 +152,11 @@ fn unreadable(source: &Source, found: &MappedFields<'_>) -> Option<Fault> {
     of_body.or(is_no_form.then_some(MappedKey::Body.fault(Reason::BodyNotJson)))
 }
 
-fn missing(source: &Source, found: &MappedFields<'_>, needs: Needs) -> Option<Fault> {
+fn missing(
+    source: &Source,
+    found: &MappedFields<'_>,
+    needs: RequiredFields,
+) -> Option<UnusableField> {
     let mapping = &source.mapping;
     let needs_entity = needs.entity && mapping.has_entity();
     let lacks_position =

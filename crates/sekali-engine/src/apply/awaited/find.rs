@@ -7,48 +7,48 @@ use std::time::Duration;
 use foldhash::HashMap;
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
-use sekali_order::{Action, Facts, RowId, Verdict};
+use sekali_order::{Disposition, Facts, PlanAction, RowId};
 
-use super::needs::{ForeignKeys, NeededRow, Retry, keyed};
+use super::needs::{AwaitedRow, ForeignKeys, RetryPrediction, keyed};
 use super::waiters::RowName;
-use crate::apply::fit::Fits;
-use crate::apply::load::lookups::Found;
-use crate::apply::load::{Loader, Owners, Planned, readable_ahead};
-use crate::apply::prepare::Prepared;
+use crate::apply::load::lookups::LookupResults;
+use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader, readable_ahead};
+use crate::apply::prepare::MatchedEvent;
+use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::write::steps;
-use crate::sources::effect::Plan;
+use crate::sources::effect::EffectPlan;
 use crate::sources::source::Sources;
-use crate::store::{ReadWaits, Wait};
+use crate::store::{ReadWaits, RowWait};
 
 /// Finds those of one source's waiting events whose row is still absent.
 pub(crate) struct FindAwaited {
     pub(crate) sources: Sources,
-    pub(crate) owners: Owners,
-    pub(crate) fits: Arc<Fits>,
-    pub(crate) events: Arc<[Prepared]>,
+    pub(crate) owners: OwnerCache,
+    pub(crate) fits: Arc<SchemaChecks>,
+    pub(crate) events: Arc<[MatchedEvent]>,
     /// The events to check. There is at least one.
     pub(crate) indexes: Vec<usize>,
     pub(crate) timeout: Duration,
 }
 
 /// An event whose row is still absent.
-pub(crate) struct Awaited {
+pub(crate) struct StillWaitingEvent {
     pub(crate) index: usize,
     pub(crate) row: RowName,
-    pub(crate) wait: Wait,
-    /// See [`NeededRow::is_certain`].
+    pub(crate) wait: RowWait,
+    /// See [`AwaitedRow::is_certain`].
     pub(crate) is_certain: bool,
 }
 
 impl Transaction for FindAwaited {
-    type Output = Vec<Awaited>;
+    type Output = Vec<StillWaitingEvent>;
     const STEP: &'static str = "look for the rows that events wait for";
 
     fn within(&self) -> Duration {
         self.timeout
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Awaited>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<StillWaitingEvent>> {
         let tables = self.fits.tables_of(&self.events);
         self.fits
             .tables
@@ -57,12 +57,14 @@ impl Transaction for FindAwaited {
             .step(Self::STEP)?;
         let mut events = Vec::with_capacity(self.indexes.len());
         for index in &self.indexes {
-            events.push(Planned::of(conn, self.sources.tables(), &self.events[*index]).await?);
+            events.push(
+                EventWithValues::of(conn, self.sources.tables(), &self.events[*index]).await?,
+            );
         }
         let seqs = events.iter().map(|planned| planned.event.seq).collect();
         let waits = ReadWaits(seqs).run(conn).await?;
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut loader = Loader::new(&self.sources, &self.owners, now);
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now);
         loader.is_read_only = true;
         let found = read_ahead(conn, &mut loader, &events).await?;
         let offset = events[0].prepared.source.time_offset();
@@ -84,11 +86,11 @@ impl Transaction for FindAwaited {
             known
                 .exists
                 .extend(own.map(|((_, plan), _, exists)| ((plan, 0), exists)));
-            let decision = loader.forecast(conn, planned, known, now, true).await?;
-            if decision.verdict == Verdict::Apply
+            let decision = loader.predict(conn, planned, known, now, true).await?;
+            if decision.disposition == Disposition::Apply
                 && let Ok(steps) = steps(conn, &loader, planned, decision.writes).await?
             {
-                let retry = Retry {
+                let retry = RetryPrediction {
                     prepared: planned.prepared,
                     steps,
                     message: &wait.message,
@@ -106,7 +108,7 @@ impl Transaction for FindAwaited {
             .into_iter()
             .filter_map(|(index, row, exists)| (!exists).then_some((index, row)))
             .collect();
-        let awaited = absent.into_iter().map(|(index, row)| Awaited {
+        let awaited = absent.into_iter().map(|(index, row)| StillWaitingEvent {
             index,
             row: RowName::new(row.finder, &row.key),
             wait: waits[&self.events[index].event.seq].clone(),
@@ -119,8 +121,8 @@ impl Transaction for FindAwaited {
 /// Reads for all events what each decision would ask for alone. Returns whether each row that they look up exists.
 async fn read_ahead(
     conn: &mut Conn<'_>,
-    loader: &mut Loader<'_>,
-    events: &[Planned<'_>],
+    loader: &mut SnapshotLoader<'_>,
+    events: &[EventWithValues<'_>],
 ) -> Result<HashMap<RowId, bool>> {
     const STEP: &str = FindAwaited::STEP;
     loader
@@ -147,7 +149,7 @@ async fn read_ahead(
         lookups.extend(planned.looked_up.iter().filter(|(id, _)| !is_written(id)));
     }
     let values = lookups.iter().map(|(_, value)| *value).collect();
-    let Ok(found) = Found::of(conn, values, events[0].prepared.source.time_offset())
+    let Ok(found) = LookupResults::of(conn, values, events[0].prepared.source.time_offset())
         .await
         .step(STEP)?
     else {
@@ -165,8 +167,8 @@ async fn read_ahead(
 
 /// Returns an event's part of what was read ahead.
 fn known_facts<'s>(
-    loader: &mut Loader<'s>,
-    planned: &Planned<'_>,
+    loader: &mut SnapshotLoader<'s>,
+    planned: &EventWithValues<'_>,
     found: &HashMap<RowId, bool>,
 ) -> Facts<'s> {
     let lists = planned
@@ -174,7 +176,7 @@ fn known_facts<'s>(
         .plans
         .iter()
         .filter_map(|plan| match &plan.action {
-            Action::List(list) => list.values.as_ref(),
+            PlanAction::List(list) => list.values.as_ref(),
             _ => None,
         });
     Facts {
@@ -195,15 +197,15 @@ fn known_facts<'s>(
 
 /// Lists the rows that several events wait to write, each with the number of its event and the index of its plan.
 fn contested_rows<'e>(
-    loader: &Loader<'_>,
-    events: &[Planned<'e>],
-) -> Vec<((i64, usize), NeededRow<'e>)> {
+    loader: &SnapshotLoader<'_>,
+    events: &[EventWithValues<'e>],
+) -> Vec<((i64, usize), AwaitedRow<'e>)> {
     let mut rows = Vec::new();
     for planned in events {
         for (index, plan) in planned.event.plans.iter().enumerate() {
             if let Some(shared) = plan.row(0).and_then(|id| loader.snapshot.entries.row(id))
                 && shared.waiting.len() > 1
-                && let Some(Plan::Row(own)) = planned.prepared.plan(index)
+                && let Some(EffectPlan::Row(own)) = planned.prepared.plan(index)
                 && let Some(row) = keyed(&own.effect.key, &own.effect.finder, &own.cells, false)
             {
                 rows.push(((planned.event.seq, index), row));
@@ -216,9 +218,9 @@ fn contested_rows<'e>(
 /// Returns each row with whether it exists. Rows with the same finder share a query.
 async fn look_for<'a, K>(
     conn: &mut Conn<'_>,
-    mut rows: Vec<(K, NeededRow<'a>)>,
+    mut rows: Vec<(K, AwaitedRow<'a>)>,
     offset: Option<&str>,
-) -> Result<Vec<(K, NeededRow<'a>, bool)>, DbError> {
+) -> Result<Vec<(K, AwaitedRow<'a>, bool)>, DbError> {
     let mut all = Vec::with_capacity(rows.len());
     while let Some(finder) = rows.first().map(|(_, row)| row.finder) {
         let same: Vec<_> = rows

@@ -6,14 +6,14 @@ use sekali_db::error::{DbError, Violation};
 use sekali_db::{Cell, Conn, ForeignKey, RowFinder, is_same_table, read_foreign_keys};
 use sekali_order::IfAbsent;
 
-use crate::apply::load::lookups::Unresolved;
+use crate::apply::load::lookups::PendingLookup;
 use crate::apply::missing_row::MissingRow;
-use crate::apply::prepare::Prepared;
-use crate::apply::write::{RowWrite, Step, absent_row, incomplete_row};
-use crate::sources::effect::{Plan, RowKey};
+use crate::apply::prepare::MatchedEvent;
+use crate::apply::write::{ConvertedWrite, WriteStep, absent_row, incomplete_row};
+use crate::sources::effect::{EffectPlan, RowKey};
 
 /// A row that an event needs.
-pub(super) struct NeededRow<'a> {
+pub(super) struct AwaitedRow<'a> {
     pub(super) finder: &'a RowFinder,
     pub(super) key: Vec<Cell>,
     /// Whether nothing but the row can end the wait. Otherwise a trigger or a user's statement might.
@@ -25,15 +25,15 @@ pub(super) struct NeededRow<'a> {
 pub(super) struct ForeignKeys(HashMap<String, Vec<(ForeignKey, RowFinder)>>);
 
 /// What a waiting event would do now.
-pub(super) struct Retry<'e> {
-    pub(super) prepared: &'e Prepared,
+pub(super) struct RetryPrediction<'e> {
+    pub(super) prepared: &'e MatchedEvent,
     /// Each with the index of its plan.
-    pub(super) steps: Vec<(usize, Step<'e>)>,
+    pub(super) steps: Vec<(usize, WriteStep<'e>)>,
     /// Why its last try failed.
     pub(super) message: &'e str,
 }
 
-impl Retry<'_> {
+impl RetryPrediction<'_> {
     /// Reads the foreign keys that [`Self::needs`] has to know.
     pub(super) async fn read_keys(
         &self,
@@ -41,7 +41,7 @@ impl Retry<'_> {
         known: &mut ForeignKeys,
     ) -> Result<(), DbError> {
         for (plan, step) in &self.steps {
-            if let Step::Row(row) = step
+            if let WriteStep::Row(row) = step
                 && self.has_violated_key(*plan)
                 && let table = row.write.table()
                 && !known.0.contains_key(table)
@@ -59,7 +59,7 @@ impl Retry<'_> {
     }
 
     /// Lists the rows that it may be waiting for.
-    pub(super) fn needs<'a>(&'a self, keys: &'a ForeignKeys) -> Vec<NeededRow<'a>> {
+    pub(super) fn needs<'a>(&'a self, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
         let mut all = Vec::new();
         for (place, (plan, step)) in self.steps.iter().enumerate() {
             for mut row in self.needs_of(*plan, step, keys) {
@@ -75,20 +75,22 @@ impl Retry<'_> {
     fn needs_of<'a>(
         &'a self,
         plan: usize,
-        step: &'a Step<'_>,
+        step: &'a WriteStep<'_>,
         keys: &'a ForeignKeys,
-    ) -> Vec<NeededRow<'a>> {
-        let (lookups, others): (Vec<&Unresolved>, _) = match step {
-            Step::Row(row) if row.unresolved.iter().any(|one| row.is_skipped_without(one)) => {
+    ) -> Vec<AwaitedRow<'a>> {
+        let (lookups, others): (Vec<&PendingLookup>, _) = match step {
+            WriteStep::Row(row) if row.unresolved.iter().any(|one| row.is_skipped_without(one)) => {
                 return Vec::new();
             }
-            Step::Row(row) if row.may_miss_row() => (row.unresolved.iter().collect(), Vec::new()),
-            Step::Row(row) if self.has_violated_key(plan) => (Vec::new(), parents(row, keys)),
-            Step::Row(row) => (
+            WriteStep::Row(row) if row.may_miss_row() => {
+                (row.unresolved.iter().collect(), Vec::new())
+            }
+            WriteStep::Row(row) if self.has_violated_key(plan) => (Vec::new(), parents(row, keys)),
+            WriteStep::Row(row) => (
                 row.unresolved.iter().collect(),
                 Vec::from_iter(self.own_row(plan, row)),
             ),
-            Step::Statements(run) => {
+            WriteStep::Statements(run) => {
                 let waits = run.if_absent == IfAbsent::Wait
                     && self.has_failed_with(plan, &MissingRow::Unchanged);
                 let named = run.statements.row.as_ref().filter(|_| waits);
@@ -99,12 +101,14 @@ impl Retry<'_> {
                     ),
                 )
             }
-            Step::Transition(..) | Step::Message(_) | Step::Handler(_) => return Vec::new(),
+            WriteStep::Transition(..) | WriteStep::Message(_) | WriteStep::Handler(_) => {
+                return Vec::new();
+            }
         };
         lookups
             .into_iter()
             .filter(|one| self.has_failed_with(plan, &one.missing_row()))
-            .map(|one| NeededRow {
+            .map(|one| AwaitedRow {
                 finder: &one.lookup.finder,
                 key: vec![one.value.clone()],
                 is_certain: true,
@@ -114,8 +118,8 @@ impl Retry<'_> {
     }
 
     /// Returns the row of a write that could not create it.
-    fn own_row(&self, plan: usize, write: &RowWrite<'_>) -> Option<NeededRow<'_>> {
-        let planned = self.prepared.plan(plan).and_then(Plan::row)?;
+    fn own_row(&self, plan: usize, write: &ConvertedWrite<'_>) -> Option<AwaitedRow<'_>> {
+        let planned = self.prepared.plan(plan).and_then(EffectPlan::row)?;
         let missing = if write.row.must_exist {
             absent_row(write.write, &write.row)
         } else {
@@ -134,7 +138,7 @@ impl Retry<'_> {
     fn may_create(&self, table: &str, place: usize) -> bool {
         self.steps.iter().enumerate().any(|(other, (_, step))| {
             other != place
-                && matches!(step, Step::Row(row) if is_same_table(row.write.table(), table))
+                && matches!(step, WriteStep::Row(row) if is_same_table(row.write.table(), table))
         })
     }
 
@@ -156,9 +160,9 @@ pub(super) fn keyed<'a>(
     finder: &'a RowFinder,
     cells: &[Cell],
     is_certain: bool,
-) -> Option<NeededRow<'a>> {
+) -> Option<AwaitedRow<'a>> {
     let values = cells.get(..key.columns.len())?;
-    key.lookups.iter().all(Option::is_none).then(|| NeededRow {
+    key.lookups.iter().all(Option::is_none).then(|| AwaitedRow {
         finder,
         key: values.to_vec(),
         is_certain,
@@ -166,7 +170,7 @@ pub(super) fn keyed<'a>(
 }
 
 /// Lists the rows that a write's foreign keys refer to.
-fn parents<'a>(write: &RowWrite<'_>, keys: &'a ForeignKeys) -> Vec<NeededRow<'a>> {
+fn parents<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
     let value = |(column, _): &(String, String)| {
         let index = write
             .write
@@ -177,7 +181,7 @@ fn parents<'a>(write: &RowWrite<'_>, keys: &'a ForeignKeys) -> Vec<NeededRow<'a>
     };
     let keys = keys.0.get(write.write.table()).into_iter().flatten();
     keys.filter_map(|(key, finder)| {
-        Some(NeededRow {
+        Some(AwaitedRow {
             finder,
             key: key.columns.iter().map(value).collect::<Option<_>>()?,
             is_certain: false,

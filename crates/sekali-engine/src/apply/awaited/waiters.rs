@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use sekali_db::{Cell, RowFinder, is_same_table};
 
-use crate::sources::effect::{Plan, RowEffect};
+use crate::sources::effect::{EffectPlan, RowEffect};
 
 /// An event that still waits is retried, and so noted again, well within this time.
 const KEEP_FOR: Duration = Duration::from_secs(120);
@@ -17,12 +17,12 @@ const KEEP_FOR: Duration = Duration::from_secs(120);
 const MAX_EVENTS: usize = 100_000;
 
 /// A table, and the columns by which its rows are looked for.
-type Search = (String, Vec<String>);
-type Values = Vec<Option<String>>;
+type RowSearch = (String, Vec<String>);
+type SearchValues = Vec<Option<String>>;
 
 /// Names a row that events wait for.
 #[derive(Clone)]
-pub(crate) struct RowName(Search, Values);
+pub(crate) struct RowName(RowSearch, SearchValues);
 
 impl RowName {
     pub(crate) fn table(&self) -> &str {
@@ -41,16 +41,16 @@ impl RowName {
 
 /// The events that this process has found waiting.
 #[derive(Default)]
-pub(crate) struct Waiters(Mutex<Noted>);
+pub(crate) struct WaitingEvents(Mutex<WaitingIndex>);
 
 #[derive(Default)]
-struct Noted {
+struct WaitingIndex {
     /// When each event was noted, by its row and its number.
-    searches: HashMap<Search, BTreeMap<(Values, i64), Instant>>,
+    searches: HashMap<RowSearch, BTreeMap<(SearchValues, i64), Instant>>,
     swept_at: Option<Instant>,
 }
 
-impl Waiters {
+impl WaitingEvents {
     pub(crate) fn add(&self, RowName(search, values): RowName, seq: i64, now: Instant) {
         let searches = &mut self.lock(now).searches;
         if searches.values().map(BTreeMap::len).sum::<usize>() < MAX_EVENTS {
@@ -64,7 +64,7 @@ impl Waiters {
     /// Removes the events that wait for a row of these plans, and returns their numbers in order.
     pub(crate) fn take<'p>(
         &self,
-        plans: impl Iterator<Item = &'p Plan> + Clone,
+        plans: impl Iterator<Item = &'p EffectPlan> + Clone,
         now: Instant,
     ) -> Vec<i64> {
         let mut woken = Vec::new();
@@ -84,7 +84,7 @@ impl Waiters {
     }
 
     /// Locks the events, and now and then drops those that no longer wait.
-    fn lock(&self, now: Instant) -> MutexGuard<'_, Noted> {
+    fn lock(&self, now: Instant) -> MutexGuard<'_, WaitingIndex> {
         let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if noted.swept_at.is_none_or(|at| at + KEEP_FOR < now) {
             noted.swept_at = Some(now);
@@ -98,7 +98,7 @@ impl Waiters {
 }
 
 /// Returns what each row of a plan has in the columns of a search.
-fn written(plan: &Plan, (table, columns): &Search) -> Vec<Values> {
+fn written(plan: &EffectPlan, (table, columns): &RowSearch) -> Vec<SearchValues> {
     let of_row = |effect: &RowEffect, cells: &[Cell]| {
         columns
             .iter()
@@ -106,14 +106,14 @@ fn written(plan: &Plan, (table, columns): &Search) -> Vec<Values> {
             .collect()
     };
     match (plan, plan.named_row()) {
-        (Plan::List(list), _) if is_same_table(list.effect.parent.table(), table) => list
+        (EffectPlan::List(list), _) if is_same_table(list.effect.parent.table(), table) => list
             .rows
             .iter()
             .map(|cells| of_row(list.effect.row(), cells))
             .collect(),
         (_, None) => Vec::new(),
         (_, Some((key, _))) if !is_same_table(key.table(), table) => Vec::new(),
-        (Plan::Row(row), _) => vec![of_row(&row.effect, &row.cells)],
+        (EffectPlan::Row(row), _) => vec![of_row(&row.effect, &row.cells)],
         (_, Some((key, cells))) => {
             let value = |name: &String| {
                 cells

@@ -5,13 +5,13 @@ use std::time::Duration;
 use sekali_model::error::Failure;
 use sekali_model::order::TieRule;
 
-use crate::store::Settlement;
+use crate::store::StatusUpdate;
 
 /// The result for one event.
 pub(crate) struct EventOutcome {
     /// Its index in the batch.
     pub(crate) index: usize,
-    pub(crate) settlement: Settlement,
+    pub(crate) settlement: StatusUpdate,
     pub(crate) has_version_conflict: bool,
     pub(crate) is_version_regressed: bool,
     pub(crate) tie: Option<TieRule>,

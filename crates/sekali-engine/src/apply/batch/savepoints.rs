@@ -5,7 +5,7 @@ use std::time::Instant;
 use sekali_db::Conn;
 use sekali_db::error::{Error, Result, StepContext as _};
 
-use super::{Batch, Decided};
+use super::{Batch, EventDecision};
 
 use super::outcome::RolledBack;
 
@@ -15,7 +15,7 @@ impl<'e> Batch<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         index: usize,
-    ) -> Result<Option<Decided<'e>>> {
+    ) -> Result<Option<EventDecision<'e>>> {
         let began = Instant::now();
         let is_first = self.done.is_empty() && self.rolled_back.is_empty();
         conn.savepoint(is_first).await.step("apply events")?;

@@ -2,13 +2,13 @@
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_order::{Occasion, Successor, Verdict};
+use sekali_order::{DecisionMode, Disposition, Successor};
 
 use super::Batch;
 use crate::apply::decide::decide;
-use crate::apply::load::Planned;
+use crate::apply::load::EventWithValues;
 use crate::apply::prepare::prepare_stored;
-use crate::apply::write::{EventEffect, Step, steps};
+use crate::apply::write::{EventEffect, WriteStep, steps};
 use crate::sources::effect::Effect;
 
 impl Batch<'_> {
@@ -20,7 +20,7 @@ impl Batch<'_> {
         index: usize,
         successor: &Successor,
     ) -> Result<bool> {
-        let Planned {
+        let EventWithValues {
             prepared, event, ..
         } = &self.events[index];
         let seq = successor.event.seq;
@@ -31,13 +31,13 @@ impl Batch<'_> {
         };
         self.writes.flush(conn).await?;
         self.loader.guarded_ahead.clear();
-        let mut planned = Planned::of(conn, self.loader.sources.tables(), &later).await?;
+        let mut planned = EventWithValues::of(conn, self.loader.sources.tables(), &later).await?;
         // It may have another entity under today's revision, but its order is stored with this one.
         planned.event.entity.clone_from(&event.entity);
         planned.event.needs_sort_key = false;
         self.loader.lock_batch(conn, &[&planned.event]).await?;
         let mut writes = self.writes.empty_copy();
-        let occasion = Occasion::Rewrite(successor.standing);
+        let occasion = DecisionMode::Rewrite(successor.freshness);
         let decision = decide(
             conn,
             &mut self.loader,
@@ -48,12 +48,12 @@ impl Batch<'_> {
         )
         .await?;
         let converted = steps(conn, &self.loader, &planned, decision.writes).await?;
-        let (Verdict::Apply, Ok(steps)) = (decision.verdict, converted) else {
+        let (Disposition::Apply, Ok(steps)) = (decision.disposition, converted) else {
             return Ok(false);
         };
         let has_rows = !steps.is_empty();
         for (place, step) in steps {
-            if let Step::Row(row) = step {
+            if let WriteStep::Row(row) = step {
                 writes
                     .add_row(conn, EventEffect::new(index, &later, place), row)
                     .await?;

@@ -19,9 +19,9 @@ use sekali_model::reason::Reason;
 use super::outcome::{EventOutcome, RolledBack};
 use super::{Batch, BatchOptions};
 use crate::apply::decide::settlement::encode_answers;
-use crate::apply::fit::Fits;
-use crate::apply::load::{Loader, Owners, Planned};
-use crate::apply::prepare::Prepared;
+use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
+use crate::apply::prepare::MatchedEvent;
+use crate::apply::schema_checks::SchemaChecks;
 use crate::apply::write::APPLY_STEP;
 use crate::queue::claims::{RelayHandover, RelayReservation};
 use crate::sources::effect::Effect;
@@ -33,11 +33,11 @@ const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Applies a range of prepared events.
 pub(crate) struct Apply {
-    pub(crate) events: Arc<[Prepared]>,
+    pub(crate) events: Arc<[MatchedEvent]>,
     pub(crate) range: Range<usize>,
     pub(crate) sources: Sources,
-    pub(crate) owners: Owners,
-    pub(crate) fits: Arc<Fits>,
+    pub(crate) owners: OwnerCache,
+    pub(crate) fits: Arc<SchemaChecks>,
     pub(crate) indexes_row_keys: bool,
     /// All leases of the worker, including those on these events.
     pub(crate) leases: Leases,
@@ -58,7 +58,7 @@ pub(crate) struct Apply {
 }
 
 /// The result of a committed transaction.
-pub(crate) struct Applied {
+pub(crate) struct BatchResult {
     /// The finished events, in order. Events beyond the budget are neither here nor in `rolled_back`.
     pub(crate) done: Vec<EventOutcome>,
     /// The events that failed. They are still leased.
@@ -86,7 +86,7 @@ pub(crate) struct HandedChunk {
 
 impl Transaction for Apply {
     /// `None` if it has only stored the owner of a table, and has to run again.
-    type Output = Option<Applied>;
+    type Output = Option<BatchResult>;
     const STEP: &'static str = APPLY_STEP;
 
     fn within(&self) -> Duration {
@@ -117,7 +117,7 @@ impl Transaction for Apply {
             .flat_map(Effect::statement_batches)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Applied>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<BatchResult>> {
         let started = Instant::now();
         let now = conn.now_ms().await.step(Self::STEP)?;
         let events = &self.events[self.range.clone()];
@@ -125,10 +125,10 @@ impl Transaction for Apply {
         let begun = watch.begin(conn, &tables).await.step(Self::STEP)?;
         let mut planned = Vec::with_capacity(events.len());
         for prepared in events {
-            planned.push(Planned::of(conn, self.sources.tables(), prepared).await?);
+            planned.push(EventWithValues::of(conn, self.sources.tables(), prepared).await?);
         }
         let ordered: Vec<_> = planned.iter().map(|planned| &planned.event).collect();
-        let mut loader = Loader::new(&self.sources, &self.owners, now);
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now);
         // A new owner is committed first. Otherwise a slow effect would hold up every other writer of its table.
         if !conn.is_local() && loader.claim_owners(conn, &ordered).await? {
             return Ok(None);
@@ -152,7 +152,7 @@ impl Transaction for Apply {
 
 impl Apply {
     /// Writes the results of a batch whose effects have run.
-    async fn record(&self, conn: &mut Conn<'_>, batch: Batch<'_>, now: i64) -> Result<Applied> {
+    async fn record(&self, conn: &mut Conn<'_>, batch: Batch<'_>, now: i64) -> Result<BatchResult> {
         let events = &self.events[self.range.clone()];
         let done: HashSet<i64> = batch
             .done
@@ -215,7 +215,7 @@ impl Apply {
                     messages: batch.messages.for_relay(destination, &rows, &written),
                 }
             });
-        Ok(Applied {
+        Ok(BatchResult {
             handed: handed.collect(),
             answers,
             has_messages: !queued.is_empty(),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 
-use crate::apply::load::{Loader, Owners, Planned};
-use crate::apply::prepare::Prepared;
-use crate::sources::effect::Plan;
+use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
+use crate::apply::prepare::MatchedEvent;
+use crate::sources::effect::EffectPlan;
 use crate::sources::source::Sources;
 
 /// How many waiting events a row remembers. The oldest are forgotten first.
@@ -16,8 +16,8 @@ const MAX_WAITING: usize = 64;
 /// Notes waiting events.
 pub(crate) struct NoteWaiting {
     pub(crate) sources: Sources,
-    pub(crate) owners: Owners,
-    pub(crate) events: std::sync::Arc<[Prepared]>,
+    pub(crate) owners: OwnerCache,
+    pub(crate) events: std::sync::Arc<[MatchedEvent]>,
     pub(crate) indexes: Vec<usize>,
 }
 
@@ -30,9 +30,9 @@ impl NoteWaiting {
             .any(|(_, plan)| self.has_values(plan.as_ref().ok()))
     }
 
-    fn has_values(&self, plan: Option<&Plan>) -> bool {
+    fn has_values(&self, plan: Option<&EffectPlan>) -> bool {
         let row = plan
-            .and_then(Plan::row)
+            .and_then(EffectPlan::row)
             .filter(|row| !row.effect.write.kind().deletes());
         row.and_then(|row| self.sources.tables().get(&row.effect.key.shape.table))
             .is_some_and(|table| table.has_partial_upserts)
@@ -49,11 +49,11 @@ impl Transaction for NoteWaiting {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut loader = Loader::new(&self.sources, &self.owners, now);
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now);
         let mut events = Vec::with_capacity(self.indexes.len());
         for index in &self.indexes {
             let prepared = &self.events[*index];
-            let mut event = Planned::of(conn, self.sources.tables(), prepared)
+            let mut event = EventWithValues::of(conn, self.sources.tables(), prepared)
                 .await?
                 .event;
             let mut plans = prepared.plans.iter().map(|(_, plan)| plan.as_ref().ok());

@@ -4,15 +4,15 @@ use sekali_model::headers;
 use sekali_model::reason::Detail;
 use sekali_verify::{Json, ValueSource};
 
-use crate::apply::prepare::Prepared;
+use crate::apply::prepare::MatchedEvent;
 use crate::sources::effect::{clearly_matches, payment_fields, row_mismatch};
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// A body without a type and an entity is a ping if it has at most this many values.
 const MAX_PING_VALUES: usize = 6;
 
 /// Returns how an event fails to match, if it does.
-pub(super) fn mismatch(prepared: &Prepared) -> Option<Detail> {
+pub(super) fn mismatch(prepared: &MatchedEvent) -> Option<Detail> {
     if prepared.event.position.is_import() {
         return None;
     }
@@ -37,7 +37,7 @@ pub(super) fn mismatch(prepared: &Prepared) -> Option<Detail> {
 }
 
 /// Returns whether no effect takes an event because its type is not in the place that its user expects.
-fn is_unknown_form(prepared: &Prepared) -> bool {
+fn is_unknown_form(prepared: &MatchedEvent) -> bool {
     let (source, event, mapping) = (&prepared.source, &prepared.event, &prepared.source.mapping);
     let is_taken =
         source.forward.is_some() || source.effects_for(&event.event_type).next().is_some();
@@ -70,7 +70,7 @@ fn is_unknown_form(prepared: &Prepared) -> bool {
         })
 }
 
-fn look<T>(prepared: &Prepared, read: impl FnOnce(Lookup<'_>) -> T) -> T {
+fn look<T>(prepared: &MatchedEvent, read: impl FnOnce(FieldReader<'_>) -> T) -> T {
     let headers = headers::read(&prepared.event.headers);
     prepared.source.mapping.look(&headers, &prepared.body, read)
 }

@@ -9,17 +9,17 @@ use sekali_model::request_error::RequestError;
 use sekali_order::{self as order, Comparison, EffectDecision};
 
 use super::mismatch::mismatch;
-use crate::apply::prepare::{Exclusion, Prepared};
+use crate::apply::prepare::{Exclusion, MatchedEvent};
 use crate::sources::source::Source;
-use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, Settlement};
+use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
 
 /// Returns the state in which an event is left after its effects have run.
 pub(crate) fn settlement(
-    prepared: &Prepared,
+    prepared: &MatchedEvent,
     effects: &[EffectDecision<'_>],
     comparison: &Comparison,
-) -> Settlement {
-    let mut settlement = Settlement {
+) -> StatusUpdate {
+    let mut settlement = StatusUpdate {
         detail: forward_detail(prepared).or_else(|| mismatch(prepared)),
         ..processed(prepared)
     };
@@ -33,7 +33,7 @@ pub(crate) fn settlement(
         settlement.message = Some(error.to_string());
         return settlement;
     }
-    let outcome = order::Outcome::of(effects, comparison, prepared.answer.is_some());
+    let outcome = order::AppliedStatus::of(effects, comparison, prepared.answer.is_some());
     settlement.status = outcome.status;
     settlement.reason = outcome.reason;
     settlement.message = match outcome.ignored_step {
@@ -44,7 +44,7 @@ pub(crate) fn settlement(
 }
 
 /// Joins what an event's handlers, its exclusion and its effects have to say.
-fn notes(prepared: &Prepared, effects: &[EffectDecision<'_>]) -> Option<String> {
+fn notes(prepared: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<String> {
     let handled = prepared.handled.iter().map(|answer| answer.summary.clone());
     let excluded = prepared.excluded.as_ref().map(|exclusion| match exclusion {
         Exclusion::Environment(own) => prepared.source.explain_exclusion(*own),
@@ -58,7 +58,7 @@ fn notes(prepared: &Prepared, effects: &[EffectDecision<'_>]) -> Option<String> 
 }
 
 /// Returns what the event's forward did, if nothing else that is stored would show it.
-fn forward_detail(prepared: &Prepared) -> Option<Detail> {
+fn forward_detail(prepared: &MatchedEvent) -> Option<Detail> {
     if let Some(answer) = &prepared.handled {
         return (answer.reason == Some(Reason::NoEffect)).then_some(Detail::NoHandler);
     }
@@ -72,7 +72,7 @@ fn forward_detail(prepared: &Prepared) -> Option<Detail> {
 }
 
 /// Returns the status code with which the source's application refused the event.
-fn refusal(prepared: &Prepared) -> Option<u16> {
+fn refusal(prepared: &MatchedEvent) -> Option<u16> {
     // A handler's answer is stored instead, and a redrive would repeat the handler.
     let has_handler = prepared
         .plans
@@ -83,8 +83,8 @@ fn refusal(prepared: &Prepared) -> Option<u16> {
         .then_some(answer.status)
 }
 
-pub(crate) fn waiting(prepared: &Prepared, reason: Reason, until: i64) -> Settlement {
-    Settlement {
+pub(crate) fn waiting(prepared: &MatchedEvent, reason: Reason, until: i64) -> StatusUpdate {
+    StatusUpdate {
         status: Status::Received,
         reason: Some(reason),
         next_attempt_at: Some(until),
@@ -93,8 +93,8 @@ pub(crate) fn waiting(prepared: &Prepared, reason: Reason, until: i64) -> Settle
     }
 }
 
-pub(crate) fn dead_letter(prepared: &Prepared, failure: &Failure) -> Settlement {
-    Settlement {
+pub(crate) fn dead_letter(prepared: &MatchedEvent, failure: &Failure) -> StatusUpdate {
+    StatusUpdate {
         status: Status::DeadLetter,
         reason: Some(failure.reason),
         message: Some(storable(
@@ -105,8 +105,8 @@ pub(crate) fn dead_letter(prepared: &Prepared, failure: &Failure) -> Settlement 
 }
 
 /// Makes a dead letter of an event whose effect needs a table that the role may not use.
-pub(crate) fn lacks_grant(prepared: &Prepared, message: String) -> Settlement {
-    Settlement {
+pub(crate) fn lacks_grant(prepared: &MatchedEvent, message: String) -> StatusUpdate {
+    StatusUpdate {
         status: Status::DeadLetter,
         reason: Some(Reason::EffectFailed),
         detail: Some(Detail::GrantMissing),
@@ -115,8 +115,8 @@ pub(crate) fn lacks_grant(prepared: &Prepared, message: String) -> Settlement {
     }
 }
 
-fn processed(prepared: &Prepared) -> Settlement {
-    Settlement {
+fn processed(prepared: &MatchedEvent) -> StatusUpdate {
+    StatusUpdate {
         seq: prepared.event.seq,
         token: prepared.event.token.clone(),
         status: Status::Processed,
@@ -132,7 +132,7 @@ fn processed(prepared: &Prepared) -> Settlement {
 /// Returns the result to record for a delivery that waits for its event.
 pub(crate) fn delivery_answer(
     source: &Source,
-    settlement: &Settlement,
+    settlement: &StatusUpdate,
     received_at: i64,
 ) -> DeliveryAnswer {
     let outcome = match settlement.status {
@@ -165,8 +165,8 @@ fn saturating_i64(number: u128) -> i64 {
 ///
 /// Waiting does not count as an attempt. It gets a row only the first time.
 pub(crate) fn attempt_rows(
-    prepared: &Prepared,
-    settlement: &Settlement,
+    prepared: &MatchedEvent,
+    settlement: &StatusUpdate,
     decisions: String,
     now: i64,
     took: Duration,

@@ -4,11 +4,11 @@ use foldhash::HashSet;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction as _};
 use sekali_order::{
-    Event, Facts, ListParent, Need, PastEvent, Payload, Question, RowId, SharedRow, Snapshot,
-    TableNeed, Undecided,
+    Facts, InboxQuery, ListParent, MissingFact, MissingTableFact, NoDecision, OrderEvent,
+    PastEvent, PayloadFacts, RowId, SharedRow, Snapshot,
 };
 
-use super::loader::Loader;
+use super::loader::SnapshotLoader;
 use super::plans::plan;
 use crate::apply::prepare::prepare_stored;
 use crate::sources::effect::Effect;
@@ -18,12 +18,12 @@ use crate::store::{
     missing_versions, read_attempts, read_entity, recent_events, undecodable, waiting_since,
 };
 
-impl<'s> Loader<'s> {
+impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.
     pub(crate) async fn lock_batch(
         &mut self,
         conn: &mut Conn<'_>,
-        events: &[&Event<'_>],
+        events: &[&OrderEvent<'_>],
     ) -> Result<()> {
         self.claim_owners(conn, events).await?;
         let mut locks = self.ask(conn, |snapshot| snapshot.locks(events)).await?;
@@ -60,7 +60,7 @@ impl<'s> Loader<'s> {
     pub async fn ask<T>(
         &mut self,
         conn: &mut Conn<'_>,
-        question: impl Fn(&Snapshot<'s>) -> Result<T, Undecided>,
+        question: impl Fn(&Snapshot<'s>) -> Result<T, NoDecision>,
     ) -> Result<T> {
         self.forget_facts();
         loop {
@@ -86,11 +86,11 @@ impl<'s> Loader<'s> {
     pub(crate) async fn load(
         &mut self,
         conn: &mut Conn<'_>,
-        undecided: Undecided,
-    ) -> Result<Vec<(usize, TableNeed)>> {
+        undecided: NoDecision,
+    ) -> Result<Vec<(usize, MissingTableFact)>> {
         let needs = match undecided {
-            Undecided::Missing(needs) => needs,
-            Undecided::Undecodable(key, cause) => return Err(undecodable::entity(&key, &cause)),
+            NoDecision::Missing(needs) => needs,
+            NoDecision::Undecodable(key, cause) => return Err(undecodable::entity(&key, &cause)),
         };
         let mut seen = HashSet::default();
         let mut rows = Vec::new();
@@ -99,56 +99,56 @@ impl<'s> Loader<'s> {
         for need in needs.into_iter().filter(|need| seen.insert(need.clone())) {
             let facts = &mut self.snapshot.facts;
             match need {
-                Need::LockRow(id) => rows.push(id),
-                Need::LockList(id) => lists.push(id),
-                Need::Table(plan, need) => of_tables.push((plan, need)),
-                Need::Grants => _ = self.table_owners(conn).await?,
-                Need::ListParents => {
+                MissingFact::LockRow(id) => rows.push(id),
+                MissingFact::LockList(id) => lists.push(id),
+                MissingFact::Table(plan, need) => of_tables.push((plan, need)),
+                MissingFact::Grants => _ = self.table_owners(conn).await?,
+                MissingFact::ListParents => {
                     self.snapshot.list_parents = Some(self.list_parents(conn).await?)
                 }
-                Need::Row(id) => {
+                MissingFact::Row(id) => {
                     let row = self.peek_entry(conn, &id).await?;
                     self.snapshot.facts.rows.insert(id, row);
                 }
-                Need::Entity(key) => {
+                MissingFact::Entity(key) => {
                     _ = facts
                         .entities
                         .insert(key.clone(), read_entity(conn, &key).await?)
                 }
-                Need::History(key) => {
+                MissingFact::History(key) => {
                     _ = facts
                         .histories
                         .insert(key.clone(), history(conn, &key).await?)
                 }
-                Need::Recent(key, bounds) => {
+                MissingFact::Recent(key, bounds) => {
                     let events = recent_events(conn, &key, bounds).await?;
                     facts.recent.insert((key, bounds), events);
                 }
-                Need::WaitingSince(key, version) => {
+                MissingFact::WaitingSince(key, version) => {
                     let since = waiting_since(conn, &key, version).await?;
                     facts.waiting_since.insert((key, version), since);
                 }
-                Need::Admission(event) => {
+                MissingFact::Admission(event) => {
                     let admission = find_admission(conn, &event.entity, &event.event_id).await?;
                     facts.admissions.insert(event, admission);
                 }
-                Need::Attempts(seq) => {
+                MissingFact::Attempts(seq) => {
                     _ = facts.attempts.insert(seq, read_attempts(conn, seq).await?)
                 }
-                Need::Answer(question) => {
+                MissingFact::Answer(question) => {
                     _ = facts
                         .answers
                         .insert(question.clone(), answer(conn, question).await?)
                 }
-                Need::Payload(seq) => {
+                MissingFact::Payload(seq) => {
                     let payload = self.payload(conn, seq).await?;
                     self.snapshot.facts.payloads.insert(seq, payload);
                 }
-                Need::Ran(seq) => {
+                MissingFact::Ran(seq) => {
                     let ran = self.effects_that_ran(conn, seq).await?;
                     self.snapshot.facts.ran.insert(seq, ran);
                 }
-                Need::Past(seq) => {
+                MissingFact::Past(seq) => {
                     let past = self.past_event(conn, seq).await?;
                     self.snapshot.facts.past.insert(seq, past);
                 }
@@ -180,7 +180,7 @@ impl<'s> Loader<'s> {
         Ok(parents)
     }
 
-    async fn payload(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<Payload>> {
+    async fn payload(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PayloadFacts>> {
         let event = find_event(conn, seq).await?;
         Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
     }
@@ -215,15 +215,15 @@ impl<'s> Loader<'s> {
     }
 }
 
-async fn answer(conn: &mut Conn<'_>, question: Question) -> Result<bool> {
+async fn answer(conn: &mut Conn<'_>, question: InboxQuery) -> Result<bool> {
     match question {
-        Question::WasRequeued(seq) => was_requeued(conn, seq).await,
-        Question::HasGap(key, versions) => {
+        InboxQuery::WasRequeued(seq) => was_requeued(conn, seq).await,
+        InboxQuery::HasGap(key, versions) => {
             Ok(missing_versions(conn, &key, versions.start, versions.end).await? != 0)
         }
-        Question::IsAnyWaiting(key, versions) => {
+        InboxQuery::IsAnyWaiting(key, versions) => {
             is_any_waiting(conn, &key, versions.start, versions.end).await
         }
-        Question::IsOtherHeld(key, seq) => is_other_held(conn, &key, seq).await,
+        InboxQuery::IsOtherHeld(key, seq) => is_other_held(conn, &key, seq).await,
     }
 }

@@ -6,17 +6,17 @@
 use foldhash::HashSet;
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
-use sekali_order::{Action, GuardedValues, RowChange};
+use sekali_order::{GuardedValues, PlanAction, RowChange};
 
-use super::loader::Loader;
+use super::loader::SnapshotLoader;
 use super::lookups::{resolve, unresolved};
-use super::plans::Planned;
+use super::plans::EventWithValues;
 use crate::sources::effect::{Effect, EffectAction, RowEffect};
 
 /// The plans of one effect whose guarded values can be read together. Each is an event's index in its batch, and the plan's.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;
 
-impl Loader<'_> {
+impl SnapshotLoader<'_> {
     /// Locks the row that an effect writes with these cells, and reads its guarded columns. Returns `None` if it is absent.
     pub(super) async fn read_guarded(
         &self,
@@ -37,7 +37,7 @@ impl Loader<'_> {
     pub(crate) async fn read_guarded_ahead(
         &mut self,
         conn: &mut Conn<'_>,
-        events: &[Planned<'_>],
+        events: &[EventWithValues<'_>],
         plans: &GuardedPlans,
     ) -> Result<(), DbError> {
         let rows = plans
@@ -89,7 +89,7 @@ impl Loader<'_> {
 }
 
 /// Groups the plans whose guarded values may be needed, and are the same before the batch as at their turn.
-pub(crate) fn readable_ahead(events: &[Planned<'_>]) -> Vec<GuardedPlans> {
+pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans> {
     let mut groups: Vec<(&RowEffect, GuardedPlans)> = Vec::new();
     if !events
         .iter()
@@ -131,10 +131,10 @@ pub(crate) fn readable_ahead(events: &[Planned<'_>]) -> Vec<GuardedPlans> {
     groups.filter(|group| group.len() > 1).collect()
 }
 
-fn guarded_places<'p>(planned: &'p Planned<'_>) -> impl Iterator<Item = usize> + 'p {
+fn guarded_places<'p>(planned: &'p EventWithValues<'_>) -> impl Iterator<Item = usize> + 'p {
     let plans = planned.event.plans.iter().enumerate();
     plans
-        .filter(|(_, plan)| matches!(&plan.action, Action::Row(row) if row.may_be_guarded()))
+        .filter(|(_, plan)| matches!(&plan.action, PlanAction::Row(row) if row.may_be_guarded()))
         .map(|(place, _)| place)
 }
 

@@ -9,7 +9,7 @@ use sekali_db::error::{Result, StepContext as _};
 use sekali_order::{GuardedValues, Snapshot, TableOwners};
 
 use super::plans::LookedUp;
-use crate::apply::prepare::Prepared;
+use crate::apply::prepare::MatchedEvent;
 use crate::sources::source::Sources;
 use crate::store::origins::{self, ChangedOrigins};
 use crate::store::save_entities;
@@ -18,16 +18,16 @@ use crate::store::save_entities;
 const KEEP_OWNERS: Duration = Duration::from_secs(60);
 
 /// Fills the snapshot of one transaction.
-pub struct Loader<'s> {
+pub struct SnapshotLoader<'s> {
     /// What the transaction has locked and read, with its changes.
     pub snapshot: Snapshot<'s>,
     pub(crate) sources: &'s Sources,
     pub(super) now: i64,
-    pub(super) owners: Owners,
+    pub(super) owners: OwnerCache,
     /// Whether the transaction has stored an owner. Others that need it wait until that is committed.
     pub(super) has_claimed: bool,
     /// The values of the stored events that the snapshot's facts have, by their numbers.
-    pub(super) past: HashMap<i64, (Prepared, LookedUp)>,
+    pub(super) past: HashMap<i64, (MatchedEvent, LookedUp)>,
     /// The guarded values that were read for a whole batch, by their events' numbers and plans.
     pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
     /// How often something was locked. A rollback to a savepoint releases the locks that were taken after it.
@@ -38,17 +38,17 @@ pub struct Loader<'s> {
 
 /// What the workers of one database know about its tables' owners, and since when. Clones share it.
 #[derive(Clone, Default)]
-pub struct Owners(Arc<Mutex<Option<(Instant, TableOwners)>>>);
+pub struct OwnerCache(Arc<Mutex<Option<(Instant, TableOwners)>>>);
 
-impl Owners {
+impl OwnerCache {
     pub(super) fn lock(&self) -> MutexGuard<'_, Option<(Instant, TableOwners)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<'s> Loader<'s> {
+impl<'s> SnapshotLoader<'s> {
     /// Creates a loader that has locked nothing yet.
-    pub fn new(sources: &'s Sources, owners: &Owners, now: i64) -> Self {
+    pub fn new(sources: &'s Sources, owners: &OwnerCache, now: i64) -> Self {
         let mut snapshot = Snapshot::new(&sources.tables().schema);
         if let Some((since, known)) = &*owners.lock()
             && since.elapsed() < KEEP_OWNERS
@@ -69,7 +69,7 @@ impl<'s> Loader<'s> {
     }
 
     /// Returns a stored event that the last decision has read.
-    pub(crate) fn past(&self, seq: i64) -> &Prepared {
+    pub(crate) fn past(&self, seq: i64) -> &MatchedEvent {
         &self.past[&seq].0
     }
 

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, HashMap};
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_order::{Entries, EntryKey, ListId, RowId, SharedList, SharedRow, Unlocked};
+use sekali_order::{EntryKey, ListId, LockedEntries, RowId, SharedList, SharedRow, UnreadEntry};
 
-use super::loader::Loader;
+use super::loader::SnapshotLoader;
 use crate::store::entities::read_entities;
 use crate::store::origins::{lock_origins, mark_shared, read_origins};
 use crate::store::{lock_entities, undecodable};
 
-impl Loader<'_> {
+impl SnapshotLoader<'_> {
     /// Locks rows and lists, unless they are locked. The rows are shared from now on.
     pub async fn lock(
         &mut self,
@@ -75,7 +75,7 @@ impl Loader<'_> {
         }
         let owners = self.table_owners(conn).await?;
         let is_stored = owners.is_stored;
-        let rows = owners.with_homes(rows);
+        let rows = owners.with_lists(rows);
         let entries = &mut self.snapshot.entries;
         let wanted = entries.to_lock(&rows, lists);
         self.lockings += usize::from(!wanted.is_empty());
@@ -115,7 +115,7 @@ impl Loader<'_> {
     ) -> Result<Option<&SharedList>> {
         let entries = &mut self.snapshot.entries;
         if entries.any_list(id).is_none() {
-            let key = Entries::list_key(id);
+            let key = LockedEntries::list_key(id);
             let json = read_one(conn, &key).await?;
             entries
                 .add_peeked(id, json.as_deref())
@@ -135,13 +135,13 @@ impl Loader<'_> {
         if !owners.is_stored {
             return Ok(SharedRow::default());
         }
-        if let Some((_, Some(home))) = owners.with_homes([id]).pop() {
+        if let Some((_, Some(home))) = owners.with_lists([id]).pop() {
             self.peek_list(conn, &home).await?;
             if let Some(row) = self.snapshot.entries.state_at_home(&home, id) {
                 return Ok(row);
             }
         }
-        let key = Entries::row_key(id);
+        let key = LockedEntries::row_key(id);
         match read_one(conn, &key).await? {
             Some(json) => {
                 SharedRow::decode(&json).map_err(|cause| undecodable::entry(&key, &cause))
@@ -153,8 +153,8 @@ impl Loader<'_> {
 
 /// Adds entries. `stored` has the JSON of those that have any, by their indexes.
 fn add(
-    entries: &mut Entries,
-    wanted: BTreeMap<EntryKey, Unlocked<'_>>,
+    entries: &mut LockedEntries,
+    wanted: BTreeMap<EntryKey, UnreadEntry<'_>>,
     mut stored: HashMap<usize, Option<String>>,
 ) -> Result<()> {
     for (index, (key, entry)) in wanted.into_iter().enumerate() {

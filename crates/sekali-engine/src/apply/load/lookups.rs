@@ -7,19 +7,19 @@ use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn};
 
 use crate::apply::missing_row::MissingRow;
-use crate::sources::effect::{Lookups, RowLookup};
+use crate::sources::effect::{ColumnLookup, ColumnLookups};
 
 /// A value of a row or a parameter that has to be looked up.
 #[derive(Clone)]
-pub(crate) struct Unresolved {
+pub(crate) struct PendingLookup {
     /// Its index among the cells.
     pub(crate) index: usize,
-    pub(crate) lookup: Arc<RowLookup>,
+    pub(crate) lookup: Arc<ColumnLookup>,
     pub(crate) value: Cell,
 }
 
 /// Why values cannot be resolved.
-pub(crate) enum Unresolvable {
+pub(crate) enum LookupFailure {
     /// A row is not there. The text says which.
     Absent(String),
     /// A value does not fit its column. The text says which.
@@ -27,15 +27,19 @@ pub(crate) enum Unresolvable {
 }
 
 /// Lists the cells that have a lookup and a value. Null gives null, and needs no query.
-pub(crate) fn unresolved(lookups: &Lookups, cells: &[Cell]) -> Vec<Unresolved> {
+pub(crate) fn unresolved(lookups: &ColumnLookups, cells: &[Cell]) -> Vec<PendingLookup> {
     let pairs = lookups.iter().zip(cells).enumerate();
     let pending =
-        pairs.filter_map(|(index, (lookup, cell))| Unresolved::of(index, lookup.as_ref(), cell));
+        pairs.filter_map(|(index, (lookup, cell))| PendingLookup::of(index, lookup.as_ref(), cell));
     pending.collect()
 }
 
-impl Unresolved {
-    pub(crate) fn of(index: usize, lookup: Option<&Arc<RowLookup>>, cell: &Cell) -> Option<Self> {
+impl PendingLookup {
+    pub(crate) fn of(
+        index: usize,
+        lookup: Option<&Arc<ColumnLookup>>,
+        cell: &Cell,
+    ) -> Option<Self> {
         let lookup = lookup?;
         (cell.is_value() && *cell != Cell::Null).then(|| Self {
             index,
@@ -48,8 +52,8 @@ impl Unresolved {
         (Arc::as_ptr(&self.lookup).addr(), &self.value)
     }
 
-    pub(crate) fn absent(&self) -> Unresolvable {
-        Unresolvable::Absent(self.missing_row().to_string())
+    pub(crate) fn absent(&self) -> LookupFailure {
+        LookupFailure::Absent(self.missing_row().to_string())
     }
 
     pub(crate) fn missing_row(&self) -> MissingRow {
@@ -58,16 +62,16 @@ impl Unresolved {
 }
 
 /// The results of some lookups.
-pub(crate) struct Found<'u>(HashMap<(usize, &'u Cell), Cell>);
+pub(crate) struct LookupResults<'u>(HashMap<(usize, &'u Cell), Cell>);
 
-impl<'u> Found<'u> {
+impl<'u> LookupResults<'u> {
     /// Runs the lookups. The inner error names a value that does not fit the column that it is compared with.
     pub(crate) async fn of(
         conn: &mut Conn<'_>,
-        all: Vec<&'u Unresolved>,
+        all: Vec<&'u PendingLookup>,
         time_offset: Option<&str>,
     ) -> Result<Result<Self, String>, DbError> {
-        let mut rest: HashMap<_, &Unresolved> =
+        let mut rest: HashMap<_, &PendingLookup> =
             all.into_iter().map(|one| (one.key(), one)).collect();
         let mut found = HashMap::with_capacity(rest.len());
         while let Some(lookup) = rest.values().next().map(|first| first.lookup.clone()) {
@@ -93,7 +97,7 @@ impl<'u> Found<'u> {
         Ok(Ok(Self(found)))
     }
 
-    pub(crate) fn get(&self, one: &'u Unresolved) -> Option<&Cell> {
+    pub(crate) fn get(&self, one: &'u PendingLookup) -> Option<&Cell> {
         self.0.get(&one.key())
     }
 
@@ -101,8 +105,8 @@ impl<'u> Found<'u> {
     pub(crate) fn fill(
         &self,
         cells: &[Cell],
-        pending: &'u [Unresolved],
-    ) -> Result<Vec<Cell>, &'u Unresolved> {
+        pending: &'u [PendingLookup],
+    ) -> Result<Vec<Cell>, &'u PendingLookup> {
         let mut cells = cells.to_vec();
         for one in pending {
             cells[one.index] = self.get(one).ok_or(one)?.clone();
@@ -115,11 +119,11 @@ impl<'u> Found<'u> {
 pub(crate) async fn resolve(
     conn: &mut Conn<'_>,
     cells: &[Cell],
-    pending: &[Unresolved],
+    pending: &[PendingLookup],
     time_offset: Option<&str>,
-) -> Result<Result<Vec<Cell>, Unresolvable>, DbError> {
-    let found = Found::of(conn, pending.iter().collect(), time_offset).await?;
+) -> Result<Result<Vec<Cell>, LookupFailure>, DbError> {
+    let found = LookupResults::of(conn, pending.iter().collect(), time_offset).await?;
     Ok(found
-        .map_err(Unresolvable::Refused)
-        .and_then(|found| found.fill(cells, pending).map_err(Unresolved::absent)))
+        .map_err(LookupFailure::Refused)
+        .and_then(|found| found.fill(cells, pending).map_err(PendingLookup::absent)))
 }

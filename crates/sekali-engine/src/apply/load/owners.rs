@@ -7,13 +7,13 @@ use std::time::Instant;
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::EntityKey;
-use sekali_order::{EntryKey, Event, Key, KeyShape, Owner, RowId, TableOwners};
+use sekali_order::{EffectKey, EntryKey, KeyShape, OrderEvent, Owner, RowId, TableOwners};
 
-use super::loader::Loader;
+use super::loader::SnapshotLoader;
 use crate::store::origins::{claim_owner, may_order_rows, read_owner};
 use crate::store::undecodable;
 
-impl Loader<'_> {
+impl SnapshotLoader<'_> {
     /// Returns the owners that are known, and checks the grants first if that is due.
     pub(super) async fn table_owners(&mut self, conn: &mut Conn<'_>) -> Result<&mut TableOwners> {
         Ok(match &mut self.snapshot.owners {
@@ -62,7 +62,7 @@ impl Loader<'_> {
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
-        writer: Option<(&EntityKey, &Key<'_>)>,
+        writer: Option<(&EntityKey, &EffectKey<'_>)>,
     ) -> Result<()> {
         if !self.read_owner(conn, &id.shape).await? {
             return Ok(());
@@ -91,7 +91,7 @@ impl Loader<'_> {
     pub(crate) async fn claim_owners(
         &mut self,
         conn: &mut Conn<'_>,
-        events: &[&Event<'_>],
+        events: &[&OrderEvent<'_>],
     ) -> Result<bool> {
         for event in events {
             for plan in &event.plans {

@@ -8,34 +8,35 @@ use sekali_db::{Cell, ChangeKind, Conn};
 use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
 use sekali_order::{
-    self as order, Action, Event, ListPlan, ListValues, Lookup, NamedRow, Parent, Parents,
-    RowChange, RowId, RowPlan, RowValues, StateRow, StatementsPlan, TransitionPlan, parent_digest,
+    self as order, ListPlan, ListValues, Lookup, OrderEvent, ParentReference, Parents, PlanAction,
+    RowChange, RowId, RowPlan, RowValues, StateRow, StatementRow, StatementsPlan, TransitionPlan,
+    parent_digest,
 };
 
-use super::lookups::{Unresolved, unresolved};
-use crate::apply::prepare::Prepared;
+use super::lookups::{PendingLookup, unresolved};
+use crate::apply::prepare::MatchedEvent;
 use crate::sources::effect::{
-    Effect, EffectAction, ListEffect, Lookups, NoRow, Plan, PlannedList, PlannedRow,
-    PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements, Tables, Transition,
+    ColumnLookups, Effect, EffectAction, EffectPlan, ListEffect, NoRow, PlannedList, PlannedRow,
+    PlannedStatements, PlannedTransition, RowEffect, RowKey, Statements, Transition, WrittenTables,
     column_signature,
 };
 use crate::sources::source::Source;
 
 /// For each row that an event looks up, a value that searches for it.
-pub(crate) type LookedUp = HashMap<RowId, Unresolved>;
+pub(crate) type LookedUp = HashMap<RowId, PendingLookup>;
 
 /// An event with its values, and as the order sees it. The plans of both have the same indexes.
-pub(crate) struct Planned<'e> {
-    pub(crate) prepared: &'e Prepared,
-    pub(crate) event: Event<'e>,
+pub(crate) struct EventWithValues<'e> {
+    pub(crate) prepared: &'e MatchedEvent,
+    pub(crate) event: OrderEvent<'e>,
     pub(crate) looked_up: LookedUp,
 }
 
-impl<'e> Planned<'e> {
+impl<'e> EventWithValues<'e> {
     pub(crate) async fn of(
         conn: &mut Conn<'_>,
-        tables: &'e Tables,
-        prepared: &'e Prepared,
+        tables: &'e WrittenTables,
+        prepared: &'e MatchedEvent,
     ) -> Result<Self> {
         let (event, looked_up) = plan(conn, tables, &prepared.source, prepared).await?;
         Ok(Self {
@@ -55,11 +56,11 @@ impl<'e> Planned<'e> {
 /// Describes an event. The result borrows from its `source` alone, so that it can outlive a stored event.
 pub(super) async fn plan<'s>(
     conn: &mut Conn<'_>,
-    tables: &'s Tables,
+    tables: &'s WrittenTables,
     source: &'s Source,
-    prepared: &Prepared,
-) -> Result<(Event<'s>, LookedUp)> {
-    let mut planner = Planner {
+    prepared: &MatchedEvent,
+) -> Result<(OrderEvent<'s>, LookedUp)> {
+    let mut planner = PlanDescriber {
         conn,
         tables,
         source,
@@ -82,36 +83,38 @@ pub(super) async fn plan<'s>(
 }
 
 /// Describes the plans of one event. Each method takes an effect, and its values if they could be read.
-struct Planner<'p, 'c, 's> {
+struct PlanDescriber<'p, 'c, 's> {
     conn: &'p mut Conn<'c>,
-    tables: &'s Tables,
+    tables: &'s WrittenTables,
     source: &'s Source,
     offset: Option<&'s str>,
     looked_up: LookedUp,
 }
 
-impl<'s> Planner<'_, '_, 's> {
+impl<'s> PlanDescriber<'_, '_, 's> {
     async fn action(
         &mut self,
         effect: &'s Effect,
-        plan: Option<&Plan>,
-    ) -> Result<Action<'s>, DbError> {
+        plan: Option<&EffectPlan>,
+    ) -> Result<PlanAction<'s>, DbError> {
         Ok(match effect.action() {
-            EffectAction::Row(row) => Action::Row(self.row(row, plan.and_then(Plan::row)).await?),
-            EffectAction::List(list) => Action::List(
-                self.list(effect.name(), list, plan.and_then(Plan::list))
+            EffectAction::Row(row) => {
+                PlanAction::Row(self.row(row, plan.and_then(EffectPlan::row)).await?)
+            }
+            EffectAction::List(list) => PlanAction::List(
+                self.list(effect.name(), list, plan.and_then(EffectPlan::list))
                     .await?,
             ),
-            EffectAction::Statements(statements) => Action::Statements(
-                self.statements(statements, plan.and_then(Plan::statements))
+            EffectAction::Statements(statements) => PlanAction::Statements(
+                self.statements(statements, plan.and_then(EffectPlan::statements))
                     .await?,
             ),
-            EffectAction::Transition(transition) => Action::Transition(
-                self.transition(transition, plan.and_then(Plan::transition))
+            EffectAction::Transition(transition) => PlanAction::Transition(
+                self.transition(transition, plan.and_then(EffectPlan::transition))
                     .await?,
             ),
-            EffectAction::Message(_) => Action::Message,
-            EffectAction::Handler(_) => Action::Handler,
+            EffectAction::Message(_) => PlanAction::Message,
+            EffectAction::Handler(_) => PlanAction::Handler,
         })
     }
 
@@ -203,7 +206,7 @@ impl<'s> Planner<'_, '_, 's> {
     /// Describes the cells that are looked up. `name` returns the name of the one with an index, and whether it may be null.
     async fn lookups(
         &mut self,
-        lookups: &'s Lookups,
+        lookups: &'s ColumnLookups,
         cells: &[Cell],
         name: impl Fn(usize) -> (&'s str, bool),
     ) -> Result<Vec<Lookup<'s>>, DbError> {
@@ -294,13 +297,13 @@ impl<'s> Planner<'_, '_, 's> {
         effect: &'s ListEffect,
         cells: &[Cell],
         spelled: Vec<Option<String>>,
-    ) -> Result<Parent<'s>, DbError> {
+    ) -> Result<ParentReference<'s>, DbError> {
         let lookups = self.key_lookups(&effect.parent, cells).await?;
         if !lookups.is_empty() {
-            return Ok(Parent::LookedUp(lookups));
+            return Ok(ParentReference::LookedUp(lookups));
         }
         let Some(parent) = effect.parent_row(self.conn).await? else {
-            return Ok(Parent::Unknown);
+            return Ok(ParentReference::Unknown);
         };
         let mut values: Vec<_> = parent.columns.iter().zip(spelled).collect();
         values.sort();
@@ -308,7 +311,7 @@ impl<'s> Planner<'_, '_, 's> {
             shape: parent.shape,
             values: values.into_iter().map(|(_, value)| value).collect(),
         };
-        Ok(Parent::ForeignKey(id, parent.table))
+        Ok(ParentReference::ForeignKey(id, parent.table))
     }
 
     async fn statements(
@@ -319,7 +322,7 @@ impl<'s> Planner<'_, '_, 's> {
         let mut row = None;
         if let Some((key, _)) = &effect.row {
             let cells = planned.map_or(&[][..], |planned| &planned.key);
-            row = Some(NamedRow {
+            row = Some(StatementRow {
                 key: key.for_order(),
                 id: self.named_row(key, cells).await?,
                 lookups: self.key_lookups(key, cells).await?,

@@ -2,26 +2,26 @@
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, RowFinder};
-use sekali_order::{ListId, RowId, TableNeed};
+use sekali_order::{ListId, MissingTableFact, RowId};
 
-use super::loader::Loader;
-use super::lookups::{Found, Unresolvable, resolve, unresolved};
-use super::plans::Planned;
-use crate::sources::effect::{Plan, PlannedList, PlannedTransition, RowEffect};
+use super::loader::SnapshotLoader;
+use super::lookups::{LookupFailure, LookupResults, resolve, unresolved};
+use super::plans::EventWithValues;
+use crate::sources::effect::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
 
-impl<'s> Loader<'s> {
+impl<'s> SnapshotLoader<'s> {
     /// Reads what an event's plan with this index needs.
     pub(crate) async fn read_table(
         &mut self,
         conn: &mut Conn<'_>,
-        planned: &Planned<'_>,
+        planned: &EventWithValues<'_>,
         index: usize,
-        need: TableNeed,
+        need: MissingTableFact,
     ) -> Result<(), DbError> {
         let offset = planned.prepared.source.time_offset();
         let row = |element| planned.row(index, element).ok_or(DbError::Gone);
         match (need, planned.prepared.plan(index)) {
-            (TableNeed::Found(rows), _) => {
+            (MissingTableFact::Found(rows), _) => {
                 let found = self.find(conn, planned, &rows).await?;
                 for (place, id) in rows.into_iter().enumerate() {
                     let is_found = found
@@ -31,40 +31,42 @@ impl<'s> Loader<'s> {
                     self.snapshot.facts.found.insert(id, is_found);
                 }
             }
-            (TableNeed::FoundLater(id), _) => {
+            (MissingTableFact::FoundLater(id), _) => {
                 let found = self.find(conn, planned, std::slice::from_ref(&id)).await?;
                 self.snapshot
                     .facts
                     .found_later
                     .insert(id, found != Ok(vec![false]));
             }
-            (TableNeed::Exists(element), _) => {
+            (MissingTableFact::Exists(element), _) => {
                 let (effect, cells) = row(element)?;
                 let exists = exists(conn, effect, cells, offset).await?;
                 self.snapshot.facts.exists.insert((index, element), exists);
             }
-            (TableNeed::Required, _) => {
+            (MissingTableFact::Required, _) => {
                 let required = self.required(conn, row(0)?.0).await?;
                 self.snapshot.facts.required.insert(index, required);
             }
-            (TableNeed::ParentExists, Some(Plan::List(list))) => {
+            (MissingTableFact::ParentExists, Some(EffectPlan::List(list))) => {
                 let exists = parent_exists(conn, list, offset).await?;
                 self.snapshot.facts.parent_exists.insert(index, exists);
             }
-            (TableNeed::State, Some(Plan::Transition(transition))) => {
+            (MissingTableFact::State, Some(EffectPlan::Transition(transition))) => {
                 let state = read_state(conn, transition, offset).await?;
                 self.snapshot.facts.states.insert(index, state);
             }
-            (TableNeed::Guarded, _) => {
+            (MissingTableFact::Guarded, _) => {
                 let (effect, cells) = row(0)?;
                 let values = self.read_guarded(conn, effect, cells, offset).await?;
                 self.snapshot.facts.guarded.insert(index, values);
             }
-            (TableNeed::Children(list, parent), plan) => {
+            (MissingTableFact::Children(list, parent), plan) => {
                 let rows = self.children(conn, &list, parent, plan, offset).await?;
                 self.snapshot.facts.children.insert(list, rows);
             }
-            (TableNeed::ParentExists | TableNeed::State, _) => return Err(DbError::Gone),
+            (MissingTableFact::ParentExists | MissingTableFact::State, _) => {
+                return Err(DbError::Gone);
+            }
         }
         Ok(())
     }
@@ -73,7 +75,7 @@ impl<'s> Loader<'s> {
     async fn find(
         &self,
         conn: &mut Conn<'_>,
-        planned: &Planned<'_>,
+        planned: &EventWithValues<'_>,
         rows: &[RowId],
     ) -> Result<Result<Vec<bool>, String>, DbError> {
         let lookup_of = |id| {
@@ -89,7 +91,8 @@ impl<'s> Loader<'s> {
                 .ok_or(DbError::Gone)
         };
         let lookups: Vec<_> = rows.iter().map(lookup_of).collect::<Result<_, _>>()?;
-        let found = Found::of(conn, lookups.clone(), planned.prepared.source.time_offset()).await?;
+        let found =
+            LookupResults::of(conn, lookups.clone(), planned.prepared.source.time_offset()).await?;
         Ok(found.map(|found| {
             lookups
                 .into_iter()
@@ -104,13 +107,13 @@ impl<'s> Loader<'s> {
         conn: &mut Conn<'_>,
         list: &ListId,
         parent: Option<RowId>,
-        plan: Option<&Plan>,
+        plan: Option<&EffectPlan>,
         offset: Option<&str>,
     ) -> Result<Vec<RowId>, DbError> {
         let table = self.sources.tables().get(&list.table);
         let effect = table.and_then(|table| table.list(&list.name));
         let effect = effect.ok_or(DbError::Gone)?;
-        let (cells, offset) = match (parent, plan.and_then(Plan::list)) {
+        let (cells, offset) = match (parent, plan.and_then(EffectPlan::list)) {
             (Some(parent), _) => (effect.parent_cells(conn, &parent).await?, None),
             (None, Some(planned)) => (planned.parent.clone(), offset),
             (None, None) => return Err(DbError::Gone),
@@ -188,7 +191,7 @@ pub(crate) async fn resolved_key(
     conn: &mut Conn<'_>,
     planned: &PlannedTransition,
     offset: Option<&str>,
-) -> Result<Result<Vec<Cell>, Unresolvable>, DbError> {
+) -> Result<Result<Vec<Cell>, LookupFailure>, DbError> {
     let lookups = planned
         .transition
         .key
@@ -217,8 +220,8 @@ async fn read_state(
         .ok_or(DbError::Gone)?;
     let key = match resolved_key(conn, planned, offset).await? {
         Ok(key) => key,
-        Err(Unresolvable::Refused(problem)) => return Ok(Err(problem)),
-        Err(Unresolvable::Absent(_)) => return Ok(Ok(None)),
+        Err(LookupFailure::Refused(problem)) => return Ok(Err(problem)),
+        Err(LookupFailure::Absent(_)) => return Ok(Ok(None)),
     };
     match column.row(conn, &key, to, offset).await? {
         Ok(row) => row.read(conn, &transition.machine).await.map(Ok),

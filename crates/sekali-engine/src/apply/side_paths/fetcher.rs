@@ -22,12 +22,12 @@ pub trait Fetcher: Send + Sync {
         &'a self,
         store: &'a Store,
         notices: &'a [(ClaimedEvent, Notice)],
-    ) -> BoxFuture<'a, Result<Vec<Fetched>>>;
+    ) -> BoxFuture<'a, Result<Vec<FetchResult>>>;
 }
 
 /// What became of a notice. Each text is for its history, and quotes no value.
 #[derive(Clone, Debug)]
-pub enum Fetched {
+pub enum FetchResult {
     /// Its events are stored, if it has any.
     Done(String),
     /// It is bare, and the provider has no such object.

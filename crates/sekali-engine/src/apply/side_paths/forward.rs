@@ -13,7 +13,7 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::event::{ClaimedEvent, StoredAnswer};
 use sekali_model::reason::Reason;
 
-use crate::apply::prepare::Prepared;
+use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
 use crate::sources::app::AppAnswer;
 use crate::sources::forward::{Forward, Forwarder, forward_failed, judge};
@@ -24,7 +24,7 @@ mod handlers;
 mod order;
 
 /// The answer for the sender, and which handlers ran.
-type Forwarded = (StoredAnswer, Option<AppAnswer>);
+type ForwardResult = (StoredAnswer, Option<AppAnswer>);
 
 /// The maximum number of concurrent forwards per claim.
 const MAX_CONCURRENT_FORWARDS: u32 = 8;
@@ -36,15 +36,15 @@ impl Worker {
     /// claim.
     pub(in crate::apply) async fn forward_all(
         &self,
-        events: Vec<Prepared>,
+        events: Vec<MatchedEvent>,
         leases: &Mutex<Leases>,
-    ) -> Vec<Prepared> {
+    ) -> Vec<MatchedEvent> {
         let (began, scheduler) = (Instant::now(), &self.claims.scheduler);
         let sources: Vec<Arc<str>> = events
             .iter()
             .map(|prepared| prepared.source.id.clone())
             .collect();
-        let has_time = |_: &Prepared| ready(began.elapsed() < scheduler.claim_time_limit());
+        let has_time = |_: &MatchedEvent| ready(began.elapsed() < scheduler.claim_time_limit());
         let calls = stream::iter(events)
             .take_while(has_time)
             .map(|prepared| self.forward(prepared));
@@ -68,11 +68,11 @@ impl Worker {
     }
 
     /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
-    pub(in crate::apply) async fn store_answers(&self, events: &[Prepared]) {
+    pub(in crate::apply) async fn store_answers(&self, events: &[MatchedEvent]) {
         let answers: BTreeMap<_, _> = events
             .iter()
             .filter(|prepared| !prepared.plans.is_empty())
-            .filter(|Prepared { event, .. }| {
+            .filter(|MatchedEvent { event, .. }| {
                 event.stored_answer.is_none() && event.early_refusal.is_none()
             })
             .filter_map(|prepared| {
@@ -92,7 +92,10 @@ impl Worker {
         }
     }
 
-    async fn forward(&self, mut prepared: Prepared) -> Result<Prepared, (ClaimedEvent, Failure)> {
+    async fn forward(
+        &self,
+        mut prepared: MatchedEvent,
+    ) -> Result<MatchedEvent, (ClaimedEvent, Failure)> {
         if prepared.event.has_damaged_answer {
             let failure = damaged_answer(prepared.event.seq);
             return Err((prepared.event, failure));
@@ -149,11 +152,11 @@ impl Worker {
 
     async fn call_plain(
         &self,
-        prepared: Arc<Prepared>,
+        prepared: Arc<MatchedEvent>,
         forward: &Forward,
         (headers, body): (HeaderMap, Bytes),
         forwarder: &dyn Forwarder,
-    ) -> Result<Forwarded, Failure> {
+    ) -> Result<ForwardResult, Failure> {
         let event = &prepared.event;
         let is_stale = event.position.is_placed()
             && !event.entity_id.is_empty()

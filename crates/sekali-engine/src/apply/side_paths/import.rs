@@ -9,8 +9,8 @@ use sekali_db::Conn;
 use sekali_db::error::{Result, StepContext as _};
 use sekali_model::event::{ClaimedEvent, NewEvent};
 
-use crate::apply::load::Planned;
-use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::load::EventWithValues;
+use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::sources::effect::ObjectForm;
 use crate::sources::source::Sources;
 
@@ -22,7 +22,7 @@ pub use row::{ColumnDifference, ComparedRow, RowState};
 
 /// An event that is not stored, with the plans of its effects.
 pub struct Candidate {
-    prepared: Prepared,
+    prepared: MatchedEvent,
     form: Arc<ObjectForm>,
 }
 
@@ -63,7 +63,7 @@ pub async fn compare(
     let mut planned = Vec::with_capacity(candidates.len());
     let mut slots = Vec::new();
     for (index, candidate) in candidates.iter().enumerate() {
-        let mut one = Planned::of(conn, sources.tables(), &candidate.prepared).await?;
+        let mut one = EventWithValues::of(conn, sources.tables(), &candidate.prepared).await?;
         one.event.needs_sort_key = false;
         slots.extend(row::slots(index, &one, &candidate.form));
         planned.push(one);

@@ -14,11 +14,11 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::reason::{Detail, Reason, Status};
 
 use crate::admit::identify::announced_event;
-use crate::apply::side_paths::fetcher::Fetched;
+use crate::apply::side_paths::fetcher::FetchResult;
 use crate::apply::worker::Worker;
 use crate::apply::worker::fail::{NextState, age, retry_or_give_up};
 use crate::apply::worker::filtering::WorkerTurn;
-use crate::sources::objects::Fetch;
+use crate::sources::objects::FetchRules;
 use crate::sources::source::Notice;
 use crate::store::readmit::as_delivery;
 use crate::store::{Admit, Leases, StallMessage};
@@ -30,7 +30,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 
 /// The notices of one object.
-type Group = Vec<(ClaimedEvent, Notice)>;
+type NoticeGroup = Vec<(ClaimedEvent, Notice)>;
 
 impl Worker {
     /// Fetches and settles notices until the stop signal. The others stay leased.
@@ -40,15 +40,15 @@ impl Worker {
         leases: &Mutex<Leases>,
         turn: Option<&mut WorkerTurn>,
     ) {
-        let mut by_source: BTreeMap<String, Vec<Group>> = BTreeMap::new();
+        let mut by_source: BTreeMap<String, Vec<NoticeGroup>> = BTreeMap::new();
         for event in notices {
             let Some(notice) = Notice::of(&event) else {
-                let unseen = Fetched::Unconfirmed(Reason::PayloadUnseen.sentence().to_owned());
+                let unseen = FetchResult::Unconfirmed(Reason::PayloadUnseen.sentence().to_owned());
                 self.settle_notice(&event, leases, Ok(unseen)).await;
                 continue;
             };
             let groups = by_source.entry(event.source.clone()).or_default();
-            let is_same = |group: &&mut Group| {
+            let is_same = |group: &&mut NoticeGroup| {
                 let (other, theirs) = &group[0];
                 other.scope == event.scope
                     && theirs.object == notice.object
@@ -72,7 +72,7 @@ impl Worker {
         .await;
     }
 
-    async fn fetch_groups(&self, groups: &[Group], leases: &Mutex<Leases>) {
+    async fn fetch_groups(&self, groups: &[NoticeGroup], leases: &Mutex<Leases>) {
         let mut stop = self.claims.stop.clone();
         let mut outage: Option<String> = None;
         for some in groups.chunks(READS_AT_ONCE) {
@@ -104,7 +104,7 @@ impl Worker {
         }
     }
 
-    async fn fetch_group(&self, group: &Group) -> Result<Vec<Fetched>> {
+    async fn fetch_group(&self, group: &NoticeGroup) -> Result<Vec<FetchResult>> {
         if let Some(fetcher) = self.fetchers.get(&group[0].0.source) {
             return fetcher.fetch(&self.claims.store, group).await;
         }
@@ -116,23 +116,23 @@ impl Worker {
     }
 
     /// Settles a notice whose source no longer fetches. A whole event then runs as it would if it arrived now.
-    async fn pass_on(&self, notice: &ClaimedEvent, announced: &Notice) -> Result<Fetched> {
+    async fn pass_on(&self, notice: &ClaimedEvent, announced: &Notice) -> Result<FetchResult> {
         let Some(source) = self.sources.get(&notice.source) else {
-            return Ok(Fetched::Refused(
+            return Ok(FetchResult::Refused(
                 Reason::SourceRetired.sentence().to_owned(),
             ));
         };
         let is_fetched = announced.is_stored(source, &notice.scope);
         if self.claims.store.read(is_fetched).await? {
-            return Ok(Fetched::Done("its event is stored already".to_owned()));
+            return Ok(FetchResult::Done("its event is stored already".to_owned()));
         } else if source.fetch().is_some() {
             return Err(Error::config("fetch", "this process cannot fetch"));
-        } else if !matches!(source.objects.fetch, Some(Fetch::Confirm(_))) {
-            return Ok(Fetched::Refused(
+        } else if !matches!(source.objects.fetch, Some(FetchRules::Confirm(_))) {
+            return Ok(FetchResult::Refused(
                 "it has no object; set fetch = true again, and redrive it".to_owned(),
             ));
         } else if notice.attempt > 1 || notice.waited_for == Some(Reason::Replayed) {
-            return Ok(Fetched::Refused(
+            return Ok(FetchResult::Refused(
                 "the API has not confirmed it, and fetch is off now; if it is genuine, redrive it"
                     .to_owned(),
             ));
@@ -140,7 +140,7 @@ impl Worker {
         let now_ms = self.clock.now_ms();
         let deliveries = match announced_event(source, notice, now_ms) {
             Ok(event) => [as_delivery(&source.sender, event, now_ms)].into(),
-            Err(problem) => return Ok(Fetched::Refused(problem)),
+            Err(problem) => return Ok(FetchResult::Refused(problem)),
         };
         self.claims
             .store
@@ -149,7 +149,7 @@ impl Worker {
                 lease: None,
             })
             .await?;
-        Ok(Fetched::Done(
+        Ok(FetchResult::Done(
             "passed on unconfirmed, since fetch is off now".to_owned(),
         ))
     }
@@ -158,7 +158,7 @@ impl Worker {
         &self,
         notice: &ClaimedEvent,
         leases: &Mutex<Leases>,
-        outcome: Result<Fetched, &str>,
+        outcome: Result<FetchResult, &str>,
     ) {
         let now_ms = self.clock.now_ms();
         let finished = |detail| NextState {
@@ -182,13 +182,13 @@ impl Worker {
             }
         };
         let (message, next) = match outcome {
-            Ok(Fetched::Done(message)) => (message, finished(Detail::Fetched)),
-            Ok(Fetched::Unknown) => (
+            Ok(FetchResult::Done(message)) => (message, finished(Detail::Fetched)),
+            Ok(FetchResult::Unknown) => (
                 Detail::ObjectUnknown.sentence().to_owned(),
                 finished(Detail::ObjectUnknown),
             ),
-            Ok(Fetched::Unconfirmed(message)) => (message, failed(false)),
-            Ok(Fetched::Refused(message)) => (message, failed(true)),
+            Ok(FetchResult::Unconfirmed(message)) => (message, failed(false)),
+            Ok(FetchResult::Refused(message)) => (message, failed(true)),
             Err(cause) => {
                 let held = NextState {
                     status: Status::Received,

@@ -12,19 +12,19 @@ use sekali_db::error::{DbErrorKind, Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_model::error::chain;
 use sekali_model::reason::{ReplayStatus, Status};
-use sekali_order::Occasion;
+use sekali_order::DecisionMode;
 
 use crate::apply::decide::place;
-use crate::apply::load::{Loader, Owners};
-use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::load::{OwnerCache, SnapshotLoader};
+use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::apply::worker::Worker;
-use crate::apply::write::messages::{Messages, PendingMessage, planned};
-use crate::queue::wake::Wake;
+use crate::apply::write::messages::{MessageBuffer, PendingMessage, planned};
+use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Filter;
 use crate::sources::source::Sources;
 use crate::store::{
-    ChangeReplay, ListReplays, NextEvents, PastEvent, ReadPast, Redrive, ReplayProgress, ReplayRow,
-    WithoutOvertaken, advance_replay, count_replayed, deliver_again,
+    ChangeReplay, ListReplays, NextEvents, ReadPast, Redrive, ReplayProgress, ReplayRow,
+    UnleasedEvent, WithoutOvertaken, advance_replay, count_replayed, deliver_again,
 };
 
 /// The pause after another process committed the batch first.
@@ -38,7 +38,7 @@ const MAX_CONCURRENT_REPLAYS: i64 = 16;
 
 impl Worker {
     /// Runs replays until the stop signal.
-    pub(crate) async fn replay(self, due: Wake) {
+    pub(crate) async fn replay(self, due: WakeSignal) {
         let mut stop = self.claims.stop.clone();
         while !*stop.borrow() {
             let Some(pause) = self.advance_replays().await else {
@@ -163,7 +163,7 @@ impl Worker {
             return Ok(CONFLICT_BACKOFF);
         }
         self.claims.wake.announce();
-        self.delivery_wakes.iter().for_each(Wake::announce);
+        self.delivery_wakes.iter().for_each(WakeSignal::announce);
         if moved.is_end {
             tracing::info!(
                 target: "sekali::worker::replay",
@@ -187,7 +187,7 @@ impl Worker {
     fn select_events(
         &self,
         replay: &ReplayRow,
-        events: impl Iterator<Item = PastEvent>,
+        events: impl Iterator<Item = UnleasedEvent>,
         skipped: &mut usize,
     ) -> Result<ReplayAction> {
         let filter = replay
@@ -247,7 +247,7 @@ enum ReplayAction {
 
 /// An event whose messages are delivered again.
 pub(in crate::apply) struct ReplayedMessages {
-    prepared: Prepared,
+    prepared: MatchedEvent,
     status: Status,
     is_superseded: bool,
 }
@@ -268,7 +268,7 @@ async fn messages_for<'e>(
     events: &'e [ReplayedMessages],
     to: &str,
     now_ms: i64,
-) -> Result<Messages<'e>> {
+) -> Result<MessageBuffer<'e>> {
     let is_for_app = |prepared| {
         planned(prepared).any(|message| *message.planned.to == *to && message.effect.is_for_app())
     };
@@ -279,14 +279,14 @@ async fn messages_for<'e>(
     let linked: Vec<_> = linked
         .filter_map(|prepared| prepared.event.entity())
         .collect();
-    let mut loader = Loader::new(sources, &Owners::default(), now_ms);
+    let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), now_ms);
     loader.lock_entities(conn, linked, &[]).await?;
     let orders: Vec<_> = events
         .iter()
         .filter_map(|event| Some(event.prepared.followed_by(to)?.entry().clone()))
         .collect();
     loader.lock_entries(conn, &orders, &[]).await?;
-    let mut messages = Messages::default();
+    let mut messages = MessageBuffer::default();
     for ReplayedMessages {
         prepared,
         is_superseded,
@@ -304,7 +304,7 @@ async fn messages_for<'e>(
                 conn,
                 &mut loader,
                 prepared,
-                Occasion::Replay,
+                DecisionMode::Replay,
                 true,
                 prepared.followed_by(to),
             )
@@ -322,7 +322,7 @@ async fn messages_for<'e>(
 /// Plans an event's messages for a destination. Returns `None` if a replay skips the event.
 pub(in crate::apply) fn plan_delivery(
     sources: &Sources,
-    past: PastEvent,
+    past: UnleasedEvent,
     to: &str,
 ) -> Option<ReplayedMessages> {
     // A pending event is delivered when it is applied. A dead letter is never delivered.
@@ -337,7 +337,7 @@ pub(in crate::apply) fn plan_delivery(
     })
 }
 
-fn has_messages(prepared: &Prepared, to: &str) -> bool {
+fn has_messages(prepared: &MatchedEvent, to: &str) -> bool {
     prepared
         .plans
         .iter()

@@ -8,18 +8,18 @@ use sekali_model::event::ClaimedEvent;
 use sekali_model::headers;
 
 use super::replay::plan_delivery;
-pub use crate::apply::load::{Loader, Owners};
-use crate::apply::prepare::{Prepared, plans, prepare};
-use crate::sources::effect::{Plan, PlannedRow};
+pub use crate::apply::load::{OwnerCache, SnapshotLoader};
+use crate::apply::prepare::{MatchedEvent, plans, prepare};
+use crate::sources::effect::{EffectPlan, PlannedRow};
 use crate::sources::source::{Source, Sources};
-use crate::store::PastEvent;
+use crate::store::UnleasedEvent;
 
 mod writes;
 
-pub use writes::{ComputedWrite, OpaqueWrite, Reach, TableEvent, may_write};
+pub use writes::{ChangedRows, ComputedWrite, OpaqueWrite, TableEvent, may_write};
 
 /// A stored event with the plans of the effects that match it today.
-pub struct PlannedEvent(Prepared);
+pub struct PlannedEvent(MatchedEvent);
 
 impl PlannedEvent {
     /// Plans an event under the type and entity that it was stored with. Returns `None` if a worker would refuse it.
@@ -28,7 +28,7 @@ impl PlannedEvent {
     }
 
     /// Lists the plans of the matching effects, each with the effect's index in the source. One that lacks a value is left out.
-    pub fn plans(&self) -> impl Iterator<Item = (usize, &Plan)> {
+    pub fn plans(&self) -> impl Iterator<Item = (usize, &EffectPlan)> {
         self.0
             .plans
             .iter()
@@ -50,6 +50,6 @@ pub fn plan_rows(source: &Source, event: &ClaimedEvent, body: &Bytes) -> Vec<(us
 }
 
 /// Returns whether a replay would deliver an event to a destination.
-pub fn would_deliver(sources: &Sources, event: PastEvent, to: &str) -> bool {
+pub fn would_deliver(sources: &Sources, event: UnleasedEvent, to: &str) -> bool {
     plan_delivery(sources, event, to).is_some()
 }

@@ -19,7 +19,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use crate::apply::worker::Worker;
-use crate::queue::claims::held;
+use crate::queue::claims::lock_leases;
 use crate::sources::source::Source;
 use crate::store::{LeasedRows, Leases, ReadAnswers, WaitingDelivery};
 
@@ -212,7 +212,7 @@ impl Worker {
             () = applied => {}
             () = self.claims.renew(&leases) => {}
         }
-        let mut answers = held(&leases).take_answered();
+        let mut answers = lock_leases(&leases).take_answered();
         let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
         self.claims.release(left).await;
         if answers.len() < batch.len() {

@@ -13,12 +13,12 @@ use sekali_model::retry::{Retry, pause_of_wait};
 
 use super::{Worker, settled};
 use crate::apply::decide::settlement::delivery_answer;
-use crate::apply::fit::{Hold, Obstacle};
-use crate::apply::prepare::Prepared;
-use crate::queue::claims::held;
+use crate::apply::prepare::MatchedEvent;
+use crate::apply::schema_checks::{HoldCause, HoldDecision};
+use crate::queue::claims::lock_leases;
 use crate::store::row_keys::RowKeyEntry;
 use crate::store::{
-    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, Settlement, StallMessage,
+    Attempt, FailedAttempt, Leases, ReadWaits, RecordFailures, StallMessage, StatusUpdate,
 };
 
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
@@ -42,7 +42,7 @@ pub(in crate::apply) struct NextState {
 }
 
 /// An event that has failed.
-pub(super) struct Failed<'e> {
+pub(super) struct FailingEvent<'e> {
     pub(super) event: &'e ClaimedEvent,
     pub(super) failure: &'e Failure,
     /// The keys of its planned rows, so that a search for those finds it.
@@ -51,7 +51,7 @@ pub(super) struct Failed<'e> {
 }
 
 /// An event, what to record about it, and how long its attempt took.
-type Record<'e> = (&'e ClaimedEvent, FailedAttempt, Duration);
+type FailureRecord<'e> = (&'e ClaimedEvent, FailedAttempt, Duration);
 
 impl Worker {
     /// Records a failed attempt and reports it to the observer.
@@ -62,7 +62,7 @@ impl Worker {
         failure: &Failure,
         took: Duration,
     ) {
-        let failed = Failed {
+        let failed = FailingEvent {
             event,
             failure,
             row_keys: Vec::new(),
@@ -71,7 +71,7 @@ impl Worker {
         self.fail_all(vec![failed], leases).await;
     }
 
-    pub(super) fn row_keys(&self, prepared: &Prepared) -> Vec<RowKeyEntry> {
+    pub(super) fn row_keys(&self, prepared: &MatchedEvent) -> Vec<RowKeyEntry> {
         if self.grants.row_keys {
             prepared.row_keys()
         } else {
@@ -80,7 +80,7 @@ impl Worker {
     }
 
     /// Records failed attempts in one transaction, and reports them to the observer.
-    pub(super) async fn fail_all(&self, all: Vec<Failed<'_>>, leases: &Mutex<Leases>) {
+    pub(super) async fn fail_all(&self, all: Vec<FailingEvent<'_>>, leases: &Mutex<Leases>) {
         let waiting: Vec<i64> = all
             .iter()
             .filter(|failed| failed.event.waited_for == Some(Reason::WaitingForRow))
@@ -95,7 +95,7 @@ impl Worker {
             }
         };
         let mut records = Vec::with_capacity(all.len());
-        for Failed {
+        for FailingEvent {
             event,
             failure,
             row_keys,
@@ -113,23 +113,23 @@ impl Worker {
     /// Makes an event wait for its effect to fit its table again, or for a lock. That uses up no attempt.
     pub(crate) async fn hold(
         &self,
-        prepared: &Prepared,
+        prepared: &MatchedEvent,
         leases: &Mutex<Leases>,
-        hold: Hold<'_>,
+        hold: HoldDecision<'_>,
         took: Duration,
     ) {
         let (event, row_keys) = (&prepared.event, self.row_keys(prepared));
         let age = age(event, self.clock.now_ms());
         let pause = match hold.obstacle {
-            Obstacle::Misfit | Obstacle::TableLock => age.clamp(MIN_HOLD, MAX_HOLD),
+            HoldCause::Misfit | HoldCause::TableLock => age.clamp(MIN_HOLD, MAX_HOLD),
             // With jitter, each event is sometimes the first to be tried.
-            Obstacle::RowLock => (age / 4)
+            HoldCause::RowLock => (age / 4)
                 .clamp(MIN_ROW_HOLD, MAX_ROW_HOLD)
                 .mul_f64(0.5 + fastrand::f64() / 2.0),
         };
         let (detail, message) = match hold.obstacle {
-            Obstacle::Misfit => (Detail::WaitingForTable, StallMessage::Database(&hold.cause)),
-            Obstacle::TableLock | Obstacle::RowLock => {
+            HoldCause::Misfit => (Detail::WaitingForTable, StallMessage::Database(&hold.cause)),
+            HoldCause::TableLock | HoldCause::RowLock => {
                 (Detail::WaitingForLock, StallMessage::Lock(&hold.cause))
             }
         };
@@ -195,13 +195,13 @@ impl Worker {
     }
 
     /// Writes records together. If that fails, it writes each alone, so that a lost lease affects only its own event.
-    async fn record(&self, records: &[Record<'_>], leases: &Mutex<Leases>) {
+    async fn record(&self, records: &[FailureRecord<'_>], leases: &Mutex<Leases>) {
         if records.len() > 1 && self.try_record(records, leases).await.is_ok() {
             return;
         }
         for record @ (event, ..) in records {
             // It may have been in the chunk of an earlier one, whose lease was lost.
-            if held(leases).holding([event.seq].into_iter()) == 0 {
+            if lock_leases(leases).holding([event.seq].into_iter()) == 0 {
                 continue;
             }
             match self.try_record(std::slice::from_ref(record), leases).await {
@@ -219,23 +219,27 @@ impl Worker {
         }
     }
 
-    async fn try_record(&self, records: &[Record<'_>], leases: &Mutex<Leases>) -> Result<()> {
+    async fn try_record(
+        &self,
+        records: &[FailureRecord<'_>],
+        leases: &Mutex<Leases>,
+    ) -> Result<()> {
         let done: HashSet<i64> = records.iter().map(|(event, ..)| event.seq).collect();
         let transaction = RecordFailures {
             failed: records
                 .iter()
                 .map(|(_, failed, _)| failed.clone())
                 .collect(),
-            left: held(leases).remainders_after(|seq| done.contains(&seq)),
+            left: lock_leases(leases).remainders_after(|seq| done.contains(&seq)),
             lease_ms: self.claims.lease_ms(),
         };
         self.claims.store.write(transaction).await?;
         // They may be due again at once, and so may the events that waited for them.
         self.claims.wake.announce();
-        held(leases).finish(|seq| done.contains(&seq));
+        lock_leases(leases).finish(|seq| done.contains(&seq));
         for (event, failed, took) in records {
-            let Settlement { status, reason, .. } = failed.settlement;
-            held(leases).note(event.seq, || Answered {
+            let StatusUpdate { status, reason, .. } = failed.settlement;
+            lock_leases(leases).note(event.seq, || Answered {
                 status,
                 reason,
                 answer: None,
@@ -305,7 +309,7 @@ impl Worker {
         let message = event.private.to_stored(message);
         let reason = Some(reason);
         let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        let settlement = Settlement {
+        let settlement = StatusUpdate {
             seq: event.seq,
             token: event.token.clone(),
             status,
@@ -316,7 +320,7 @@ impl Worker {
             next_attempt_at: None,
             attempts: event.attempt - i64::from(refunds_attempt),
         };
-        let waits = source.zip(held(leases).waited_for(event.seq));
+        let waits = source.zip(lock_leases(leases).waited_for(event.seq));
         FailedAttempt {
             answer: waits.map(|(source, at)| delivery_answer(source, &settlement, at)),
             settlement,

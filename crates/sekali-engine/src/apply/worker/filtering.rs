@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use super::Worker;
-use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::queue::claims::{FairScheduler, SlotGuard};
 
 use crate::sources::effect::Effect;
@@ -32,7 +32,7 @@ pub(crate) struct WorkerTurn {
 /// The result of preparing some events.
 #[derive(Default)]
 pub(crate) struct PreparedEvents {
-    pub(crate) usable: Vec<Prepared>,
+    pub(crate) usable: Vec<MatchedEvent>,
     pub(crate) unusable: Vec<(ClaimedEvent, Failure)>,
     pub(crate) took: Duration,
 }
@@ -57,13 +57,13 @@ impl PreparedEvents {
 }
 
 /// The preparations that are running.
-pub(crate) struct Filtering<'w> {
+pub(crate) struct RunningFilters<'w> {
     scheduler: &'w FairScheduler,
     sources: HashSet<String>,
     running: JoinSet<(String, PreparedEvents)>,
 }
 
-impl<'w> Filtering<'w> {
+impl<'w> RunningFilters<'w> {
     /// Starts to prepare the events of sources with filters, and returns the others.
     pub(crate) fn start(
         worker: &'w Worker,

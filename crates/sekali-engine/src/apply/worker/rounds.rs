@@ -1,6 +1,6 @@
 //! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
 //!
-//! [`Schedule`] chooses the events of each round. This module runs the round and handles its outcome.
+//! [`JobSchedule`] chooses the events of each round. This module runs the round and handles its outcome.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -14,24 +14,24 @@ use sekali_model::event::{Answered, ClaimedEvent};
 use sekali_model::observer::Settled;
 use sekali_model::reason::{Detail, Reason};
 
-use super::fail::Failed;
-use super::schedule::{Round, Schedule};
+use super::fail::FailingEvent;
+use super::schedule::{JobSchedule, NextBatch};
 use super::{Worker, settled};
 use crate::apply::batch::BatchOptions;
 use crate::apply::batch::outcome::{EventOutcome, RolledBack};
-use crate::apply::batch::transaction::{Applied, Apply};
+use crate::apply::batch::transaction::{Apply, BatchResult};
 use crate::apply::batch::waiting::NoteWaiting;
-use crate::apply::fit::RefreshTables;
-use crate::apply::prepare::{Prepared, source_of};
+use crate::apply::prepare::{MatchedEvent, source_of};
+use crate::apply::schema_checks::RefreshTables;
 use crate::apply::write::{blame_deferred_constraint, time_limit};
-use crate::queue::claims::{ERROR_BACKOFF, RelayHandover, held};
-use crate::queue::wake::Wake;
-use crate::sources::effect::{Effect, Plan};
+use crate::queue::claims::{ERROR_BACKOFF, RelayHandover, lock_leases};
+use crate::queue::wake::WakeSignal;
+use crate::sources::effect::{Effect, EffectPlan};
 use crate::store::{Leases, ReadLeasedEvents};
 
 /// How a transaction ended.
 enum RoundOutcome {
-    Applied(Applied),
+    Applied(BatchResult),
     /// Several events were rolled back, and not all of them need be faulty.
     FailedTogether(Error),
     FailedAlone(Failure),
@@ -44,7 +44,7 @@ enum RoundOutcome {
 }
 
 impl RoundOutcome {
-    fn of(result: Result<Result<Applied, ForeignLock>, Error>, round: &Round) -> Self {
+    fn of(result: Result<Result<BatchResult, ForeignLock>, Error>, round: &NextBatch) -> Self {
         match result.map_err(blame_deferred_constraint) {
             Ok(Ok(applied)) => Self::Applied(applied),
             Ok(Err(lock)) => Self::Locked(lock),
@@ -76,9 +76,9 @@ impl RoundOutcome {
 impl Worker {
     /// Applies events in short transactions. If effects take much longer than they did recently, the remaining events
     /// wait for a later claim.
-    pub(crate) async fn apply(&self, events: &Arc<[Prepared]>, leases: &Mutex<Leases>) {
+    pub(crate) async fn apply(&self, events: &Arc<[MatchedEvent]>, leases: &Mutex<Leases>) {
         let events = &self.postpone_awaiting(events, leases).await;
-        let mut schedule = Schedule::new(events);
+        let mut schedule = JobSchedule::new(events);
         while let Some(round) = schedule.next(&self.claims, leases) {
             let batch = &events[round.range.clone()];
             let began = Instant::now();
@@ -159,9 +159,9 @@ impl Worker {
     }
 
     /// Holds those of some events that are still leased, and would wait for a lock that is known by now.
-    async fn hold_obstructed(&self, events: &[Prepared], leases: &Mutex<Leases>) {
+    async fn hold_obstructed(&self, events: &[MatchedEvent], leases: &Mutex<Leases>) {
         for prepared in events {
-            let is_leased = held(leases).holding([prepared.event.seq].into_iter()) > 0;
+            let is_leased = lock_leases(leases).holding([prepared.event.seq].into_iter()) > 0;
             if is_leased && let Some(hold) = self.fits.refusal(prepared) {
                 self.hold(prepared, leases, hold, Duration::ZERO).await;
             }
@@ -171,14 +171,14 @@ impl Worker {
     /// Runs a round's transaction. If it fails after one of its tables was altered, it runs again with the new types.
     async fn run_round(
         &self,
-        events: &Arc<[Prepared]>,
-        round: &Round,
+        events: &Arc<[MatchedEvent]>,
+        round: &NextBatch,
         leases: &Mutex<Leases>,
-    ) -> Result<Result<Applied, ForeignLock>, Error> {
+    ) -> Result<Result<BatchResult, ForeignLock>, Error> {
         let store = &self.claims.store;
         loop {
             let changes = self.fits.tables.changes();
-            let transaction = self.transaction(events, round, held(leases).clone());
+            let transaction = self.transaction(events, round, lock_leases(leases).clone());
             let error = match store.write_unless_locked(transaction).await {
                 Ok(Ok(Some(applied))) => return Ok(Ok(applied)),
                 Ok(Ok(None)) => continue,
@@ -201,7 +201,7 @@ impl Worker {
     }
 
     /// Reports to the scheduler how long these events took.
-    fn record_cost(&self, events: &[Prepared], took: Duration) {
+    fn record_cost(&self, events: &[MatchedEvent], took: Duration) {
         self.claims
             .scheduler
             .record_cost(events.iter().map(source_of), took);
@@ -210,7 +210,7 @@ impl Worker {
     /// Records events whose effects failed. For a while, their sources share no transaction with other sources.
     async fn effects_failed(
         &self,
-        events: &Arc<[Prepared]>,
+        events: &Arc<[MatchedEvent]>,
         failed: &[RolledBack],
         leases: &Mutex<Leases>,
     ) {
@@ -225,7 +225,7 @@ impl Worker {
     /// Records the failures of events, or holds those whose effects no longer fit their tables.
     pub(super) async fn fail_or_hold(
         &self,
-        events: &Arc<[Prepared]>,
+        events: &Arc<[MatchedEvent]>,
         failed: &[RolledBack],
         leases: &Mutex<Leases>,
     ) {
@@ -257,7 +257,7 @@ impl Worker {
                 .after_failure(&self.claims.store, prepared, failure.reason)
                 .await
             {
-                Ok(None) => all.push(Failed {
+                Ok(None) => all.push(FailingEvent {
                     event: &prepared.event,
                     failure,
                     row_keys: self.row_keys(prepared),
@@ -296,10 +296,15 @@ impl Worker {
                 .store_failed("read what is still claimed", &error);
         }
         // If the event still appears to be leased to this worker, that lease is left to expire.
-        held(leases).forget(event.seq);
+        lock_leases(leases).forget(event.seq);
     }
 
-    fn transaction(&self, events: &Arc<[Prepared]>, round: &Round, leases: Leases) -> Apply {
+    fn transaction(
+        &self,
+        events: &Arc<[MatchedEvent]>,
+        round: &NextBatch,
+        leases: Leases,
+    ) -> Apply {
         let range = round.range.clone();
         let longest = events[range.clone()]
             .iter()
@@ -329,7 +334,7 @@ impl Worker {
         let plans = events[range.clone()]
             .iter()
             .flat_map(|prepared| &prepared.plans);
-        let rows = plans.flat_map(|(_, plan)| plan).map(Plan::len).sum();
+        let rows = plans.flat_map(|(_, plan)| plan).map(EffectPlan::len).sum();
         Apply {
             events: events.clone(),
             range,
@@ -357,9 +362,9 @@ impl Worker {
     /// Follows up on a commit: drops the leases, wakes consumers, reports the events and records those that failed.
     async fn finish(
         &self,
-        all: &Arc<[Prepared]>,
+        all: &Arc<[MatchedEvent]>,
         range: Range<usize>,
-        applied: &Applied,
+        applied: &BatchResult,
         leases: &Mutex<Leases>,
     ) {
         let events = &all[range.clone()];
@@ -369,14 +374,14 @@ impl Worker {
             .iter()
             .map(|done| events[done.index].event.seq)
             .collect();
-        held(leases).finish(|seq| done.contains(&seq));
+        lock_leases(leases).finish(|seq| done.contains(&seq));
         for done in &applied.done {
             let settlement = &done.settlement;
             let answer = applied
                 .answers
                 .iter()
                 .find(|(seq, _)| *seq == settlement.seq);
-            held(leases).note(settlement.seq, || Answered {
+            lock_leases(leases).note(settlement.seq, || Answered {
                 status: settlement.status,
                 reason: settlement.reason,
                 answer: answer.map(|(_, answer)| answer.clone()),
@@ -401,7 +406,7 @@ impl Worker {
         }
         if applied.has_messages {
             self.relay.iter().for_each(RelayHandover::note_queued);
-            self.delivery_wakes.iter().for_each(Wake::announce);
+            self.delivery_wakes.iter().for_each(WakeSignal::announce);
         }
         self.report(events, &applied.done);
         let failed = applied.rolled_back.iter().map(|one| RolledBack {
@@ -414,7 +419,7 @@ impl Worker {
         self.wake_awaiting(events, &applied.done).await;
     }
 
-    async fn back_off(&self, batch: &[Prepared], leases: &Mutex<Leases>, error: &Error) {
+    async fn back_off(&self, batch: &[MatchedEvent], leases: &Mutex<Leases>, error: &Error) {
         self.claims.store_failed("apply events", error);
         if let ([prepared], Error::Closed) = (batch, error) {
             // The store is running but the transaction returned nothing, so this event caused a panic.
@@ -445,7 +450,7 @@ impl Worker {
         tokio::time::sleep(ERROR_BACKOFF).await;
     }
 
-    fn report(&self, events: &[Prepared], done: &[EventOutcome]) {
+    fn report(&self, events: &[MatchedEvent], done: &[EventOutcome]) {
         for done in done {
             let event = &events[done.index].event;
             let since_occurred_ms = event

@@ -8,16 +8,16 @@ use std::time::Duration;
 use sekali_db::error::Error;
 use sekali_model::reason::Reason;
 
-use crate::apply::prepare::{Prepared, source_of};
-use crate::queue::claims::{CAUTIOUS_LEN, QueueConsumer, held};
+use crate::apply::prepare::{MatchedEvent, source_of};
+use crate::queue::claims::{CAUTIOUS_LEN, QueueConsumer, lock_leases};
 use crate::store::Leases;
 
 /// A worker's leased events and its progress through them.
 ///
 /// Events that failed together run again with a savepoint each, so that only the faulty one is rolled back. If that
 /// event aborts the whole transaction, for example by timing out, the suspects run alone.
-pub(crate) struct Schedule<'e> {
-    events: &'e [Prepared],
+pub(crate) struct JobSchedule<'e> {
+    events: &'e [MatchedEvent],
     /// The index of the first event that is not finished.
     next: usize,
     /// Time spent on effects. Rolled-back batches do not count, or the next claim would fail in the same way.
@@ -28,15 +28,15 @@ pub(crate) struct Schedule<'e> {
 }
 
 /// The events of one transaction.
-pub(crate) struct Round {
+pub(crate) struct NextBatch {
     pub(crate) range: Range<usize>,
     pub(crate) has_savepoints: bool,
     /// Whether the events have failed before, so that their rows are checked before they are decided.
     pub(crate) checks_rows_first: bool,
 }
 
-impl<'e> Schedule<'e> {
-    pub(crate) fn new(events: &'e [Prepared]) -> Self {
+impl<'e> JobSchedule<'e> {
+    pub(crate) fn new(events: &'e [MatchedEvent]) -> Self {
         Self {
             events,
             next: 0,
@@ -51,7 +51,7 @@ impl<'e> Schedule<'e> {
         &mut self,
         consumer: &QueueConsumer,
         leases: &Mutex<Leases>,
-    ) -> Option<Round> {
+    ) -> Option<NextBatch> {
         loop {
             let remaining = &self.events[self.next..];
             // An event that its application has answered is always finished, to avoid a second call.
@@ -60,10 +60,11 @@ impl<'e> Schedule<'e> {
             if is_out_of_time || *consumer.stop.borrow() {
                 return None;
             }
-            let leased = held(leases).holding(remaining.iter().map(|prepared| prepared.event.seq));
+            let leased =
+                lock_leases(leases).holding(remaining.iter().map(|prepared| prepared.event.seq));
             if leased > 0 {
                 let len = self.batch_len(&remaining[..leased], consumer);
-                return Some(Round {
+                return Some(NextBatch {
                     range: self.next..self.next + len,
                     has_savepoints: len > 1 && self.next < self.savepoints_end,
                     checks_rows_first: self.next < self.savepoints_end
@@ -76,12 +77,12 @@ impl<'e> Schedule<'e> {
         }
     }
 
-    fn batch_len(&self, remaining: &[Prepared], consumer: &QueueConsumer) -> usize {
+    fn batch_len(&self, remaining: &[MatchedEvent], consumer: &QueueConsumer) -> usize {
         if remaining[0].event.was_taken_over {
             return 1;
         }
         // A retry is likely to fail again, so it is kept apart from first attempts.
-        let is_new = |prepared: &Prepared| prepared.event.attempt == 1;
+        let is_new = |prepared: &MatchedEvent| prepared.event.attempt == 1;
         let alike = remaining
             .iter()
             .take_while(|prepared| is_new(prepared) == is_new(&remaining[0]));
@@ -106,7 +107,7 @@ impl<'e> Schedule<'e> {
     }
 
     /// Records that the events of a round failed together.
-    pub(crate) fn isolate(&mut self, round: Round, error: &Error) {
+    pub(crate) fn isolate(&mut self, round: NextBatch, error: &Error) {
         if !round.has_savepoints && can_use_savepoints(&self.events[round.range.clone()], error) {
             self.savepoints_end = round.range.end;
         } else {
@@ -116,7 +117,7 @@ impl<'e> Schedule<'e> {
     }
 
     /// Records that one of a round's events has waited for a lock. Each of them then runs alone.
-    pub(crate) fn separate(&mut self, round: Round) {
+    pub(crate) fn separate(&mut self, round: NextBatch) {
         self.suspects.extend(round.range);
     }
 }
@@ -125,7 +126,7 @@ impl<'e> Schedule<'e> {
 ///
 /// They cannot with contiguous versions, chained previous values or state machines, because other events of the entity
 /// then depend on more than its effects. An event that was interrupted would only be interrupted again.
-fn can_use_savepoints(events: &[Prepared], error: &Error) -> bool {
+fn can_use_savepoints(events: &[MatchedEvent], error: &Error) -> bool {
     let failure = match error {
         Error::Effect { failure, .. } => failure,
         Error::Together {
@@ -140,7 +141,7 @@ fn can_use_savepoints(events: &[Prepared], error: &Error) -> bool {
 
 /// Lists the events that may fail the next transaction: the members of a failed group write, or else the failed event
 /// and all later ones of its source.
-fn suspects(events: &[Prepared], range: Range<usize>, error: &Error) -> Vec<usize> {
+fn suspects(events: &[MatchedEvent], range: Range<usize>, error: &Error) -> Vec<usize> {
     match error {
         Error::Effect { index, .. } => {
             let first = range.start + index;

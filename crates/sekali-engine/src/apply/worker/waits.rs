@@ -10,9 +10,9 @@ use sekali_model::error::{Failure, chain};
 use sekali_model::reason::{Reason, Status};
 
 use super::Worker;
-use crate::apply::awaited::{Awaited, FindAwaited};
+use crate::apply::awaited::{FindAwaited, StillWaitingEvent};
 use crate::apply::batch::outcome::{EventOutcome, RolledBack};
-use crate::apply::prepare::{Prepared, source_of};
+use crate::apply::prepare::{MatchedEvent, source_of};
 use crate::sources::effect::Effect;
 use crate::store::{Leases, WakeEvents};
 
@@ -29,9 +29,9 @@ impl Worker {
     /// Reschedules the events that would only go on waiting, and returns the others. The events are grouped by source.
     pub(super) async fn postpone_awaiting(
         &self,
-        events: &Arc<[Prepared]>,
+        events: &Arc<[MatchedEvent]>,
         leases: &Mutex<Leases>,
-    ) -> Arc<[Prepared]> {
+    ) -> Arc<[MatchedEvent]> {
         let has_waited =
             |index: &usize| events[*index].event.waited_for == Some(Reason::WaitingForRow);
         let waiting: Vec<usize> = (0..events.len()).filter(has_waited).collect();
@@ -53,7 +53,7 @@ impl Worker {
         for (index, prepared) in events.iter().enumerate() {
             match absent.remove(&index) {
                 // An earlier event of this batch may yet create the row.
-                Some(Awaited { row, wait, .. })
+                Some(StillWaitingEvent { row, wait, .. })
                     if !tried.iter().any(|earlier| may_write(earlier, row.table())) =>
                 {
                     let failure = Failure {
@@ -76,7 +76,11 @@ impl Worker {
     }
 
     /// Returns those of one source's events whose try would fail as things are now.
-    async fn still_waiting(&self, events: &Arc<[Prepared]>, indexes: &[usize]) -> Vec<Awaited> {
+    async fn still_waiting(
+        &self,
+        events: &Arc<[MatchedEvent]>,
+        indexes: &[usize],
+    ) -> Vec<StillWaitingEvent> {
         let (source, began) = (&events[indexes[0]].source, Instant::now());
         let find = FindAwaited {
             sources: self.sources.clone(),
@@ -116,7 +120,7 @@ impl Worker {
     }
 
     /// Wakes the events that wait for a row that a transaction has written.
-    pub(super) async fn wake_awaiting(&self, events: &[Prepared], done: &[EventOutcome]) {
+    pub(super) async fn wake_awaiting(&self, events: &[MatchedEvent], done: &[EventOutcome]) {
         let plans = done
             .iter()
             .filter(|done| done.settlement.status == Status::Processed)
@@ -133,7 +137,7 @@ impl Worker {
     }
 }
 
-fn may_write(prepared: &Prepared, table: &str) -> bool {
+fn may_write(prepared: &MatchedEvent, table: &str) -> bool {
     let writes = |effect: &Effect| {
         effect.runs_user_code()
             || effect

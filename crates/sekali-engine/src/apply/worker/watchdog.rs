@@ -11,7 +11,7 @@ use sekali_model::error::chain;
 use sekali_model::timings;
 
 use crate::queue::claims::QueueConsumer;
-use crate::queue::wake::Wake;
+use crate::queue::wake::WakeSignal;
 use crate::store::{ReadDue, RecordStall, is_idle};
 
 /// The watchdog checks once per five polls of the workers, within these bounds.
@@ -24,7 +24,7 @@ pub(crate) struct Watchdog {
     consumer: QueueConsumer,
     clock: Clock,
     /// Woken if an event is due or leased.
-    pending: Wake,
+    pending: WakeSignal,
     /// The oldest due event of each source, and when it was first seen.
     oldest_since: HashMap<i64, i64>,
     /// The sources whose stall has been logged.
@@ -32,7 +32,7 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    pub(crate) fn new(consumer: QueueConsumer, clock: Clock, pending: Wake) -> Self {
+    pub(crate) fn new(consumer: QueueConsumer, clock: Clock, pending: WakeSignal) -> Self {
         Self {
             consumer,
             clock,

@@ -17,18 +17,18 @@ use super::failures::{failure, handler_blocked};
 use super::outcome::{EffectResult, EventEffect, GroupError};
 use super::rows::run_rows;
 use super::statements::run_statements;
-use super::steps::{RowWrite, StatementsRun};
-use crate::apply::load::lookups::Unresolvable;
+use super::steps::{ConvertedWrite, StatementsRun};
+use crate::apply::load::lookups::LookupFailure;
 use crate::sources::effect::{Effect, RowId};
-use crate::sources::handler::{Event, HandlerOutcome, Run, run};
+use crate::sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
 
 /// Buffered writes and statements.
-pub(crate) struct Writes<'e> {
+pub(crate) struct WriteBuffer<'e> {
     timeout: Duration,
     preempt_after: Duration,
     /// Whether rows were checked before the steps were decided, so that an absent one is no reason to decide again.
     checks_rows_first: bool,
-    groups: Vec<Group<'e>>,
+    groups: Vec<EffectGroup<'e>>,
     /// The index of the first group that the current event's next write may join.
     first_open: usize,
     /// The current event's entity. It stays in `entities`, those with buffered writes, across a flush.
@@ -42,12 +42,12 @@ pub(crate) struct Writes<'e> {
 }
 
 /// The buffered work of one effect for several events. It is never empty.
-enum Group<'e> {
-    Rows(Vec<(EventEffect<'e>, RowWrite<'e>)>),
+enum EffectGroup<'e> {
+    Rows(Vec<(EventEffect<'e>, ConvertedWrite<'e>)>),
     Statements(Vec<(EventEffect<'e>, StatementsRun<'e>)>),
 }
 
-impl<'e> Group<'e> {
+impl<'e> EffectGroup<'e> {
     fn owners(&self) -> Vec<EventEffect<'e>> {
         match self {
             Self::Rows(rows) => rows.iter().map(|(owner, _)| *owner).collect(),
@@ -56,7 +56,7 @@ impl<'e> Group<'e> {
     }
 
     /// Returns whether a write can be run with its rows.
-    fn takes(&self, owner: EventEffect<'_>, step: &RowWrite<'_>) -> bool {
+    fn takes(&self, owner: EventEffect<'_>, step: &ConvertedWrite<'_>) -> bool {
         let Self::Rows(rows) = self else { return false };
         let (other, first) = &rows[0];
         std::ptr::eq(first.write, step.write)
@@ -66,7 +66,7 @@ impl<'e> Group<'e> {
     }
 
     /// Returns whether a write of another event must not be run before it.
-    fn must_precede(&self, step: &RowWrite<'_>) -> bool {
+    fn must_precede(&self, step: &ConvertedWrite<'_>) -> bool {
         let Self::Rows(rows) = self else {
             return true;
         };
@@ -85,7 +85,7 @@ pub(crate) fn time_limit(timeout: Duration, rows: usize) -> Duration {
         .saturating_mul(u32::try_from(rows.div_ceil(ROWS_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
 }
 
-impl<'e> Writes<'e> {
+impl<'e> WriteBuffer<'e> {
     pub(crate) fn new(timeout: Duration, preempt_after: Duration, checks_rows_first: bool) -> Self {
         Self {
             timeout,
@@ -103,8 +103,8 @@ impl<'e> Writes<'e> {
     }
 
     /// Creates an empty buffer with the same limits, for steps whose rows were checked first.
-    pub(crate) fn empty_copy<'o>(&self) -> Writes<'o> {
-        Writes::new(self.timeout, self.preempt_after, true)
+    pub(crate) fn empty_copy<'o>(&self) -> WriteBuffer<'o> {
+        WriteBuffer::new(self.timeout, self.preempt_after, true)
     }
 
     /// Returns the time spent on effects so far.
@@ -125,12 +125,12 @@ impl<'e> Writes<'e> {
     /// Returns whether a buffered write may give a parent a row in this table, without a list knowing of it.
     pub(crate) fn may_add_unlisted(&self, table: &str) -> bool {
         self.groups.iter().any(|group| match group {
-            Group::Rows(rows) => rows[0]
+            EffectGroup::Rows(rows) => rows[0]
                 .0
                 .effect
                 .row()
                 .is_some_and(|row| row.key.shape.table == table),
-            Group::Statements(_) => true,
+            EffectGroup::Statements(_) => true,
         })
     }
 
@@ -153,14 +153,14 @@ impl<'e> Writes<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
-        mut step: RowWrite<'e>,
+        mut step: ConvertedWrite<'e>,
     ) -> Result<()> {
         let is_repeated = step.id.as_ref().is_none_or(|id| self.rows.contains(id));
         if is_repeated
             || self
                 .groups
                 .iter()
-                .any(|group| matches!(group, Group::Statements(_)))
+                .any(|group| matches!(group, EffectGroup::Statements(_)))
         {
             self.flush(conn).await?;
         }
@@ -177,16 +177,16 @@ impl<'e> Writes<'e> {
             Some(joined) => first + joined,
             None => {
                 // The list's upserts follow, and can then join those of earlier events.
-                let is_of_effect = |group: &Group<'_>| matches!(group, Group::Rows(rows) if std::ptr::eq(rows[0].0.effect, owner.effect) && rows[rows.len() - 1].0.index != owner.index);
+                let is_of_effect = |group: &EffectGroup<'_>| matches!(group, EffectGroup::Rows(rows) if std::ptr::eq(rows[0].0.effect, owner.effect) && rows[rows.len() - 1].0.index != owner.index);
                 let place = match self.groups[first..].iter().position(is_of_effect) {
                     Some(upserts) if step.has_left_list => first + upserts,
                     _ => self.groups.len(),
                 };
-                self.groups.insert(place, Group::Rows(Vec::new()));
+                self.groups.insert(place, EffectGroup::Rows(Vec::new()));
                 place
             }
         };
-        if let Group::Rows(rows) = &mut self.groups[self.first_open] {
+        if let EffectGroup::Rows(rows) = &mut self.groups[self.first_open] {
             rows.push((owner, step));
         }
         Ok(())
@@ -206,10 +206,14 @@ impl<'e> Writes<'e> {
         }
         // Only the last group can be joined, because the statements must stay in order.
         match self.groups.last_mut() {
-            Some(Group::Statements(runs)) if std::ptr::eq(runs[0].1.statements, run.statements) => {
+            Some(EffectGroup::Statements(runs))
+                if std::ptr::eq(runs[0].1.statements, run.statements) =>
+            {
                 runs.push((owner, run))
             }
-            _ => self.groups.push(Group::Statements(vec![(owner, run)])),
+            _ => self
+                .groups
+                .push(EffectGroup::Statements(vec![(owner, run)])),
         }
         if can_batch {
             Ok(())
@@ -256,7 +260,7 @@ impl<'e> Writes<'e> {
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'_>,
-        handler: &dyn Run,
+        handler: &dyn ErasedHandler,
         event: Event<()>,
     ) -> Result<StoredAnswer> {
         let EventEffect { index, effect, .. } = owner;
@@ -304,7 +308,7 @@ impl<'e> Writes<'e> {
         self.first_open = 0;
         let began = Instant::now();
         let groups = std::mem::take(&mut self.groups);
-        let owners: Vec<Vec<EventEffect<'e>>> = groups.iter().map(Group::owners).collect();
+        let owners: Vec<Vec<EventEffect<'e>>> = groups.iter().map(EffectGroup::owners).collect();
         let timeout = owners
             .iter()
             .map(|owners| owners[0].effect.timeout().unwrap_or(self.timeout))
@@ -320,12 +324,14 @@ impl<'e> Writes<'e> {
             .all(|owner| owner.index == owners[0][0].index);
         for (group, owners) in groups.into_iter().zip(owners) {
             let written = match group {
-                Group::Rows(rows) => run_rows(conn, rows, &mut self.results).await,
-                Group::Statements(runs) => run_statements(conn, &runs, &mut self.results).await,
+                EffectGroup::Rows(rows) => run_rows(conn, rows, &mut self.results).await,
+                EffectGroup::Statements(runs) => {
+                    run_statements(conn, &runs, &mut self.results).await
+                }
             };
             if let Err(error) = written {
                 let needs_check = !self.checks_rows_first
-                    && matches!(error, GroupError::Unresolvable(Unresolvable::Absent(_)));
+                    && matches!(error, GroupError::Unresolvable(LookupFailure::Absent(_)));
                 let failure = error.into_failure(conn, owners[0].effect)?;
                 return Err(if is_one_event && !needs_check {
                     Error::Effect {

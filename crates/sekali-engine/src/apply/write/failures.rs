@@ -6,7 +6,7 @@ use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
 
 use super::outcome::GroupError;
-use crate::apply::load::lookups::Unresolvable;
+use crate::apply::load::lookups::LookupFailure;
 use crate::apply::missing_row::waiting_error;
 use crate::sources::effect::Effect;
 
@@ -25,8 +25,8 @@ impl GroupError {
                     ..failure
                 }
             }
-            Self::Unresolvable(Unresolvable::Refused(problem)) => refused(effect, &problem),
-            Self::Unresolvable(Unresolvable::Absent(problem)) | Self::Waits(problem) => Failure {
+            Self::Unresolvable(LookupFailure::Refused(problem)) => refused(effect, &problem),
+            Self::Unresolvable(LookupFailure::Absent(problem)) | Self::Waits(problem) => Failure {
                 reason: Reason::WaitingForRow,
                 message: waiting_error(effect.name(), &problem),
                 is_permanent: false,

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use sekali_db::Conn;
 use sekali_db::error::Result;
 use sekali_model::event::{ClaimedEvent, EntityKey};
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Status;
-use sekali_order::{Placement, Resend, StatePlacement};
+use sekali_order::{LatestResend, Placement, StatePlacement};
 use sha2::{Digest as _, Sha256};
 
-use crate::apply::prepare::{Prepared, is_first_attempt, prepare_stored};
+use crate::apply::prepare::{MatchedEvent, is_first_attempt, prepare_stored};
 use crate::sources::effect::{Effect, PlannedMessage};
 use crate::store::{
     EventSummary, LeasedMessage, NewMessage, PastAttempt, WrittenMessages, has_message,
@@ -20,7 +20,7 @@ use crate::store::{
 
 /// A message that is not yet in the outbox.
 pub(crate) struct PendingMessage<'e> {
-    pub(crate) prepared: &'e Prepared,
+    pub(crate) prepared: &'e MatchedEvent,
     pub(crate) effect: &'e Effect,
     pub(crate) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
@@ -31,15 +31,15 @@ pub(crate) struct PendingMessage<'e> {
 
 /// The messages of one transaction.
 #[derive(Default)]
-pub(crate) struct Messages<'e> {
-    pending: Vec<(PendingMessage<'e>, Option<Placed>)>,
+pub(crate) struct MessageBuffer<'e> {
+    pending: Vec<(PendingMessage<'e>, Option<HandlerPosition>)>,
     /// Stored events that are sent to applications again, with a higher sort key.
-    raised: Vec<(Arc<Prepared>, Arc<str>, Placed)>,
+    raised: Vec<(Arc<MatchedEvent>, Arc<str>, HandlerPosition)>,
     /// A dead letter for each event that had to be sent again and cannot be. It belongs to the event that showed this.
-    lost: Vec<(PendingMessage<'e>, Placed, String)>,
+    lost: Vec<(PendingMessage<'e>, HandlerPosition, String)>,
 }
 
-impl<'e> Messages<'e> {
+impl<'e> MessageBuffer<'e> {
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
@@ -69,11 +69,11 @@ impl<'e> Messages<'e> {
     pub(crate) async fn place(
         &mut self,
         conn: &mut Conn<'_>,
-        prepared: &'e Prepared,
+        prepared: &'e MatchedEvent,
         placement: Placement,
         replayed_to: Option<&str>,
     ) -> Result<()> {
-        let Prepared { source, event, .. } = prepared;
+        let MatchedEvent { source, event, .. } = prepared;
         let of_event = self
             .pending
             .iter_mut()
@@ -92,7 +92,7 @@ impl<'e> Messages<'e> {
                 Some(by_states) => by_states.sort_key.clone(),
                 None => placement.sort_key.to_string(),
             };
-            *placed = Some(Placed {
+            *placed = Some(HandlerPosition {
                 sort_key,
                 replayed_at,
                 is_latest_only: false,
@@ -128,8 +128,8 @@ impl<'e> Messages<'e> {
         Ok(())
     }
 
-    fn raise(&mut self, prepared: Arc<Prepared>, to: Arc<str>, placed: Placed) {
-        let is_known = |(event, other_to, other): &(Arc<Prepared>, _, Placed)| {
+    fn raise(&mut self, prepared: Arc<MatchedEvent>, to: Arc<str>, placed: HandlerPosition) {
+        let is_known = |(event, other_to, other): &(Arc<MatchedEvent>, _, HandlerPosition)| {
             event.event.seq == prepared.event.seq
                 && *other_to == to
                 && other.sort_key == placed.sort_key
@@ -143,19 +143,19 @@ impl<'e> Messages<'e> {
     async fn resend(
         &mut self,
         conn: &mut Conn<'_>,
-        prepared: &'e Prepared,
+        prepared: &'e MatchedEvent,
         placement: StatePlacement,
     ) -> Result<()> {
         let to = placement.destination;
-        let latest_only = |sort_key| Placed {
+        let latest_only = |sort_key| HandlerPosition {
             sort_key,
             replayed_at: None,
             is_latest_only: true,
         };
         let shown = match placement.resend {
             None => return Ok(()),
-            Some(Resend::Lost(event_id)) => format!("the event {event_id}"),
-            Some(Resend::Event { seq, sort_key }) => {
+            Some(LatestResend::Lost(event_id)) => format!("the event {event_id}"),
+            Some(LatestResend::Event { seq, sort_key }) => {
                 match prepare_stored(conn, &prepared.source, seq, Effect::is_for_app).await? {
                     Some(shown) => {
                         self.raise(Arc::new(shown), to, latest_only(sort_key));
@@ -247,7 +247,7 @@ impl<'e> Messages<'e> {
 }
 
 /// Lists the messages that an event's effects have planned.
-pub(crate) fn planned(prepared: &Prepared) -> impl Iterator<Item = PendingMessage<'_>> {
+pub(crate) fn planned(prepared: &MatchedEvent) -> impl Iterator<Item = PendingMessage<'_>> {
     prepared.plans.iter().filter_map(move |(index, plan)| {
         Some(PendingMessage {
             prepared,
@@ -260,7 +260,11 @@ pub(crate) fn planned(prepared: &Prepared) -> impl Iterator<Item = PendingMessag
 }
 
 impl<'e> PendingMessage<'e> {
-    fn row(&self, placed: Option<&'e Placed>, in_order: &HashSet<Arc<str>>) -> NewMessage<'e> {
+    fn row(
+        &self,
+        placed: Option<&'e HandlerPosition>,
+        in_order: &HashSet<Arc<str>>,
+    ) -> NewMessage<'e> {
         let (event, planned) = (&self.prepared.event, self.planned);
         let entity = if in_order.contains(&planned.to) {
             event.entity()
@@ -314,7 +318,7 @@ impl<'e> PendingMessage<'e> {
 }
 
 /// Returns whether the messages that applying an event writes get derived ids. After a forced replay they do not.
-pub(crate) async fn derives_ids(conn: &mut Conn<'_>, prepared: &Prepared) -> Result<bool> {
+pub(crate) async fn derives_ids(conn: &mut Conn<'_>, prepared: &MatchedEvent) -> Result<bool> {
     if !prepared.source.derives_message_ids || is_first_attempt(&prepared.event) {
         return Ok(prepared.source.derives_message_ids);
     }

@@ -3,8 +3,8 @@
 use sekali_db::error::DbError;
 use sekali_order::IfAbsent;
 
-use crate::apply::load::lookups::Unresolvable;
-use crate::apply::prepare::Prepared;
+use crate::apply::load::lookups::LookupFailure;
+use crate::apply::prepare::MatchedEvent;
 use crate::sources::effect::Effect;
 
 /// One effect of one event. Identifies the owner of a write, so that a failure can be attributed.
@@ -15,11 +15,11 @@ pub(crate) struct EventEffect<'e> {
     /// The effect's index among the event's plans.
     pub(crate) place: usize,
     pub(crate) effect: &'e Effect,
-    pub(crate) prepared: &'e Prepared,
+    pub(crate) prepared: &'e MatchedEvent,
 }
 
 impl<'e> EventEffect<'e> {
-    pub(crate) fn new(index: usize, prepared: &'e Prepared, place: usize) -> Self {
+    pub(crate) fn new(index: usize, prepared: &'e MatchedEvent, place: usize) -> Self {
         Self {
             index,
             place,
@@ -72,7 +72,7 @@ impl EffectResult {
 pub(super) enum GroupError {
     /// The database's error, and a message that says more, if there is one.
     Database(DbError, Option<String>),
-    Unresolvable(Unresolvable),
+    Unresolvable(LookupFailure),
     /// The event waits, for this reason.
     Waits(String),
     BlockedByGuard,
@@ -84,8 +84,8 @@ impl From<DbError> for GroupError {
     }
 }
 
-impl From<Unresolvable> for GroupError {
-    fn from(problem: Unresolvable) -> Self {
+impl From<LookupFailure> for GroupError {
+    fn from(problem: LookupFailure) -> Self {
         Self::Unresolvable(problem)
     }
 }

@@ -3,24 +3,24 @@
 use std::vec;
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Conn, ConvertedRow, Write, WriteOutcome};
+use sekali_db::{Cell, Conn, ConvertedRow, TableWriter, WriteOutcome};
 use sekali_order::IfAbsent;
 
 use super::outcome::{EffectResult, EventEffect, GroupError};
-use super::steps::RowWrite;
-use super::unlocked::{Unlocked, UnlockedPlan, insert_or_lock};
-use crate::apply::load::lookups::{Found, Unresolvable};
+use super::steps::ConvertedWrite;
+use super::unlocked::{RemainingWrite, UnlockedPlan, insert_or_lock};
+use crate::apply::load::lookups::{LookupFailure, LookupResults};
 use crate::apply::missing_row::MissingRow;
 
 /// Writes rows that have the same statement and guard, each for its owner.
 pub(super) async fn run_rows<'e>(
     conn: &mut Conn<'_>,
-    mut pending: Vec<(EventEffect<'e>, RowWrite<'e>)>,
+    mut pending: Vec<(EventEffect<'e>, ConvertedWrite<'e>)>,
     results: &mut Vec<EffectResult>,
 ) -> Result<(), GroupError> {
     // A row may look up another row of its own list, so those that can be resolved are written first.
     while let Some((owner, first)) = pending.first() {
-        let RowWrite {
+        let ConvertedWrite {
             write, is_guarded, ..
         } = *first;
         let offset = owner.prepared.source.time_offset();
@@ -31,13 +31,13 @@ pub(super) async fn run_rows<'e>(
         let mut absent = None;
         for (owner, mut step) in pending {
             match resolve(conn, &mut step, &mut found, offset).await? {
-                Resolved::Row => {
+                RowResolution::Row => {
                     ready.owners.push((owner, step.if_absent));
                     ready.rows.push(step.row);
                     unlocked.extend(step.unlocked);
                 }
-                Resolved::NoRow => results.push(EffectResult::absent(owner, step.if_absent)),
-                Resolved::AbsentInOwnTable(problem) => {
+                RowResolution::NoRow => results.push(EffectResult::absent(owner, step.if_absent)),
+                RowResolution::AbsentInOwnTable(problem) => {
                     absent.get_or_insert(problem);
                     rest.push((owner, step));
                 }
@@ -59,54 +59,54 @@ pub(super) async fn run_rows<'e>(
     Ok(())
 }
 
-enum Resolved {
+enum RowResolution {
     /// The row can be written.
     Row,
     /// Its key names a parent that is not there, so there is no such row to change either.
     NoRow,
     /// It needs a row that another write of its group may create.
-    AbsentInOwnTable(Unresolvable),
+    AbsentInOwnTable(LookupFailure),
 }
 
 /// Returns the result of each lookup of each row.
 async fn look_up(
     conn: &mut Conn<'_>,
-    pending: &[(EventEffect<'_>, RowWrite<'_>)],
+    pending: &[(EventEffect<'_>, ConvertedWrite<'_>)],
     offset: Option<&str>,
 ) -> Result<Vec<Option<Cell>>, GroupError> {
     let all: Vec<_> = pending
         .iter()
         .flat_map(|(_, step)| &step.unresolved)
         .collect();
-    let found = Found::of(conn, all.clone(), offset)
+    let found = LookupResults::of(conn, all.clone(), offset)
         .await?
-        .map_err(Unresolvable::Refused)?;
+        .map_err(LookupFailure::Refused)?;
     Ok(all.into_iter().map(|one| found.get(one).cloned()).collect())
 }
 
 /// Gives a row the results of its lookups, which are the next ones in `found`.
 async fn resolve(
     conn: &mut Conn<'_>,
-    step: &mut RowWrite<'_>,
+    step: &mut ConvertedWrite<'_>,
     found: &mut vec::IntoIter<Option<Cell>>,
     offset: Option<&str>,
-) -> Result<Resolved, GroupError> {
+) -> Result<RowResolution, GroupError> {
     let (write, mut absent) = (step.write, None);
     for (one, cell) in step.unresolved.iter().zip(found) {
         match cell {
             Some(cell) => write
                 .replace(conn, &mut step.row, (one.index, cell), offset)
                 .await?
-                .map_err(Unresolvable::Refused)?,
+                .map_err(LookupFailure::Refused)?,
             None => absent = absent.or(Some(one)),
         }
     }
 
     match absent {
-        None => Ok(Resolved::Row),
-        Some(one) if step.is_skipped_without(one) => Ok(Resolved::NoRow),
+        None => Ok(RowResolution::Row),
+        Some(one) if step.is_skipped_without(one) => Ok(RowResolution::NoRow),
         Some(one) if one.lookup.table() == write.table() => {
-            Ok(Resolved::AbsentInOwnTable(one.absent()))
+            Ok(RowResolution::AbsentInOwnTable(one.absent()))
         }
         Some(one) => Err(one.absent().into()),
     }
@@ -114,13 +114,13 @@ async fn resolve(
 
 /// Rows whose lookups are resolved. `owners[i]` belongs to `rows[i]`.
 struct ReadyRows<'e> {
-    write: &'e Write,
+    write: &'e TableWriter,
     rows: Vec<ConvertedRow<'e>>,
     owners: Vec<(EventEffect<'e>, IfAbsent)>,
 }
 
 impl<'e> ReadyRows<'e> {
-    fn new(write: &'e Write, capacity: usize) -> Self {
+    fn new(write: &'e TableWriter, capacity: usize) -> Self {
         Self {
             write,
             rows: Vec::with_capacity(capacity),
@@ -141,19 +141,19 @@ impl<'e> ReadyRows<'e> {
         let mut rest = Self::new(self.write, 0);
         for ((row, owner), state) in self.rows.into_iter().zip(self.owners).zip(states) {
             match state {
-                Unlocked::Inserted => {}
-                Unlocked::Writable => {
+                RemainingWrite::Inserted => {}
+                RemainingWrite::Writable => {
                     rest.rows.push(row);
                     rest.owners.push(owner);
                 }
-                Unlocked::Absent => results.push(missed(self.write, &row, owner)?),
-                Unlocked::Outdated => {
+                RemainingWrite::Absent => results.push(missed(self.write, &row, owner)?),
+                RemainingWrite::Outdated => {
                     let problem = format!(
                         "the row in {} with {} was created while the event was applied",
                         self.write.table(),
                         row.describe_key()
                     );
-                    return Err(Unresolvable::Absent(problem).into());
+                    return Err(LookupFailure::Absent(problem).into());
                 }
             }
         }
@@ -180,19 +180,19 @@ impl<'e> ReadyRows<'e> {
 
 /// Returns the result of a write whose row had to exist and did not. Fails if its event needs that row.
 fn missed(
-    write: &Write,
+    write: &TableWriter,
     row: &ConvertedRow<'_>,
     (owner, if_absent): (EventEffect<'_>, IfAbsent),
-) -> Result<EffectResult, Unresolvable> {
+) -> Result<EffectResult, LookupFailure> {
     match if_absent {
         IfAbsent::Skip | IfAbsent::SkipDeleted => Ok(EffectResult::absent(owner, if_absent)),
         IfAbsent::Wait | IfAbsent::Refill => {
-            Err(Unresolvable::Absent(absent_row(write, row).to_string()))
+            Err(LookupFailure::Absent(absent_row(write, row).to_string()))
         }
     }
 }
 
-pub(crate) fn absent_row(write: &Write, row: &ConvertedRow<'_>) -> MissingRow {
+pub(crate) fn absent_row(write: &TableWriter, row: &ConvertedRow<'_>) -> MissingRow {
     MissingRow::Named(format!(
         "row in {} with {}",
         write.table(),
@@ -223,7 +223,7 @@ fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) ->
         ));
     } else if error.violates_foreign_key() && owner.effect.list().is_some() {
         // The parent may have been deleted.
-        return Unresolvable::Absent(message).into();
+        return LookupFailure::Absent(message).into();
     }
     // Of many rows, the one whose value the database quotes is named.
     let is_suspect = |row: &&ConvertedRow<'_>| rows.len() == 1 || row.is_quoted_in(&message);

@@ -5,7 +5,7 @@ use sekali_order::IfAbsent;
 
 use super::outcome::{EffectResult, EventEffect, GroupError, RowsChanged};
 use super::steps::StatementsRun;
-use crate::apply::load::lookups::{Found, Unresolvable, resolve, unresolved};
+use crate::apply::load::lookups::{LookupFailure, LookupResults, resolve, unresolved};
 use crate::apply::missing_row::MissingRow;
 use crate::sources::effect::values;
 
@@ -20,9 +20,9 @@ pub(super) async fn run_statements(
     };
     let (statements, offset) = (first.statements, owner.prepared.source.time_offset());
     let all = pending.iter().flat_map(|(_, run)| &run.unresolved);
-    let found = Found::of(conn, all.collect(), offset)
+    let found = LookupResults::of(conn, all.collect(), offset)
         .await?
-        .map_err(Unresolvable::Refused)?;
+        .map_err(LookupFailure::Refused)?;
     let mut rows = Vec::with_capacity(pending.len());
     for (_, run) in pending {
         let mut cells = run.cells.clone();
@@ -33,7 +33,7 @@ pub(super) async fn run_statements(
                 .into();
             statements
                 .convert_looked_up(cells.to_mut(), offset)
-                .map_err(|failure| Unresolvable::Refused(failure.message))?;
+                .map_err(|failure| LookupFailure::Refused(failure.message))?;
         }
         rows.push(cells);
     }
@@ -80,7 +80,7 @@ async fn absent_rows(
     let found = finder
         .find(conn, &keys, offset)
         .await?
-        .map_err(Unresolvable::Refused)?;
+        .map_err(LookupFailure::Refused)?;
     Ok(found.iter().map(Option::is_none).collect())
 }
 
@@ -94,7 +94,7 @@ fn result(
     let has_stopped = changed == [0] && run.statements.statement_batch.stops_if_unchanged();
     let rows = match run.if_absent {
         IfAbsent::Wait if is_missing => {
-            return Err(Unresolvable::Absent(MissingRow::Unchanged.to_string()).into());
+            return Err(LookupFailure::Absent(MissingRow::Unchanged.to_string()).into());
         }
         IfAbsent::SkipDeleted if is_missing => RowsChanged::OneDeleted,
         _ if has_stopped || run.statements.counts_changes() => RowsChanged::ByStatement(changed),

@@ -3,39 +3,41 @@
 use std::borrow::Cow;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::{Cell, Conn, ConvertedRow, Write};
+use sekali_db::{Cell, Conn, ConvertedRow, TableWriter};
 use sekali_model::error::Failure;
-use sekali_order::{self as order, Action, IfAbsent, ListId, RowId, StatementsWrite, Value};
+use sekali_order::{
+    self as order, IfAbsent, ListId, PlanAction, Replacement, RowId, StatementsWrite,
+};
 
 use super::failures::refused;
 use super::unlocked::UnlockedPlan;
-use crate::apply::load::lookups::{Unresolved, unresolved};
-use crate::apply::load::{Loader, Planned};
+use crate::apply::load::lookups::{PendingLookup, unresolved};
+use crate::apply::load::{EventWithValues, SnapshotLoader};
 use crate::sources::effect::{
-    Plan, PlannedMessage, PlannedStatements, PlannedTransition, Statements,
+    EffectPlan, PlannedMessage, PlannedStatements, PlannedTransition, Statements,
 };
-use crate::sources::handler::Run;
+use crate::sources::handler::ErasedHandler;
 
 const STEP: &str = "read the types of columns";
 
 /// One thing to do. An effect may have several steps, or none.
-pub(crate) enum Step<'e> {
-    Row(RowWrite<'e>),
+pub(crate) enum WriteStep<'e> {
+    Row(ConvertedWrite<'e>),
     Statements(StatementsRun<'e>),
     /// A transition, and the statements of its target state.
     Transition(&'e PlannedTransition, Option<StatementsRun<'e>>),
     Message(&'e PlannedMessage),
-    Handler(&'e dyn Run),
+    Handler(&'e dyn ErasedHandler),
 }
 
 /// A write of one row.
-pub(crate) struct RowWrite<'e> {
-    pub(crate) write: &'e Write,
+pub(crate) struct ConvertedWrite<'e> {
+    pub(crate) write: &'e TableWriter,
     /// `None` if its key is null.
     pub(crate) id: Option<RowId>,
     /// Its values, with null for those that are still to be looked up.
     pub(crate) row: ConvertedRow<'e>,
-    pub(crate) unresolved: Vec<Unresolved>,
+    pub(crate) unresolved: Vec<PendingLookup>,
     /// Whether the row's version column may block the write.
     pub(crate) is_guarded: bool,
     pub(crate) if_absent: IfAbsent,
@@ -45,9 +47,9 @@ pub(crate) struct RowWrite<'e> {
     pub(crate) unlocked: Option<UnlockedPlan<'e>>,
 }
 
-impl RowWrite<'_> {
+impl ConvertedWrite<'_> {
     /// Returns whether it has nothing to do if a lookup finds no row, instead of having to wait.
-    pub(crate) fn is_skipped_without(&self, lookup: &Unresolved) -> bool {
+    pub(crate) fn is_skipped_without(&self, lookup: &PendingLookup) -> bool {
         self.may_miss_row() && lookup.index < self.write.key_len()
     }
 
@@ -63,7 +65,7 @@ impl RowWrite<'_> {
 pub(crate) struct StatementsRun<'e> {
     pub(crate) statements: &'e Statements,
     pub(crate) cells: Cow<'e, [Cell]>,
-    pub(crate) unresolved: Vec<Unresolved>,
+    pub(crate) unresolved: Vec<PendingLookup>,
     /// The key of the row that they name.
     pub(crate) key: &'e [Cell],
     /// What it means if that row is absent and the first statement changes nothing.
@@ -71,27 +73,31 @@ pub(crate) struct StatementsRun<'e> {
 }
 
 /// A write of one row whose values are not converted yet.
-struct Unconverted<'e> {
-    write: &'e Write,
+struct UnconvertedWrite<'e> {
+    write: &'e TableWriter,
     id: Option<RowId>,
     cells: Cow<'e, [Cell]>,
-    unresolved: Vec<Unresolved>,
+    unresolved: Vec<PendingLookup>,
 }
 
 /// Returns the steps of an event's writes, each with the index of its plan. The inner error is a value that does not fit its column.
 pub(crate) async fn steps<'e, 's: 'e>(
     conn: &mut Conn<'_>,
-    loader: &Loader<'s>,
-    planned: &'e Planned<'e>,
-    writes: Vec<(usize, order::Write<'e>)>,
-) -> Result<Result<Vec<(usize, Step<'e>)>, Failure>> {
+    loader: &SnapshotLoader<'s>,
+    planned: &'e EventWithValues<'e>,
+    writes: Vec<(usize, order::PlannedWrite<'e>)>,
+) -> Result<Result<Vec<(usize, WriteStep<'e>)>, Failure>> {
     let prepared = planned.prepared;
     let mut steps = Vec::with_capacity(writes.len());
     for (index, write) in writes {
-        let has_left_list = matches!(write, order::Write::Leave(..));
+        let has_left_list = matches!(write, order::PlannedWrite::Leave(..));
         let (row, decided) = match write {
-            order::Write::Row(decided) => (values(loader, planned, index, &decided), decided),
-            order::Write::Leave(list, id) => (leave(loader, &list, id), order::RowWrite::default()),
+            order::PlannedWrite::Row(decided) => {
+                (values(loader, planned, index, &decided), decided)
+            }
+            order::PlannedWrite::Leave(list, id) => {
+                (leave(loader, &list, id), order::RowWrite::default())
+            }
             other => {
                 let step = prepared
                     .plan(index)
@@ -100,7 +106,7 @@ pub(crate) async fn steps<'e, 's: 'e>(
                 continue;
             }
         };
-        let Unconverted {
+        let UnconvertedWrite {
             write,
             id,
             mut cells,
@@ -120,7 +126,7 @@ pub(crate) async fn steps<'e, 's: 'e>(
         };
         row.must_exist = decided.if_absent.is_some();
         row.keeps_version = decided.keeps_version;
-        let step = RowWrite {
+        let step = ConvertedWrite {
             write,
             id,
             row,
@@ -135,20 +141,20 @@ pub(crate) async fn steps<'e, 's: 'e>(
                 unlocked(loader, planned, index)
             },
         };
-        steps.push((index, Step::Row(step)));
+        steps.push((index, WriteStep::Row(step)));
     }
     Ok(Ok(steps))
 }
 
 /// Returns a plan if its guards were read, and its row was absent.
 fn unlocked<'e, 's: 'e>(
-    loader: &Loader<'s>,
-    planned: &'e Planned<'e>,
+    loader: &SnapshotLoader<'s>,
+    planned: &'e EventWithValues<'e>,
     index: usize,
 ) -> Option<UnlockedPlan<'e>> {
     let values = loader.snapshot.facts.guarded.get(&index)?;
     match &planned.event.plans[index].action {
-        Action::Row(plan) if values.is_none() => Some(UnlockedPlan {
+        PlanAction::Row(plan) if values.is_none() => Some(UnlockedPlan {
             plan,
             effect: planned.row(index, 0)?.0,
             tables: loader.sources.tables(),
@@ -159,13 +165,13 @@ fn unlocked<'e, 's: 'e>(
 
 /// Collects the values of a write to one of a plan's rows.
 fn values<'e, 's: 'e>(
-    loader: &Loader<'s>,
-    planned: &Planned<'e>,
+    loader: &SnapshotLoader<'s>,
+    planned: &EventWithValues<'e>,
     index: usize,
     decided: &order::RowWrite<'_>,
-) -> Option<Unconverted<'e>> {
+) -> Option<UnconvertedWrite<'e>> {
     let (effect, own) = planned.row(index, decided.element)?;
-    let mut row = Unconverted {
+    let mut row = UnconvertedWrite {
         write: &effect.write,
         id: planned.event.plans[index].row(decided.element).cloned(),
         cells: own.into(),
@@ -186,19 +192,20 @@ fn values<'e, 's: 'e>(
         let replaced = decided.replaced.iter().find(|(column, _)| column == name);
         let (cell, lookup) = match replaced.map(|(_, value)| *value) {
             None => (effect.cell(own, name), effect.lookup(name)),
-            Some(Value::Past(at)) => {
+            Some(Replacement::Past(at)) => {
                 let (theirs, cells) = loader
                     .past(at.seq)
                     .plan(at.plan)?
                     .row_values(&effect.key.shape, at.element)?;
                 (theirs.cell(cells, name), theirs.lookup(name))
             }
-            Some(Value::Keep) => (Cell::Keep, None),
-            Some(Value::Default) => (Cell::Default, None),
-            Some(Value::Null) => (Cell::Null, None),
-            Some(Value::Version(version)) => (Cell::Int(version), None),
+            Some(Replacement::Keep) => (Cell::Keep, None),
+            Some(Replacement::Default) => (Cell::Default, None),
+            Some(Replacement::Null) => (Cell::Null, None),
+            Some(Replacement::Version(version)) => (Cell::Int(version), None),
         };
-        row.unresolved.extend(Unresolved::of(index, lookup, &cell));
+        row.unresolved
+            .extend(PendingLookup::of(index, lookup, &cell));
         cells.push(cell);
     }
     row.cells = cells.into();
@@ -206,11 +213,15 @@ fn values<'e, 's: 'e>(
 }
 
 /// Collects the key of a row that has left a list.
-fn leave<'s>(loader: &Loader<'s>, list: &ListId, id: RowId) -> Option<Unconverted<'s>> {
+fn leave<'s>(
+    loader: &SnapshotLoader<'s>,
+    list: &ListId,
+    id: RowId,
+) -> Option<UnconvertedWrite<'s>> {
     let effect = loader.sources.tables().get(&list.table)?.list(&list.name)?;
     let form = effect.form_with(&id.shape.columns)?;
     let cells = form.upsert.key.cells(&id.values);
-    Some(Unconverted {
+    Some(UnconvertedWrite {
         write: &form.delete,
         id: Some(id),
         unresolved: unresolved(&form.upsert.lookups, &cells),
@@ -219,20 +230,20 @@ fn leave<'s>(loader: &Loader<'s>, list: &ListId, id: RowId) -> Option<Unconverte
 }
 
 /// Returns the step of a write that is not one of a row.
-fn other_step<'e>(plan: &'e Plan, write: order::Write<'_>) -> Option<Step<'e>> {
+fn other_step<'e>(plan: &'e EffectPlan, write: order::PlannedWrite<'_>) -> Option<WriteStep<'e>> {
     Some(match (plan, write) {
-        (Plan::Statements(planned), order::Write::Statements(run)) => {
-            Step::Statements(statements_run(planned, &run))
+        (EffectPlan::Statements(planned), order::PlannedWrite::Statements(run)) => {
+            WriteStep::Statements(statements_run(planned, &run))
         }
-        (Plan::Transition(planned), order::Write::Transition(on)) => {
+        (EffectPlan::Transition(planned), order::PlannedWrite::Transition(on)) => {
             let on = planned.on.as_ref().zip(on);
-            Step::Transition(
+            WriteStep::Transition(
                 planned,
                 on.map(|(planned, run)| statements_run(planned, &run)),
             )
         }
-        (Plan::Message(message), order::Write::Run) => Step::Message(message),
-        (Plan::Handler(handler), order::Write::Run) => Step::Handler(&**handler),
+        (EffectPlan::Message(message), order::PlannedWrite::Run) => WriteStep::Message(message),
+        (EffectPlan::Handler(handler), order::PlannedWrite::Run) => WriteStep::Handler(&**handler),
         _ => return None,
     })
 }

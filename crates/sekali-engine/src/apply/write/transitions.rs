@@ -3,7 +3,7 @@
 use sekali_db::Conn;
 use sekali_db::error::{DbError, Result};
 
-use super::buffer::Writes;
+use super::buffer::WriteBuffer;
 use super::outcome::EventEffect;
 use super::steps::StatementsRun;
 use crate::apply::load::resolved_key;
@@ -12,7 +12,7 @@ use crate::sources::effect::PlannedTransition;
 /// Takes a transition that the order has allowed, and runs the statements of its target state.
 pub(crate) async fn take_transition<'e>(
     conn: &mut Conn<'_>,
-    writes: &mut Writes<'e>,
+    writes: &mut WriteBuffer<'e>,
     owner: EventEffect<'e>,
     planned: &PlannedTransition,
     on: Option<StatementsRun<'e>>,

@@ -5,22 +5,22 @@
 //! too, so the event is decided again only if the row has a value that a guard protects.
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Conn, ConvertedRow, Write};
+use sekali_db::{Cell, Conn, ConvertedRow, TableWriter};
 use sekali_order::RowPlan;
 
-use crate::sources::effect::{RowEffect, Tables};
+use crate::sources::effect::{RowEffect, WrittenTables};
 
 /// A plan that was decided while its row was absent.
 #[derive(Clone, Copy)]
 pub(crate) struct UnlockedPlan<'e> {
     pub(super) plan: &'e RowPlan<'e>,
     pub(super) effect: &'e RowEffect,
-    pub(super) tables: &'e Tables,
+    pub(super) tables: &'e WrittenTables,
 }
 
 /// What is left to do for a row.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unlocked {
+pub(super) enum RemainingWrite {
     /// Nothing.
     Inserted,
     /// The usual write, which no guard stops.
@@ -34,27 +34,27 @@ pub(super) enum Unlocked {
 /// Inserts or locks the rows of one effect. `plans[i]` belongs to `rows[i]`.
 pub(super) async fn insert_or_lock(
     conn: &mut Conn<'_>,
-    write: &Write,
+    write: &TableWriter,
     rows: &[ConvertedRow<'_>],
     plans: &[UnlockedPlan<'_>],
-) -> Result<Vec<Unlocked>, DbError> {
+) -> Result<Vec<RemainingWrite>, DbError> {
     let complete: Vec<_> = rows.iter().filter(|row| row.is_insertable()).collect();
     if write.insert_absent(conn, &complete).await? && complete.len() == rows.len() {
-        return Ok(vec![Unlocked::Inserted; rows.len()]);
+        return Ok(vec![RemainingWrite::Inserted; rows.len()]);
     }
     let mut states = lock(conn, rows, plans).await?;
     for (row, state) in rows.iter().zip(&mut states) {
-        if *state != Unlocked::Absent || row.must_exist {
+        if *state != RemainingWrite::Absent || row.must_exist {
             continue;
         }
         // A complete row was tried above. The usual write names the index that refuses it, or finds it under a key that a
         // trigger has changed. An incomplete one is tried only now, since `not null` is checked before any conflict.
         *state = if row.is_insertable() {
-            Unlocked::Writable
+            RemainingWrite::Writable
         } else if write.insert_absent(conn, &[row]).await? {
-            Unlocked::Inserted
+            RemainingWrite::Inserted
         } else {
-            Unlocked::Outdated
+            RemainingWrite::Outdated
         };
     }
     Ok(states)
@@ -65,16 +65,16 @@ async fn lock(
     conn: &mut Conn<'_>,
     rows: &[ConvertedRow<'_>],
     plans: &[UnlockedPlan<'_>],
-) -> Result<Vec<Unlocked>, DbError> {
-    let mut states = vec![Unlocked::Writable; rows.len()];
+) -> Result<Vec<RemainingWrite>, DbError> {
+    let mut states = vec![RemainingWrite::Writable; rows.len()];
     let guards: Vec<_> = plans[0].tables.guards(plans[0].effect).collect();
     for (guard, reader) in guards {
         let found = reader.find_converted(conn, rows).await?;
         for (index, cell) in found.into_iter().enumerate() {
             match cell.map(Cell::into_text) {
-                None => states[index] = Unlocked::Absent,
+                None => states[index] = RemainingWrite::Absent,
                 Some(Some(value)) if plans[index].plan.may_be_stopped_by(guard, &value) => {
-                    states[index] = Unlocked::Outdated;
+                    states[index] = RemainingWrite::Outdated;
                 }
                 Some(_) => {}
             }

@@ -18,8 +18,8 @@ use crate::deliver::chains::{chains, split_first};
 use crate::deliver::judge::ms;
 use crate::deliver::outgoing::outgoing;
 use crate::deliver::{DestinationState, Relay, SendResult};
-use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, held};
-use crate::queue::wake::Wake;
+use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, lock_leases};
+use crate::queue::wake::WakeSignal;
 use crate::sources::outbox::{Answer, Message};
 use crate::store::{
     ExtendLease, LeaseToPuller, LeasedMessage, Leases, MessageToLease, PausedDestinations,
@@ -74,10 +74,10 @@ struct PullLease {
 }
 
 impl Pull {
-    /// Creates the queues of the pull destinations. Each `Wake` wakes the requests that wait for that destination.
-    pub(crate) fn new(relay: &Relay, fetched: Vec<(Arc<str>, Wake)>) -> Self {
+    /// Creates the queues of the pull destinations. Each `WakeSignal` wakes the requests that wait for that destination.
+    pub(crate) fn new(relay: &Relay, fetched: Vec<(Arc<str>, WakeSignal)>) -> Self {
         let claims = &relay.claims;
-        let queue = |(id, wake): (Arc<str>, Wake)| {
+        let queue = |(id, wake): (Arc<str>, WakeSignal)| {
             let settings = SourceQueue {
                 id: id.clone(),
                 concurrency: None,
@@ -302,7 +302,7 @@ async fn hand_out(
 ) -> Result<Vec<PulledMessage>> {
     let is_pulled = |seq| ready.iter().any(|(message, _)| message.seq == seq);
     let (left, token) = {
-        let taken = held(taken);
+        let taken = lock_leases(taken);
         (taken.remainders_after(is_pulled), taken.token.clone())
     };
     let to_lease = |(message, _): &(LeasedMessage, Message)| MessageToLease {
@@ -322,7 +322,7 @@ async fn hand_out(
         Err(Error::Conflict { .. }) => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    held(taken).finish(is_pulled);
+    lock_leases(taken).finish(is_pulled);
     let pulled = ready
         .into_iter()
         .zip(written.fences)

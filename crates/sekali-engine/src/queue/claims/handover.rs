@@ -15,41 +15,41 @@ use sekali_model::event::{ClaimedEvent, Delivery, InitialState};
 use tokio::sync::{mpsc, oneshot};
 
 use super::policy::HANDOVER_INTERVAL;
-use super::{Job, QueueConsumer, SlotGuard, held};
+use super::{LeasedJob, QueueConsumer, SlotGuard, lock_leases};
 use crate::store::{Leases, WorkerLease};
 
 /// The workers that wait for a job or for more events. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct IdleWorkers(Arc<Mutex<Waiting>>);
+pub(crate) struct IdleWorkers(Arc<Mutex<HandoverState>>);
 
 #[derive(Default)]
-struct Waiting {
+struct HandoverState {
     idle: Vec<IdleWorker>,
     /// The latest hand-over of each source.
-    latest: HashMap<Arc<str>, Joinable>,
+    latest: HashMap<Arc<str>, OpenHandover>,
 }
 
 /// A worker, with the ticket by which it withdraws.
 struct IdleWorker {
     ticket: u64,
-    job: oneshot::Sender<Job>,
+    job: oneshot::Sender<LeasedJob>,
 }
 
 /// A hand-over, and how much it has so far.
-struct Joinable {
+struct OpenHandover {
     handover: Weak<Handover>,
     len: usize,
     bytes: usize,
 }
 
 impl IdleWorkers {
-    fn lock(&self) -> MutexGuard<'_, Waiting> {
+    fn lock(&self) -> MutexGuard<'_, HandoverState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A committed chunk with its events, and when it was handed over.
-type Chunk = (i64, Vec<ClaimedEvent>, Instant);
+type HandedOverChunk = (i64, Vec<ClaimedEvent>, Instant);
 
 /// One worker's job, to which one or more admissions contribute. If none of them commits, dropping it frees the worker.
 struct Handover {
@@ -59,16 +59,16 @@ struct Handover {
     /// Until then, later batches may join.
     open_until: Instant,
     /// Its length is bounded by the size of a claim.
-    chunks: mpsc::UnboundedSender<Chunk>,
+    chunks: mpsc::UnboundedSender<HandedOverChunk>,
     /// Taken by the first admission that commits.
-    unstarted: Mutex<Option<Unstarted>>,
+    unstarted: Mutex<Option<UnstartedHandover>>,
 }
 
-struct Unstarted {
+struct UnstartedHandover {
     // Dropped before the worker wakes, which may then claim from this source.
     holding: SlotGuard,
-    chunks: mpsc::UnboundedReceiver<Chunk>,
-    worker: oneshot::Sender<Job>,
+    chunks: mpsc::UnboundedReceiver<HandedOverChunk>,
+    worker: oneshot::Sender<LeasedJob>,
 }
 
 /// A worker that waits for an admission to commit.
@@ -79,7 +79,7 @@ pub(crate) struct Reservation {
 
 /// The worker's end of a hand-over.
 pub(crate) struct HandedEvents {
-    chunks: mpsc::UnboundedReceiver<Chunk>,
+    chunks: mpsc::UnboundedReceiver<HandedOverChunk>,
     /// Keeps the channel open for later batches.
     open: Option<Arc<Handover>>,
 }
@@ -94,7 +94,7 @@ impl QueueConsumer {
     pub(crate) fn reserve_for_caller(
         &self,
         batch: &[Delivery],
-    ) -> Option<(Reservation, oneshot::Receiver<Job>)> {
+    ) -> Option<(Reservation, oneshot::Receiver<LeasedJob>)> {
         let (job, handed) = oneshot::channel();
         self.idle.lock().idle = vec![IdleWorker { ticket: 0, job }];
         let worker = self.reserve_with(batch, |_| Duration::ZERO)?;
@@ -130,7 +130,7 @@ impl QueueConsumer {
             return None;
         }
         let (sender, chunks) = mpsc::unbounded_channel();
-        let unstarted = Unstarted {
+        let unstarted = UnstartedHandover {
             holding: self.scheduler.reserve_handover(source, len)?,
             chunks,
             worker: waiting.idle.pop()?.job,
@@ -143,7 +143,7 @@ impl QueueConsumer {
             chunks: sender,
             unstarted: Mutex::new(Some(unstarted)),
         });
-        let joinable = Joinable {
+        let joinable = OpenHandover {
             handover: Arc::downgrade(&handover),
             len,
             bytes,
@@ -153,7 +153,7 @@ impl QueueConsumer {
     }
 
     /// Waits until this worker is woken, or admission hands it a job.
-    pub(super) async fn idle(&self) -> Option<Job> {
+    pub(super) async fn idle(&self) -> Option<LeasedJob> {
         let (job, mut handed) = oneshot::channel();
         let (ticket, mut stop) = (fastrand::u64(..), self.stop.clone());
         self.idle.lock().idle.push(IdleWorker { ticket, job });
@@ -195,7 +195,7 @@ impl Reservation {
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let Some(Unstarted {
+        let Some(UnstartedHandover {
             holding,
             chunks,
             worker,
@@ -211,7 +211,7 @@ impl Reservation {
             .deadline
             .holds(handover.began, handover.lease_duration);
         let open = Some(handover);
-        let _ = worker.send(Job {
+        let _ = worker.send(LeasedJob {
             taken,
             holding,
             events: Some(HandedEvents { chunks, open }),
@@ -230,9 +230,9 @@ impl HandedEvents {
             tokio::time::sleep_until(handover.open_until.into()).await;
         }
         let mut all = Vec::new();
-        let mut add = |(chunk, events, handed_at): Chunk| {
+        let mut add = |(chunk, events, handed_at): HandedOverChunk| {
             let seqs = events.iter().map(|event| event.seq).collect();
-            held(leases).chunks.push((chunk, seqs));
+            lock_leases(leases).chunks.push((chunk, seqs));
             let waited_ms = i64::try_from(handed_at.elapsed().as_millis()).unwrap_or(0);
             all.extend(events.into_iter().map(|event| ClaimedEvent {
                 waited_ms: event.waited_ms.saturating_add(waited_ms),

@@ -20,7 +20,7 @@ pub(super) struct EndMark {
 }
 
 /// When the queue's bounds were read, and which transactions were open.
-pub(super) struct Observation {
+pub(super) struct BoundsObservation {
     pub(super) began: Instant,
     pub(super) open: Option<(i64, i64)>,
     /// After this time a transaction is assumed to have ended.
@@ -40,9 +40,9 @@ impl LowWaterMark {
         &mut self,
         first: Option<i64>,
         end: Option<i64>,
-        observation: Observation,
+        observation: BoundsObservation,
     ) {
-        let Observation {
+        let BoundsObservation {
             began,
             open,
             max_transaction_age,
@@ -77,8 +77,8 @@ mod tests {
 
     const MAX_AGE: Duration = Duration::from_secs(30);
 
-    fn observation(open: Option<(i64, i64)>, began: Instant) -> Observation {
-        Observation {
+    fn observation(open: Option<(i64, i64)>, began: Instant) -> BoundsObservation {
+        BoundsObservation {
             began,
             open,
             max_transaction_age: MAX_AGE,

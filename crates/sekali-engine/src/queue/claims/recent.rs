@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
 
-use super::{QueueConsumer, held};
+use super::{QueueConsumer, lock_leases};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
 /// Workers that keep up claim a chunk much sooner. An older one is in a backlog, or another node has taken it.
@@ -20,9 +20,9 @@ const MAX_BYTES: usize = 32 << 20;
 
 /// The chunks that this process has just queued, oldest first. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct RecentChunks(Arc<Mutex<VecDeque<Chunk>>>);
+pub(crate) struct RecentChunks(Arc<Mutex<VecDeque<CachedChunk>>>);
 
-struct Chunk {
+struct CachedChunk {
     events: Vec<ClaimedEvent>,
     bytes: usize,
     queued_at: Instant,
@@ -52,7 +52,7 @@ impl RecentChunks {
         }
         for events in chunks {
             let bytes = events.iter().map(memory_of).sum();
-            self.lock(now).push_back(Chunk {
+            self.lock(now).push_back(CachedChunk {
                 events,
                 bytes,
                 queued_at: now,
@@ -63,7 +63,7 @@ impl RecentChunks {
     /// Takes the events of a chunk. After a fail-over, other events may have their numbers, so the time must fit too.
     fn take(&self, seqs: &[i64], received_at: i64, now: Instant) -> Option<Vec<ClaimedEvent>> {
         let mut chunks = self.lock(now);
-        let index = chunks.iter().position(|Chunk { events, .. }| {
+        let index = chunks.iter().position(|CachedChunk { events, .. }| {
             events.iter().map(|event| &event.seq).eq(seqs)
                 && events.iter().map(|event| event.received_at).min() == Some(received_at)
         })?;
@@ -71,7 +71,7 @@ impl RecentChunks {
     }
 
     /// Locks the chunks, and drops those that are too old.
-    fn lock(&self, now: Instant) -> MutexGuard<'_, VecDeque<Chunk>> {
+    fn lock(&self, now: Instant) -> MutexGuard<'_, VecDeque<CachedChunk>> {
         let mut chunks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         while chunks
             .pop_front_if(|chunk| chunk.queued_at + KEEP_FOR < now)
@@ -98,7 +98,7 @@ impl QueueConsumer {
         leases: &Mutex<Leases>,
         may_skip_read: impl Fn(&str) -> bool,
     ) -> Result<LeasedRows<ClaimedEvent>> {
-        let mut unread = held(leases).clone();
+        let mut unread = lock_leases(leases).clone();
         let order: Vec<i64> = unread
             .chunks
             .iter()

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use tokio::sync::mpsc;
 
-use super::{Job, QueueConsumer, SlotGuard};
+use super::{LeasedJob, QueueConsumer, SlotGuard};
 use crate::store::{LeasedMessage, Leases, WorkerLease};
 
 /// Jobs that the relay has not started yet. Each holds a slot, so there are only a few per destination.
@@ -16,7 +16,7 @@ const QUEUE_LEN: usize = 256;
 
 /// Leased messages for the relay.
 pub(crate) struct HandedMessages {
-    pub(crate) job: Job,
+    pub(crate) job: LeasedJob,
     /// `None` if they have to be read, for example to find their predecessors.
     pub(crate) messages: Option<Vec<LeasedMessage>>,
 }
@@ -90,7 +90,7 @@ impl RelayReservation {
         };
         taken.deadline.holds(self.began, self.relay.limits.lease);
         if let Some((permit, holding)) = self.job.take().zip(self.holding.take()) {
-            let job = Job {
+            let job = LeasedJob {
                 taken,
                 holding,
                 events: None,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use super::keeper::{Keeper, RedisUnavailable};
+use super::connection::{RedisConnection, RedisUnavailable};
 
 /// A lock that is held until this is dropped.
 #[derive(Debug)]
@@ -18,14 +18,14 @@ pub struct LockGuard {
 
 #[derive(Debug)]
 struct HeldKey {
-    keeper: Arc<Keeper>,
+    keeper: Arc<RedisConnection>,
     name: String,
     token: String,
     is_lost: AtomicBool,
 }
 
 impl LockGuard {
-    pub(super) fn new(keeper: Arc<Keeper>, name: String, token: String) -> Self {
+    pub(super) fn new(keeper: Arc<RedisConnection>, name: String, token: String) -> Self {
         let held = Arc::new(HeldKey {
             keeper,
             name,

@@ -20,7 +20,7 @@ const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali a
 
 /// The result of a request to an application.
 #[derive(Clone, Debug)]
-pub struct Reply {
+pub struct AppReply {
     /// What the library said about its handlers. It is empty if no library answered.
     pub report: HandlerReport,
     pub(crate) result: Result<AppAnswer, Failure>,
@@ -45,7 +45,7 @@ pub(crate) struct AppAnswer {
 
 /// The JSON that a library answers.
 #[derive(Deserialize)]
-struct Written {
+struct AnswerJson {
     sekali: u8,
     key: Option<String>,
     result: WrittenResult,
@@ -83,7 +83,7 @@ struct WrittenResponse {
     body: String,
 }
 
-impl Reply {
+impl AppReply {
     /// Returns why the result is not `done`. With the reason `destination_unavailable`, other events would fail too.
     pub fn failure(&self) -> Option<&Failure> {
         self.result.as_ref().err()
@@ -112,7 +112,7 @@ impl Reply {
         event_type: &str,
         now_ms: i64,
     ) -> Self {
-        match Written::parse(answer, key, now_ms) {
+        match AnswerJson::parse(answer, key, now_ms) {
             Ok(mut written) => Self {
                 is_too_old: written.is_too_old(),
                 result: written.take_result(event_type),
@@ -176,7 +176,7 @@ fn foreign(answer: &StoredAnswer) -> Failure {
     )
 }
 
-impl Written {
+impl AnswerJson {
     fn parse(
         answer: Result<StoredAnswer, String>,
         key: &str,
@@ -297,7 +297,7 @@ mod tests {
             headers: Vec::new(),
             body: body.into(),
         };
-        Reply::read(Ok(answer), "k", "invoice.paid", 0).result
+        AppReply::read(Ok(answer), "k", "invoice.paid", 0).result
     }
 
     #[test]

@@ -7,7 +7,7 @@ use sekali_verify::Missing;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::{Deserialize, Deserializer, de};
 
-use super::computed::Computed;
+use super::computed::ComputedValue;
 use super::path::{ValuePath, ValuePaths};
 
 /// Where a value comes from. Keys, columns, parameters and states all have one.
@@ -114,7 +114,7 @@ impl ParameterDefinition {
 /// The keys of all three. Each refuses those that it has no use for.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct RawValueConfig {
     from: Option<ValuePaths>,
     jq: Option<String>,
     optional: Option<bool>,
@@ -129,19 +129,19 @@ struct Written {
     kind: Option<ParameterKind>,
 }
 
-impl Written {
+impl RawValueConfig {
     /// Reads a path, a list of paths or a table, and lets `build` validate it.
     fn read<'de, D: Deserializer<'de>, T>(
         deserializer: D,
         build: fn(Self) -> Result<T, String>,
     ) -> Result<T, D::Error> {
-        build(deserializer.deserialize_any(WrittenVisitor)?).map_err(de::Error::custom)
+        build(deserializer.deserialize_any(RawValueVisitor)?).map_err(de::Error::custom)
     }
 
     fn into_value(self) -> Result<ValueDefinition, String> {
         let from = match (self.from, self.jq) {
             (Some(from), None) => from,
-            (None, Some(jq)) => ValuePaths(vec![ValuePath::Jq(Computed::parse(&jq)?)]),
+            (None, Some(jq)) => ValuePaths(vec![ValuePath::Jq(ComputedValue::parse(&jq)?)]),
             _ => return Err("write either from or jq".into()),
         };
         if self.lookup.is_some() && self.minor_units.is_some() {
@@ -204,45 +204,45 @@ impl Written {
     }
 }
 
-struct WrittenVisitor;
+struct RawValueVisitor;
 
-impl<'de> de::Visitor<'de> for WrittenVisitor {
-    type Value = Written;
+impl<'de> de::Visitor<'de> for RawValueVisitor {
+    type Value = RawValueConfig;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a field (\"/a/b\", \"header:Name\", \"event:field\"), a list of them, or a table such as { from = … }")
     }
 
-    fn visit_str<E: de::Error>(self, text: &str) -> Result<Written, E> {
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<RawValueConfig, E> {
         let from = ValuePaths::parse(&[text.to_owned()]).map_err(E::custom)?;
-        Ok(Written {
+        Ok(RawValueConfig {
             from: Some(from),
-            ..Written::default()
+            ..RawValueConfig::default()
         })
     }
 
-    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Written, A::Error> {
+    fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<RawValueConfig, A::Error> {
         let from = ValuePaths::deserialize(SeqAccessDeserializer::new(list))?;
-        Ok(Written {
+        Ok(RawValueConfig {
             from: Some(from),
-            ..Written::default()
+            ..RawValueConfig::default()
         })
     }
 
-    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<Written, A::Error> {
-        Written::deserialize(MapAccessDeserializer::new(table))
+    fn visit_map<A: de::MapAccess<'de>>(self, table: A) -> Result<RawValueConfig, A::Error> {
+        RawValueConfig::deserialize(MapAccessDeserializer::new(table))
     }
 }
 
 impl<'de> Deserialize<'de> for ColumnDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Written::read(deserializer, Written::into_column)
+        RawValueConfig::read(deserializer, RawValueConfig::into_column)
     }
 }
 
 impl<'de> Deserialize<'de> for ValueDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Written::read(deserializer, |written| match written.column_key() {
+        RawValueConfig::read(deserializer, |written| match written.column_key() {
             None => Ok(written.into_column()?.value),
             Some(key) => Err(format!(
                 "`{key}` applies only to the columns of an upsert, not to its key"
@@ -253,7 +253,7 @@ impl<'de> Deserialize<'de> for ValueDefinition {
 
 impl<'de> Deserialize<'de> for ParameterDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Written::read(deserializer, |written| match written.column_key() {
+        RawValueConfig::read(deserializer, |written| match written.column_key() {
             None => Ok(Self {
                 kind: written.kind,
                 value: written.into_value()?,

@@ -9,7 +9,7 @@ use super::filter::{Filter, FilterError};
 
 /// A filter whose first output is a value.
 #[derive(Clone, Debug)]
-pub struct Computed {
+pub struct ComputedValue {
     text: String,
     /// The filter within the one that collects its outputs.
     collector: Filter,
@@ -18,13 +18,13 @@ pub struct Computed {
     reads_item: bool,
 }
 
-impl PartialEq for Computed {
+impl PartialEq for ComputedValue {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
 }
 
-impl Computed {
+impl ComputedValue {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         // The line feed ends a comment in the filter.
         let first = format!("[first({text}\n)]");

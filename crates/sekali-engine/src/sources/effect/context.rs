@@ -10,7 +10,7 @@ use sekali_verify::{Json, ValueSource};
 
 use super::Effect;
 use super::path::ValuePath;
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// Every element of a batch stores its own copy, so a value may not be longer than this.
 pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
@@ -42,7 +42,7 @@ impl ContextPaths {
     }
 
     /// Reads the values from a request. Each is stored as `[value]`, or as `[]` if it is too long.
-    pub(crate) fn capture(&self, lookup: &Lookup<'_>) -> Option<String> {
+    pub(crate) fn capture(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut members = String::new();
         for place in &self.0 {
             let value = match lookup.view.json_at(place) {

@@ -25,7 +25,7 @@ use super::transition::TransitionSettings;
 /// The value of `kind`.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Kind {
+pub(crate) enum EffectKindName {
     Upsert,
     Update,
     Delete,
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     Message,
 }
 
-impl Kind {
+impl EffectKindName {
     fn name(self) -> &'static str {
         match self {
             Self::Upsert => "upsert",
@@ -64,7 +64,7 @@ macro_rules! effect_definition {
         #[serde(deny_unknown_fields)]
         #[non_exhaustive]
         pub struct EffectDefinition {
-            pub(crate) kind: Kind,
+            pub(crate) kind: EffectKindName,
             /// The name in decisions and logs. By default it is derived from the action and its target.
             pub(crate) name: Option<String>,
             /// The event types that the effect applies to (all by default). `*` matches any text.
@@ -149,7 +149,7 @@ impl EffectDefinition {
     pub(super) fn action(&self) -> Result<ActionSettings, String> {
         let mut keys = self.clone();
         let action = match self.kind {
-            Kind::Upsert => {
+            EffectKindName::Upsert => {
                 let row = RowSettings {
                     columns: take(&mut keys.columns),
                     parent: take(&mut keys.parent),
@@ -181,14 +181,14 @@ impl EffectDefinition {
                     ),
                 }
             }
-            Kind::Update => ActionSettings::Row(RowSettings {
+            EffectKindName::Update => ActionSettings::Row(RowSettings {
                 columns: take(&mut keys.columns),
                 no_row: keys.no_row.take(),
                 states: keys.states.take(),
                 ..keys.take_row(WriteKind::Update)
             }),
-            Kind::Delete => ActionSettings::Row(keys.take_row(WriteKind::Delete)),
-            Kind::Sql => ActionSettings::Sql(SqlSettings {
+            EffectKindName::Delete => ActionSettings::Row(keys.take_row(WriteKind::Delete)),
+            EffectKindName::Sql => ActionSettings::Sql(SqlSettings {
                 statements: take(&mut keys.statements),
                 parameters: take(&mut keys.parameters),
                 only_if_changed: take(&mut keys.only_if_changed),
@@ -196,7 +196,7 @@ impl EffectDefinition {
                 table: keys.table.take(),
                 key: take(&mut keys.key),
             }),
-            Kind::Transition => ActionSettings::Transition(TransitionSettings {
+            EffectKindName::Transition => ActionSettings::Transition(TransitionSettings {
                 state: keys.state.take(),
                 values: take(&mut keys.values),
                 initial: keys.initial.take(),
@@ -208,14 +208,14 @@ impl EffectDefinition {
                 key: take(&mut keys.key),
                 column: keys.column.take(),
             }),
-            Kind::Message => ActionSettings::Message(MessageSettings {
+            EffectKindName::Message => ActionSettings::Message(MessageSettings {
                 to: keys.to.take(),
                 transform: keys.transform.take(),
                 topic: keys.topic.take(),
                 follow_states: keys.follow_states.take(),
             }),
         };
-        if matches!(self.kind, Kind::Sql | Kind::Message) {
+        if matches!(self.kind, EffectKindName::Sql | EffectKindName::Message) {
             keys.accept_fetched = false;
         }
         match keys.leftover() {

@@ -18,13 +18,13 @@ pub use sandbox::FilterSandbox;
 /// The size limit of a filter's output, in bytes.
 pub(super) const MAX_OUTPUT_BYTES: usize = 4 << 20;
 
-type Compiled = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
+type CompiledFilter = jaq_core::compile::Filter<Native<data::JustLut<Val>>>;
 
 /// A compiled jq filter. Only its first output is used.
 #[derive(Clone)]
 pub struct Filter {
     text: String,
-    filter: Arc<Compiled>,
+    filter: Arc<CompiledFilter>,
 }
 
 /// The form in which a filter's output is returned.

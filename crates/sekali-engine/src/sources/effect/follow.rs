@@ -5,13 +5,13 @@ use std::sync::Arc;
 use sekali_model::error::Failure;
 use sekali_model::event::EntityKey;
 use sekali_model::pattern::matches_pattern;
-use sekali_order::{Followed, States};
+use sekali_order::{HandlerStateUpdate, States};
 use sekali_verify::{PayloadForm, PayloadObject, PayloadStates, Payloads};
 use serde::Deserialize;
 
-use super::computed::Computed;
+use super::computed::ComputedValue;
 use super::states::{attempt_digest, planned_state};
-use super::value::Reader;
+use super::value::ValueReader;
 use super::{EventField, FieldRef, ValueDefinition, ValuePath, ValuePaths};
 use crate::sources::mapping::Mapping;
 
@@ -88,7 +88,7 @@ impl FollowDefinition {
 fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
     let parse = |path: &String| {
         if path.starts_with('.') {
-            Computed::parse(path).map(ValuePath::Jq)
+            ComputedValue::parse(path).map(ValuePath::Jq)
         } else {
             path.parse()
         }
@@ -171,9 +171,9 @@ impl FollowedObject {
     /// Reads an event's report to a destination. Returns `None` if the event does not carry this object.
     pub(super) fn plan(
         &self,
-        reader: &Reader<'_, '_>,
+        reader: &ValueReader<'_, '_>,
         to: &Arc<str>,
-    ) -> Result<Option<Followed>, Failure> {
+    ) -> Result<Option<HandlerStateUpdate>, Failure> {
         let event = reader.event;
         let has_type = |types: &[String]| {
             types
@@ -210,7 +210,7 @@ impl FollowedObject {
         };
         // An empty id would make one order of all events that have none.
         let order = order_id.as_deref().filter(|id| !id.is_empty());
-        Ok(Followed::new(
+        Ok(HandlerStateUpdate::new(
             to.clone(),
             &entity,
             order.map(|id| (&*self.name, id)),

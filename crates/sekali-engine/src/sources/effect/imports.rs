@@ -8,12 +8,12 @@ use sekali_model::facts::AllowedEffects;
 use sekali_verify::ValueSource;
 use serde::{Deserialize, Serialize};
 
-use super::value::{AsCell, Found, Reader, in_document};
+use super::value::{AsCell, FoundValue, ValueReader, in_document};
 use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 
 /// What an imported object leaves alone. It is the context of its event, so that replays and rebuilds do the same.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Narrowing {
+pub struct ImportWriteMask {
     /// The tables that it does not write.
     pub skipped_tables: BTreeSet<String>,
     /// The columns that keep their values, each after its table.
@@ -22,7 +22,7 @@ pub struct Narrowing {
     pub new_tables: BTreeSet<String>,
 }
 
-impl Narrowing {
+impl ImportWriteMask {
     /// Reads that of an event. It is empty unless the event is an imported object.
     pub(crate) fn of(event: &ClaimedEvent) -> Self {
         match &event.context {
@@ -114,7 +114,7 @@ impl ValueDefinition {
     }
 }
 
-impl Reader<'_, '_> {
+impl ValueReader<'_, '_> {
     /// Returns whether an imported object has none of the fields that a value's filter reads. For jq, a missing field is null.
     pub(super) fn lacks_input(&self, value: &ValueDefinition) -> bool {
         let ([ValuePath::Jq(filter)], true) = (&value.from.0[..], self.event.position.is_import())
@@ -129,7 +129,10 @@ impl Reader<'_, '_> {
             let pointer = steps.replace(['?', ']'], "").replace('.', "/");
             let path = pointer.trim_end_matches('/').parse().ok();
             document.zip(path).is_some_and(|(document, path)| {
-                matches!(in_document(document, &path, AsCell), Ok(Found::Missing))
+                matches!(
+                    in_document(document, &path, AsCell),
+                    Ok(FoundValue::Missing)
+                )
             })
         };
         // In `.data.object | .email`, the first stage says where the paths of the next one start.
@@ -252,8 +255,11 @@ impl Effect {
     /// Returns whether an event may run it, whatever its type.
     pub(crate) fn is_allowed(&self, event: &ClaimedEvent, event_id: &[ValueSource]) -> bool {
         let is_skipped = || {
-            self.key()
-                .is_some_and(|key| Narrowing::of(event).skipped_tables.contains(key.table()))
+            self.key().is_some_and(|key| {
+                ImportWriteMask::of(event)
+                    .skipped_tables
+                    .contains(key.table())
+            })
         };
         match event.allowed_effects {
             AllowedEffects::All => true,

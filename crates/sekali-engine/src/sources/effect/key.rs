@@ -4,24 +4,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Checked, Conn, RowFinder, Write};
+use sekali_db::{Cell, Conn, RowFinder, SchemaCheckTarget, TableWriter};
 use sekali_model::error::Failure;
-use sekali_order::{Key, KeyShape, KeyValues, RowId, table_identity};
+use sekali_order::{EffectKey, KeyShape, KeyValues, RowId, table_identity};
 use sekali_verify::ValueSource;
 
-use super::value::{Reader, read_all};
+use super::value::{ValueReader, read_all};
 use super::{EventField, FieldRef, ValueDefinition, ValuePath, check_name};
 
 /// A validated lookup.
 #[derive(Debug)]
-pub struct RowLookup {
+pub struct ColumnLookup {
     /// Finds the row and reads the value.
     pub finder: RowFinder,
     /// The shape of the key by which it finds the row.
     pub(crate) shape: Arc<KeyShape>,
 }
 
-impl RowLookup {
+impl ColumnLookup {
     /// Validates a value's lookup, if it has one.
     pub(super) fn of(value: &ValueDefinition) -> Result<Option<Arc<Self>>, String> {
         let Some(lookup) = &value.lookup else {
@@ -85,17 +85,17 @@ impl RowLookup {
 }
 
 /// The lookup of each of some values, if it has one.
-pub(crate) type Lookups = [Option<Arc<RowLookup>>];
+pub(crate) type ColumnLookups = [Option<Arc<ColumnLookup>>];
 
 /// Lists the checks of lookups, each with the path of its setting. `names` has the path of each value.
 pub(super) fn lookup_checks(
     names: impl Iterator<Item = String>,
-    lookups: &Lookups,
-) -> impl Iterator<Item = (String, Checked)> {
+    lookups: &ColumnLookups,
+) -> impl Iterator<Item = (String, SchemaCheckTarget)> {
     names.zip(lookups).filter_map(|(name, lookup)| {
         Some((
             format!(".{name}.lookup"),
-            Checked::Find(lookup.as_ref()?.finder.clone()),
+            SchemaCheckTarget::Find(lookup.as_ref()?.finder.clone()),
         ))
     })
 }
@@ -117,20 +117,20 @@ pub struct RowKey {
     pub shape: Arc<KeyShape>,
     /// Its columns, in the order of an event's values.
     pub columns: Vec<(String, ValueDefinition)>,
-    pub(crate) lookups: Vec<Option<Arc<RowLookup>>>,
+    pub(crate) lookups: Vec<Option<Arc<ColumnLookup>>>,
     /// The index of each column of the shape.
     sorted: Vec<usize>,
-    /// See [`Key::constants`].
+    /// See [`EffectKey::constants`].
     constants: Option<Vec<bool>>,
     /// A write that starts with these columns, and so knows their types.
-    write: Write,
+    write: TableWriter,
 }
 
 impl RowKey {
     /// Validates a key. `write` must start with its columns.
     pub(super) fn new(
         columns: Vec<(String, ValueDefinition)>,
-        write: &Write,
+        write: &TableWriter,
     ) -> Result<Self, String> {
         if let Some((name, _)) = columns
             .iter()
@@ -142,7 +142,7 @@ impl RowKey {
         }
         let lookups: Vec<_> = columns
             .iter()
-            .map(|(_, value)| RowLookup::of(value))
+            .map(|(_, value)| ColumnLookup::of(value))
             .collect::<Result<_, _>>()?;
         let mut sorted: Vec<usize> = (0..columns.len()).collect();
         sorted.sort_by_key(|index| columns[*index].0.to_ascii_lowercase());
@@ -192,7 +192,7 @@ impl RowKey {
         self.columns.iter().map(|(_, value)| value)
     }
 
-    pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+    pub(super) fn read(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         read_all(
             self.columns
                 .iter()
@@ -200,7 +200,7 @@ impl RowKey {
         )
     }
 
-    pub(super) fn checks(&self) -> impl Iterator<Item = (String, Checked)> {
+    pub(super) fn checks(&self) -> impl Iterator<Item = (String, SchemaCheckTarget)> {
         lookup_checks(
             self.columns.iter().map(|(name, _)| format!("key.{name}")),
             &self.lookups,
@@ -239,8 +239,8 @@ impl RowKey {
     }
 
     /// Returns it as the order sees it.
-    pub(crate) fn for_order(&self) -> Key<'_> {
-        Key {
+    pub(crate) fn for_order(&self) -> EffectKey<'_> {
+        EffectKey {
             table: self.table(),
             shape: &self.shape,
             columns: &self.write.columns().keys,
@@ -260,10 +260,10 @@ impl RowKey {
 }
 
 /// Names a column with its lookup, as in [`KeyShape::columns`].
-pub(crate) fn column_signature(name: &str, lookup: Option<&RowLookup>) -> String {
+pub(crate) fn column_signature(name: &str, lookup: Option<&ColumnLookup>) -> String {
     let name = name.to_ascii_lowercase();
     match lookup {
         None => name,
-        Some(RowLookup { shape, .. }) => format!("{name}>{}.{}", shape.table, shape.columns),
+        Some(ColumnLookup { shape, .. }) => format!("{name}>{}.{}", shape.table, shape.columns),
     }
 }

@@ -4,17 +4,17 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use sekali_db::error::DbError;
-use sekali_db::{Cell, Checked, Columns, Conn, Write, WriteKind};
+use sekali_db::{Cell, Conn, SchemaCheckTarget, TableWriter, WriteKind, WrittenColumns};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_model::reason::Reason;
-use sekali_order::{KeyShape, List, RowId, digest, table_identity};
+use sekali_order::{KeyShape, ListRules, RowId, digest, table_identity};
 use sekali_verify::{Json, Payloads, ValueSource};
 
 use super::key::{RowKey, column_signature};
 use super::row::{RowEffect, RowSettings};
 use super::stored_rows::ListReader;
-use super::value::{Found, Item, Problem, Reader, Take};
+use super::value::{FoundValue, ListElement, ValueConverter, ValueProblem, ValueReader};
 use super::{Filter, ValueDefinition, ValuePath};
 
 /// The most elements that a list may have.
@@ -57,7 +57,7 @@ pub struct ListRows {
     /// The upsert of a row.
     pub upsert: Arc<RowEffect>,
     /// The delete of a row that left the list.
-    pub delete: Write,
+    pub delete: TableWriter,
     /// Finds the rows that a parent has.
     pub reader: ListReader,
 }
@@ -122,22 +122,22 @@ impl ListEffect {
         let form = |parent_is_key| -> Result<ListRows, String> {
             let upsert = Arc::new(RowEffect::build(settings, parent_is_key, edition)?);
             let (parent, _) = RowKey::with_finder(upsert.key.table(), &settings.parent)?;
-            let Columns {
+            let WrittenColumns {
                 table,
                 keys,
                 value_sources,
                 ..
             } = upsert.write.columns().clone();
-            let key = Columns {
+            let key = WrittenColumns {
                 table,
                 keys,
                 value_sources,
-                ..Columns::default()
+                ..WrittenColumns::default()
             };
             Ok(ListRows {
                 reader: ListReader::new(upsert.clone(), &parent),
                 upsert,
-                delete: Write::new(WriteKind::Delete, key),
+                delete: TableWriter::new(WriteKind::Delete, key),
             })
         };
         let forms = [form(false)?, form(true)?];
@@ -308,11 +308,11 @@ impl ListEffect {
     }
 
     /// Returns it as the order sees it. Its name must be settled.
-    pub(super) fn for_order(&self) -> List {
+    pub(super) fn for_order(&self) -> ListRules {
         let parent = self
             .parent_columns()
             .map(|(name, signature)| (name.to_owned(), signature.to_owned()));
-        List {
+        ListRules {
             name: self.name().to_owned(),
             parent: parent.collect(),
             keys: self
@@ -323,9 +323,9 @@ impl ListEffect {
         }
     }
 
-    pub(super) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, Checked)> {
+    pub(super) fn checks(&self, payloads: Option<&Payloads>) -> Vec<(String, SchemaCheckTarget)> {
         let writes = self.forms.each_ref().map(|form| form.upsert.write.clone());
-        let rows = Checked::List(
+        let rows = SchemaCheckTarget::List(
             Box::new(writes),
             self.row().samples(payloads),
             self.moving_columns(),
@@ -347,7 +347,10 @@ impl ListEffect {
             .collect()
     }
 
-    pub(super) fn plan(self: &Arc<Self>, reader: &Reader<'_, '_>) -> Result<PlannedList, Failure> {
+    pub(super) fn plan(
+        self: &Arc<Self>,
+        reader: &ValueReader<'_, '_>,
+    ) -> Result<PlannedList, Failure> {
         let mut planned = PlannedList {
             effect: self.clone(),
             parent: Vec::new(),
@@ -356,12 +359,14 @@ impl ListEffect {
         };
         let found = reader.first(
             &self.from.from,
-            Rows {
+            RowsVisitor {
                 effect: self,
                 reader,
             },
         );
-        if let Found::Value(rows) = found.map_err(|problem| problem.of("each", &self.from.from))? {
+        if let FoundValue::Value(rows) =
+            found.map_err(|problem| problem.of("each", &self.from.from))?
+        {
             planned.parent = self.read_parent(reader)?;
             planned.rows = rows?;
             planned.is_cut_short = self.has_more(reader) || self.is_incomplete(reader)?;
@@ -369,7 +374,7 @@ impl ListEffect {
         Ok(planned)
     }
 
-    fn read_parent(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+    fn read_parent(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         let cells = self.parent.read(reader)?;
         match self
             .parent
@@ -393,7 +398,7 @@ impl ListEffect {
 
     fn read_rows(
         &self,
-        reader: &Reader<'_, '_>,
+        reader: &ValueReader<'_, '_>,
         list: &Json<'_>,
         elements: &[Json<'_>],
     ) -> Result<Vec<Vec<Cell>>, Failure> {
@@ -402,7 +407,7 @@ impl ListEffect {
             for path in column.value.paths() {
                 if let ValuePath::Jq(computed) = path {
                     let failed = |error| {
-                        Problem::from(error).of(&format!("column {name}"), &column.value.from)
+                        ValueProblem::from(error).of(&format!("column {name}"), &column.value.from)
                     };
                     outputs.insert(
                         computed.text(),
@@ -414,13 +419,13 @@ impl ListEffect {
             }
         }
         let read = |(index, json)| {
-            let item = Some(Item {
+            let item = Some(ListElement {
                 index,
                 json,
                 outputs: &outputs,
             });
             self.row()
-                .read(&Reader { item, ..*reader })
+                .read(&ValueReader { item, ..*reader })
                 .map_err(|failure| Failure {
                     message: format!("element {index} of {}: {}", self.from.from, failure.message),
                     ..failure
@@ -430,7 +435,7 @@ impl ListEffect {
     }
 
     /// Evaluates `incomplete_if`. If that fails, so does the event, since a guess could delete rows.
-    fn is_incomplete(&self, reader: &Reader<'_, '_>) -> Result<bool, Failure> {
+    fn is_incomplete(&self, reader: &ValueReader<'_, '_>) -> Result<bool, Failure> {
         let Some(condition) = &self.incomplete_if else {
             return Ok(false);
         };
@@ -440,7 +445,7 @@ impl ListEffect {
     }
 
     /// Returns whether the object around the list has `"has_more": true`, as Stripe's have.
-    fn has_more(&self, reader: &Reader<'_, '_>) -> bool {
+    fn has_more(&self, reader: &ValueReader<'_, '_>) -> bool {
         let view = &reader.lookup.view;
         let mut places = self.from.from.0.iter().filter_map(ValuePath::place);
         let list = places.find(|place| matches!(view.json_at(place), Ok(Some(Json::Array(_)))));
@@ -460,18 +465,18 @@ fn reading_items(values: &BTreeMap<String, ValueDefinition>) -> Option<&String> 
 
 /// Takes a list as its rows.
 #[derive(Clone, Copy)]
-struct Rows<'r, 'a> {
+struct RowsVisitor<'r, 'a> {
     effect: &'r ListEffect,
-    reader: &'r Reader<'r, 'a>,
+    reader: &'r ValueReader<'r, 'a>,
 }
 
-impl Take<Result<Vec<Vec<Cell>>, Failure>> for Rows<'_, '_> {
-    fn json(self, json: &Json<'_>) -> Result<Result<Vec<Vec<Cell>>, Failure>, Problem> {
+impl ValueConverter<Result<Vec<Vec<Cell>>, Failure>> for RowsVisitor<'_, '_> {
+    fn json(self, json: &Json<'_>) -> Result<Result<Vec<Vec<Cell>>, Failure>, ValueProblem> {
         match json {
             Json::Array(elements) if elements.len() <= MAX_LIST_LEN => {
                 Ok(self.effect.read_rows(self.reader, json, elements))
             }
-            Json::Array(elements) => Err(Problem::invalid(format!(
+            Json::Array(elements) => Err(ValueProblem::invalid(format!(
                 "the list has {} elements, and at most {MAX_LIST_LEN} are allowed",
                 elements.len()
             ))),
@@ -479,8 +484,8 @@ impl Take<Result<Vec<Vec<Cell>>, Failure>> for Rows<'_, '_> {
         }
     }
 
-    fn cell(self, cell: Cell) -> Result<Result<Vec<Vec<Cell>>, Failure>, Problem> {
-        Err(Problem::invalid(format!(
+    fn cell(self, cell: Cell) -> Result<Result<Vec<Vec<Cell>>, Failure>, ValueProblem> {
+        Err(ValueProblem::invalid(format!(
             "{} has {cell}, which is not a list",
             self.effect.from.from
         )))

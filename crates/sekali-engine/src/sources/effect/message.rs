@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use sekali_model::error::{Failure, storable};
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_order::Followed;
+use sekali_order::HandlerStateUpdate;
 
 use super::filter::{Filter, FilterError, MAX_OUTPUT_BYTES};
 use super::follow::{FollowDefinition, FollowedObject};
-use super::value::Reader;
+use super::value::ValueReader;
 use super::{ValueDefinition, ValuePath, ValuePaths};
 
 /// The settings of `kind = "message"`.
@@ -46,7 +46,7 @@ pub struct PlannedMessage {
     /// Why the message can never be sent. Its event is still applied.
     pub(crate) problem: Option<String>,
     /// What the event reports, if the destination's handlers follow its states.
-    pub(crate) followed: Option<Followed>,
+    pub(crate) followed: Option<HandlerStateUpdate>,
 }
 
 /// A topic template with placeholders.
@@ -106,7 +106,10 @@ impl MessageEffect {
     }
 
     /// Reads what an event reports about the first followed object that it carries.
-    pub(super) fn report(&self, reader: &Reader<'_, '_>) -> Result<Option<Followed>, Failure> {
+    pub(super) fn report(
+        &self,
+        reader: &ValueReader<'_, '_>,
+    ) -> Result<Option<HandlerStateUpdate>, Failure> {
         let mut objects = self.followed.iter();
         objects
             .find_map(|object| object.plan(reader, &self.to).transpose())
@@ -124,7 +127,7 @@ impl MessageEffect {
     }
 
     /// Plans the message. Fails only if the transform did not finish. Other errors go into [`PlannedMessage::problem`].
-    pub(super) fn plan(&self, reader: &Reader<'_, '_>) -> Result<PlannedMessage, FilterError> {
+    pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedMessage, FilterError> {
         let topic = self.topic.as_ref().map(|topic| topic.fill(reader));
         let body = self
             .transform
@@ -180,7 +183,7 @@ impl Topic {
         Ok(Self(parts))
     }
 
-    fn fill(&self, reader: &Reader<'_, '_>) -> Result<String, String> {
+    fn fill(&self, reader: &ValueReader<'_, '_>) -> Result<String, String> {
         let mut out = String::new();
         for part in &self.0 {
             match part {

@@ -8,7 +8,7 @@ use sekali_model::reason::Detail;
 use sekali_verify::{Pointer, ValueSource};
 
 use super::{Effect, EventField, FieldRef, PlannedRow, StateRule, ValueDefinition, ValuePath};
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// An event with one of these words in its type may have only the fields that changed.
 const PARTIAL: [&str; 5] = ["updat", "chang", "edit", "patch", "modif"];
@@ -18,10 +18,10 @@ const BARE: [&str; 7] = [
 ];
 
 /// The rows that one event writes, each with its effect.
-type Rows<'r> = [(&'r Effect, &'r PlannedRow)];
+type EventRows<'r> = [(&'r Effect, &'r PlannedRow)];
 
 /// Returns whether the planned values alone show that the event matches, so that its body need not be read again.
-pub(crate) fn clearly_matches(rows: &Rows<'_>) -> bool {
+pub(crate) fn clearly_matches(rows: &EventRows<'_>) -> bool {
     let deletes = rows
         .iter()
         .any(|(_, row)| row.effect.write.kind().deletes());
@@ -31,9 +31,9 @@ pub(crate) fn clearly_matches(rows: &Rows<'_>) -> bool {
 
 /// Returns what the event lacks. Without `has_types`, any event may be a partial update.
 pub(crate) fn row_mismatch(
-    rows: &Rows<'_>,
+    rows: &EventRows<'_>,
     event: &ClaimedEvent,
-    lookup: &Lookup<'_>,
+    lookup: &FieldReader<'_>,
     has_types: bool,
 ) -> Option<Detail> {
     let may_be_partial = !has_types || has_word(&event.event_type, &PARTIAL);
@@ -70,7 +70,7 @@ fn columns(row: &PlannedRow) -> impl Iterator<Item = (&ValueDefinition, &Cell)> 
         .map(|((_, column), cell)| (&column.value, cell))
 }
 
-fn lacks_time(rows: &Rows<'_>) -> bool {
+fn lacks_time(rows: &EventRows<'_>) -> bool {
     let mut all = rows.iter().flat_map(|(_, row)| columns(row));
     all.any(|(value, cell)| {
         *cell == Cell::Null
@@ -83,7 +83,7 @@ fn lacks_time(rows: &Rows<'_>) -> bool {
 }
 
 /// Lists the fields with the states of payments, unless a row has got a state.
-fn lacking_states<'r>(rows: &Rows<'r>) -> Vec<&'r ValueDefinition> {
+fn lacking_states<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
     if rows
         .iter()
         .any(|(_, row)| row.state.iter().any(|planned| planned.state.is_some()))
@@ -98,7 +98,7 @@ fn lacking_states<'r>(rows: &Rows<'r>) -> Vec<&'r ValueDefinition> {
 }
 
 /// Lists the fields that the columns read, unless a column has learned something from the event.
-fn lacking_fields<'r>(rows: &Rows<'r>) -> Vec<&'r ValueDefinition> {
+fn lacking_fields<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
     let has_news = |(effect, row): &(&Effect, &PlannedRow)| {
         columns(row).any(|(value, cell)| is_news(effect, value, cell))
     };
@@ -142,7 +142,7 @@ fn pointers(value: &ValueDefinition) -> impl Iterator<Item = &Pointer> {
 }
 
 /// Returns whether the event has the object that would hold a field. If no JSON pointer names the field, that is assumed.
-fn has_parent(value: &ValueDefinition, lookup: &Lookup<'_>) -> bool {
+fn has_parent(value: &ValueDefinition, lookup: &FieldReader<'_>) -> bool {
     let parent = |pointer: &Pointer| {
         let parent = pointer.as_str().rsplit_once('/')?.0.parse().ok()?;
         lookup.view.json()?.get(&parent).ok()?

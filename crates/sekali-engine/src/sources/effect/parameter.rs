@@ -4,11 +4,11 @@ use sekali_db::{Cell, ParameterKind};
 use sekali_model::error::Failure;
 
 use super::ParameterDefinition;
-use super::value::{AsCell, AsJson, Problem, Reader};
+use super::value::{AsCell, AsJson, ValueProblem, ValueReader};
 
 impl ParameterDefinition {
     /// Reads the value. If it is looked up, the type applies to the result, so the caller converts that with [`Self::convert`].
-    pub(super) fn read(&self, reader: &Reader<'_, '_>, name: &str) -> Result<Cell, Failure> {
+    pub(super) fn read(&self, reader: &ValueReader<'_, '_>, name: &str) -> Result<Cell, Failure> {
         let is_looked_up = self.value.lookup.is_some();
         let found = if self.kind() == ParameterKind::Json && !is_looked_up {
             reader.value(&self.value, AsJson, false)
@@ -40,11 +40,11 @@ impl ParameterDefinition {
         }
         typed(&cell, kind, time_offset).ok_or_else(|| {
             let problem = format!("the value is not a valid {}: {cell}", kind.name());
-            self.failure(name, Problem::invalid(problem))
+            self.failure(name, ValueProblem::invalid(problem))
         })
     }
 
-    fn failure(&self, name: &str, problem: Problem) -> Failure {
+    fn failure(&self, name: &str, problem: ValueProblem) -> Failure {
         problem.of(&format!("parameter {name}"), &self.value.from)
     }
 }

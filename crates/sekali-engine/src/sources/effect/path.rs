@@ -7,7 +7,7 @@ use std::str::FromStr;
 use sekali_verify::{OneOrMany, Path, ValueSource, ValueSources};
 use serde::{Deserialize, Deserializer, de};
 
-use super::computed::Computed;
+use super::computed::ComputedValue;
 use super::field::{FieldRef, FieldRefs, parse_value_source};
 
 /// Where one value comes from.
@@ -24,7 +24,7 @@ pub enum ValuePath {
     /// `uuid:v7`, a UUID that sorts by the time at which its event arrived.
     TimeUuid,
     /// The first output of a jq filter.
-    Jq(Computed),
+    Jq(ComputedValue),
 }
 
 impl ValuePath {

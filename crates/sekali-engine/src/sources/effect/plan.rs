@@ -12,11 +12,11 @@ use super::message::PlannedMessage;
 use super::row::{PlannedRow, RowEffect};
 use super::statements::PlannedStatements;
 use super::transition::PlannedTransition;
-use crate::sources::handler::Run;
+use crate::sources::handler::ErasedHandler;
 
 /// An effect with its values, ready to run. It holds its own action, so it cannot be run with another effect's.
 #[derive(Clone, Debug)]
-pub enum Plan {
+pub enum EffectPlan {
     /// One row.
     Row(PlannedRow),
     /// The rows of a list.
@@ -28,10 +28,10 @@ pub enum Plan {
     /// A message.
     Message(PlannedMessage),
     /// The handler reads the payload itself.
-    Handler(Arc<dyn Run>),
+    Handler(Arc<dyn ErasedHandler>),
 }
 
-impl Plan {
+impl EffectPlan {
     /// Returns the one row that it names, with cells that start with the values of its key.
     pub fn named_row(&self) -> Option<(&RowKey, &[Cell])> {
         match self {

@@ -8,13 +8,15 @@ use sekali_order::RowChange;
 use sekali_verify::Json;
 
 use super::spelling::paths_in_filter;
-use super::value::{AsJson, Found, Reader, in_document};
-use super::{Effect, EffectDefinition, EventField, FieldRef, Plan, ValueDefinition, ValuePath};
-use crate::sources::mapping::Lookup;
+use super::value::{AsJson, FoundValue, ValueReader, in_document};
+use super::{
+    Effect, EffectDefinition, EffectPlan, EventField, FieldRef, ValueDefinition, ValuePath,
+};
+use crate::sources::mapping::FieldReader;
 
 /// What an effect finds in an event of one of its types.
 #[derive(Clone, Debug)]
-pub struct Reading {
+pub struct EffectValues {
     /// Whether its condition holds, or it has none.
     pub is_taken: bool,
     /// The paths of each value in the body, and whether the event has that value.
@@ -33,12 +35,12 @@ pub struct NeededRow {
 }
 
 impl Effect {
-    pub(crate) fn reading(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Reading {
-        let reader = Reader::new(event, lookup);
+    pub(crate) fn reading(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> EffectValues {
+        let reader = ValueReader::new(event, lookup);
         let list = self
             .list()
             .and_then(|list| match reader.first(&list.from().from, AsJson) {
-                Ok(Found::Value(cell)) => cell.into_text(),
+                Ok(FoundValue::Value(cell)) => cell.into_text(),
                 _ => None,
             });
         let elements = match list.as_ref().map(|text| Json::parse(text.as_bytes())) {
@@ -48,7 +50,7 @@ impl Effect {
         let search = |value: &ValueDefinition| {
             Some((value.from.to_string(), is_found(value, &reader, &elements)?))
         };
-        Reading {
+        EffectValues {
             // A condition that fails makes a dead letter, which is reported as such.
             is_taken: self
                 .matches_condition(lookup.view.document())
@@ -58,10 +60,10 @@ impl Effect {
         }
     }
 
-    fn needed_rows(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Vec<NeededRow> {
+    fn needed_rows(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> Vec<NeededRow> {
         let (row, written) = match self.plan(event, lookup) {
-            Ok(Plan::Row(planned)) => (planned.effect, vec![planned.cells]),
-            Ok(Plan::List(planned)) => (planned.effect.row().clone(), planned.rows),
+            Ok(EffectPlan::Row(planned)) => (planned.effect, vec![planned.cells]),
+            Ok(EffectPlan::List(planned)) => (planned.effect.row().clone(), planned.rows),
             _ => return Vec::new(),
         };
         let named =
@@ -157,13 +159,13 @@ impl Effect {
 /// Returns `None` if the event cannot show it, as for the field of an element if the list is empty.
 fn is_found(
     value: &ValueDefinition,
-    reader: &Reader<'_, '_>,
+    reader: &ValueReader<'_, '_>,
     elements: &[Json<'_>],
 ) -> Option<bool> {
     let is_in_element = |path: &ValuePath| match path {
         ValuePath::Item(path) => elements
             .iter()
-            .any(|element| !matches!(in_document(element, path, AsJson), Ok(Found::Missing))),
+            .any(|element| !matches!(in_document(element, path, AsJson), Ok(FoundValue::Missing))),
         _ => true,
     };
     if value.from.0.iter().any(ValuePath::reads_item) {
@@ -172,7 +174,7 @@ fn is_found(
         // A filter gives null for a field that does not exist.
         Some(!matches!(
             reader.first(&value.from, AsJson),
-            Ok(Found::Null | Found::Missing)
+            Ok(FoundValue::Null | FoundValue::Missing)
         ))
     } else {
         value

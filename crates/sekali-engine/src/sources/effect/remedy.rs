@@ -7,7 +7,7 @@ use super::{Effect, NoRow, Statements};
 
 /// What a test saw when two orders of the same events ended differently.
 #[derive(Clone, Copy, Debug)]
-pub struct Disorder<'c> {
+pub struct OrderDifference<'c> {
     /// The column that differs, or `None` if a row is missing in one order.
     pub column: Option<&'c str>,
     /// Whether an event of this effect changed no row in one of the orders.
@@ -19,7 +19,7 @@ pub struct Disorder<'c> {
 impl Effect {
     /// Returns the change to this effect that most likely makes every order end alike, if one is known.
     #[doc(hidden)]
-    pub fn remedy(&self, seen: Disorder<'_>) -> Option<&'static str> {
+    pub fn remedy(&self, seen: OrderDifference<'_>) -> Option<&'static str> {
         if let Some(statements) = self.statements() {
             return statements.remedy(self.order, seen);
         } else if self.transition().is_some() {
@@ -53,7 +53,7 @@ impl Effect {
 }
 
 impl Statements {
-    fn remedy(&self, order: EffectOrder, seen: Disorder<'_>) -> Option<&'static str> {
+    fn remedy(&self, order: EffectOrder, seen: OrderDifference<'_>) -> Option<&'static str> {
         let adds = self.changes().any(|change| change.adds_to_a_column) || self.has_adding_merge();
         let has = |kind: ChangeKind| self.changes().any(|change| change.kind == kind);
         if has(ChangeKind::Delete) && has(ChangeKind::Insert) {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use sekali_db::error::DbError;
 use sekali_db::{
-    Cell, Checked, Columns, Conn, ExpectedValue, RowFinder, Write, WriteKind, WritePolicy,
+    Cell, Conn, ExpectedValue, RowFinder, SchemaCheckTarget, TableWriter, WriteKind, WritePolicy,
+    WrittenColumns,
 };
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
@@ -14,11 +15,11 @@ use sekali_verify::Payloads;
 use serde::Deserialize;
 
 use super::column::UnixTime;
-use super::key::{RowKey, RowLookup, lookup_checks};
+use super::key::{ColumnLookup, RowKey, lookup_checks};
 use super::states::{StateRule, StatesDefinition};
-use super::value::{Reader, read_all};
+use super::value::{ValueReader, read_all};
 use super::{
-    ColumnDefinition, Missing, Narrowing, ValueDefinition, ValuePath, check_name, samples,
+    ColumnDefinition, ImportWriteMask, Missing, ValueDefinition, ValuePath, check_name, samples,
 };
 
 /// What it means if an update or a statement finds no row.
@@ -55,11 +56,11 @@ pub struct RowEffect {
     /// In the order in which the statement binds them: the key, the parent, then the others sorted by name.
     pub(super) columns: Vec<(String, ColumnDefinition)>,
     /// The lookup of each column.
-    pub lookups: Vec<Option<Arc<RowLookup>>>,
+    pub lookups: Vec<Option<Arc<ColumnLookup>>>,
     /// The key that identifies the row.
     pub key: RowKey,
     /// The statement that writes it.
-    pub write: Write,
+    pub write: TableWriter,
     /// Tells whether the row exists.
     pub finder: RowFinder,
     /// The states that order its events, if it has any.
@@ -172,9 +173,9 @@ impl RowEffect {
         };
         let (keys, others) = columns.split_at(key_len);
         let version = settings.version_column.clone();
-        let write = Write::new(
+        let write = TableWriter::new(
             settings.kind,
-            Columns {
+            WrittenColumns {
                 table,
                 keys: names(keys, |_| true),
                 others: [names(others, |_| true), Vec::from_iter(version.clone())].concat(),
@@ -202,7 +203,7 @@ impl RowEffect {
         let key = RowKey::new(key.collect(), &write)?;
         let lookups = others
             .iter()
-            .map(|(_, column)| RowLookup::of(&column.value));
+            .map(|(_, column)| ColumnLookup::of(&column.value));
         let states = settings.states.clone();
         let states = states.map(|states| StateRule::build(states, &settings.columns));
         Ok(Self {
@@ -229,7 +230,10 @@ impl RowEffect {
         })
     }
 
-    pub(super) fn plan(self: &Arc<Self>, reader: &Reader<'_, '_>) -> Result<PlannedRow, Failure> {
+    pub(super) fn plan(
+        self: &Arc<Self>,
+        reader: &ValueReader<'_, '_>,
+    ) -> Result<PlannedRow, Failure> {
         Ok(PlannedRow {
             effect: self.clone(),
             cells: self.read(reader)?,
@@ -241,9 +245,9 @@ impl RowEffect {
         })
     }
 
-    pub(super) fn read(&self, reader: &Reader<'_, '_>) -> Result<Vec<Cell>, Failure> {
+    pub(super) fn read(&self, reader: &ValueReader<'_, '_>) -> Result<Vec<Cell>, Failure> {
         let is_import = reader.event.position.is_import();
-        let narrowing = Narrowing::of(reader.event);
+        let narrowing = ImportWriteMask::of(reader.event);
         let is_new = narrowing.new_tables.contains(self.write.table());
         let mut cells = read_all(self.columns.iter().enumerate().map(
             |(index, (name, column))| {
@@ -273,7 +277,7 @@ impl RowEffect {
             .collect()
     }
 
-    pub(super) fn lookup_checks(&self) -> impl Iterator<Item = (String, Checked)> {
+    pub(super) fn lookup_checks(&self) -> impl Iterator<Item = (String, SchemaCheckTarget)> {
         let setting = |(index, name): (usize, &str)| {
             let part = if index < self.write.key_len() {
                 "key"
@@ -310,8 +314,8 @@ impl RowEffect {
     }
 
     /// Returns it as the order sees it.
-    pub fn for_order(&self) -> order::RowEffect<'_> {
-        order::RowEffect {
+    pub fn for_order(&self) -> order::RowOperation<'_> {
+        order::RowOperation {
             key: self.key.for_order(),
             change: self.change(),
             version_column: self.write.columns().version.as_deref(),
@@ -357,7 +361,7 @@ impl RowEffect {
     }
 
     /// Returns the lookup of a column, if it has one.
-    pub fn lookup(&self, column: &str) -> Option<&Arc<RowLookup>> {
+    pub fn lookup(&self, column: &str) -> Option<&Arc<ColumnLookup>> {
         self.lookups[self.names().position(|name| name == column)?].as_ref()
     }
 

@@ -8,13 +8,13 @@ use sekali_verify::Json;
 use serde::{Deserialize, Serialize};
 
 use super::ValueDefinition;
-use super::value::{Found, Problem, Reader, Take};
-use crate::sources::mapping::Lookup;
+use super::value::{FoundValue, ValueConverter, ValueProblem, ValueReader};
+use crate::sources::mapping::FieldReader;
 
 /// The form of a value. The serialized names are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Shape {
+pub enum ValueShape {
     /// A text, a number or a boolean.
     Plain,
     /// A JSON object.
@@ -23,7 +23,7 @@ pub enum Shape {
     List,
 }
 
-impl fmt::Display for Shape {
+impl fmt::Display for ValueShape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Plain => "a plain value",
@@ -36,16 +36,16 @@ impl fmt::Display for Shape {
 #[derive(Clone, Copy)]
 struct AsShape;
 
-impl Take<Option<Shape>> for AsShape {
-    fn json(self, json: &Json<'_>) -> Result<Option<Shape>, Problem> {
+impl ValueConverter<Option<ValueShape>> for AsShape {
+    fn json(self, json: &Json<'_>) -> Result<Option<ValueShape>, ValueProblem> {
         Ok(match json {
-            Json::Object(members) => (!members.is_empty()).then_some(Shape::Object),
-            Json::Array(items) => (!items.is_empty()).then_some(Shape::List),
-            plain => (plain.as_str() != Some("")).then_some(Shape::Plain),
+            Json::Object(members) => (!members.is_empty()).then_some(ValueShape::Object),
+            Json::Array(items) => (!items.is_empty()).then_some(ValueShape::List),
+            plain => (plain.as_str() != Some("")).then_some(ValueShape::Plain),
         })
     }
 
-    fn cell(self, _: Cell) -> Result<Option<Shape>, Problem> {
+    fn cell(self, _: Cell) -> Result<Option<ValueShape>, ValueProblem> {
         // A literal fallback says nothing about the sender, and a field of a form has only one shape.
         Ok(None)
     }
@@ -55,9 +55,9 @@ impl ValueDefinition {
     /// Returns the shape of the event's value. Null and empty values have none: PHP writes an empty object as `[]`, and
     /// other senders as `""`.
     #[doc(hidden)]
-    pub fn shape(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> Option<Shape> {
-        match Reader::new(event, lookup).first(&self.from, AsShape) {
-            Ok(Found::Value(shape)) => shape,
+    pub fn shape(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> Option<ValueShape> {
+        match ValueReader::new(event, lookup).first(&self.from, AsShape) {
+            Ok(FoundValue::Value(shape)) => shape,
             _ => None,
         }
     }

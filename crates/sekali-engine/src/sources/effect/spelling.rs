@@ -32,7 +32,7 @@ struct UnknownStep {
 }
 
 /// The objects that an effect's events carry.
-struct Carried<'p> {
+struct CarriedObjects<'p> {
     payloads: &'p Payloads,
     objects: Vec<&'p PayloadObject>,
     /// Whether the effect takes no event of another shape.
@@ -124,7 +124,7 @@ impl Effect {
         }
     }
 
-    fn unknown_in(&self, path: &ValuePath, carried: &Carried<'_>) -> Option<UnknownStep> {
+    fn unknown_in(&self, path: &ValuePath, carried: &CarriedObjects<'_>) -> Option<UnknownStep> {
         match path {
             ValuePath::Jq(filter) => carried.unknown_in_filter(filter.text()),
             ValuePath::Item(within) => {
@@ -142,7 +142,7 @@ impl Effect {
         }
     }
 
-    fn carried<'p>(&self, payloads: &'p Payloads) -> Carried<'p> {
+    fn carried<'p>(&self, payloads: &'p Payloads) -> CarriedObjects<'p> {
         let objects: Vec<_> = payloads
             .objects
             .values()
@@ -160,7 +160,7 @@ impl Effect {
                 .filter(|known| patterns_overlap(pattern, known));
             is_described(pattern) || (!payloads.types.is_empty() && taken.all(is_described))
         };
-        Carried {
+        CarriedObjects {
             is_complete: !self.when.is_empty()
                 && !objects.is_empty()
                 && self.when.iter().all(is_covered),
@@ -257,7 +257,7 @@ impl Effect {
     }
 }
 
-impl Carried<'_> {
+impl CarriedObjects<'_> {
     /// Describes the first step of a path that none of the objects has.
     fn unknown_step(&self, path: &str) -> Option<UnknownStep> {
         let (start, steps) = path.split_at(path.find(['/', ':'])? + 1);

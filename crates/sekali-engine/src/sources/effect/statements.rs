@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use sekali_db::{ChangeKind, Checked, RowFinder, Sql, StatementBatch, TableChange};
+use sekali_db::{ChangeKind, RowFinder, SchemaCheckTarget, Sql, StatementBatch, TableChange};
 use sekali_model::edition::Edition;
 use sekali_model::error::Failure;
 use sekali_order::{RowChange, TableWrite};
 
-use super::key::{RowKey, RowLookup, lookup_checks};
+use super::key::{ColumnLookup, RowKey, lookup_checks};
 use super::row::NoRow;
-use super::value::{Reader, read_all};
+use super::value::{ValueReader, read_all};
 use super::{Cell, ParameterDefinition, ParameterKind, ValueDefinition};
 
 /// The settings of `kind = "sql"`.
@@ -35,7 +35,7 @@ pub(super) struct SqlSettings {
 pub struct Statements {
     parameters: Vec<(String, ParameterDefinition)>,
     /// The lookup of each parameter.
-    pub(crate) lookups: Vec<Option<Arc<RowLookup>>>,
+    pub(crate) lookups: Vec<Option<Arc<ColumnLookup>>>,
     /// The configuration path of each statement.
     paths: Vec<String>,
     pub(crate) statement_batch: StatementBatch,
@@ -106,7 +106,7 @@ impl Statements {
         let parameters = Vec::from_iter(config.parameters.clone());
         let lookups = parameters
             .iter()
-            .map(|(_, parameter)| RowLookup::of(&parameter.value));
+            .map(|(_, parameter)| ColumnLookup::of(&parameter.value));
         let lookups = lookups.collect::<Result<_, _>>()?;
         let kinds: Vec<_> = parameters
             .iter()
@@ -243,20 +243,23 @@ impl Statements {
             .chain(key)
     }
 
-    pub(super) fn checks(&self) -> Vec<(String, Checked)> {
+    pub(super) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
         let statements = self.paths.iter().zip(self.all());
         let names = self
             .parameters
             .iter()
             .map(|(name, _)| format!("parameters.{name}"));
         let mut checks: Vec<_> = lookup_checks(names, &self.lookups).collect();
-        checks.extend(
-            statements.map(|(path, sql)| (format!(".{path}"), Checked::Sql(sql.clone().into()))),
-        );
+        checks.extend(statements.map(|(path, sql)| {
+            (
+                format!(".{path}"),
+                SchemaCheckTarget::Sql(sql.clone().into()),
+            )
+        }));
         if let Some((key, finder)) = &self.row {
             checks.extend(
                 key.checks()
-                    .chain([(".key".to_owned(), Checked::Find(finder.clone()))]),
+                    .chain([(".key".to_owned(), SchemaCheckTarget::Find(finder.clone()))]),
             );
         }
         checks
@@ -265,7 +268,7 @@ impl Statements {
     /// Reads the parameter values from an event.
     pub(super) fn plan(
         self: &Arc<Self>,
-        reader: &Reader<'_, '_>,
+        reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedStatements, Failure> {
         let read = |(index, (name, parameter)): (usize, &(String, ParameterDefinition))| {
             // A parameter that these statements do not use may be missing from the event.

@@ -7,7 +7,7 @@ use sekali_order::{PlannedState, States, digest};
 use serde::Deserialize;
 
 use super::state_column::{blind_spot, columns_of};
-use super::value::Reader;
+use super::value::ValueReader;
 use super::{ColumnDefinition, ValueDefinition};
 
 /// A longer text is no state, and is not stored with the row's origins.
@@ -121,7 +121,7 @@ impl StateRule {
         self.attempt.iter().chain([&self.state])
     }
 
-    pub(super) fn plan(&self, reader: &Reader<'_, '_>) -> Result<PlannedState, Failure> {
+    pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedState, Failure> {
         let state = reader.setting("states.state", &self.state)?.into_text();
         let attempt = match &self.attempt {
             Some(attempt) => {
@@ -135,7 +135,7 @@ impl StateRule {
 }
 
 /// Returns what identifies a payment attempt among those of all sources.
-pub(super) fn attempt_digest(reader: &Reader<'_, '_>, id: Option<&str>) -> String {
+pub(super) fn attempt_digest(reader: &ValueReader<'_, '_>, id: Option<&str>) -> String {
     digest([Some(&*reader.event.source), id])[..16].to_owned()
 }
 
@@ -148,7 +148,7 @@ pub(super) fn planned_state(
     PlannedState {
         attempt,
         state: state.map(|state| {
-            let merit = states.merit(&state);
+            let merit = states.rank_of(&state);
             (state, merit)
         }),
     }

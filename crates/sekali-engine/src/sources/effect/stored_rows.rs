@@ -8,7 +8,7 @@ use sekali_db::error::DbError;
 use sekali_db::{Cell, ChildFinder, Conn, RowFinder};
 use sekali_verify::ValueSource;
 
-use super::{FieldRef, RowEffect, RowId, RowKey, RowLookup, ValuePath};
+use super::{ColumnLookup, FieldRef, RowEffect, RowId, RowKey, ValuePath};
 
 /// Finds the rows that a table has for the parents of one list, including those that Sekali did not write.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub struct ListReader {
     /// The literals in the key. A row with other values belongs to another list.
     literals: Vec<Cell>,
     /// The lookups of the parent's columns, and then of the literals.
-    lookups: Vec<Option<Arc<RowLookup>>>,
+    lookups: Vec<Option<Arc<ColumnLookup>>>,
     /// For each key column with a lookup, what finds the value that was looked up.
     reversed: Vec<Option<RowFinder>>,
 }
@@ -57,7 +57,7 @@ impl ListReader {
             .into_iter()
             .map(|(name, value)| (name, value.from.to_string()));
         let key = upsert.key.columns.iter().map(|(name, _)| name.clone());
-        let reverse = |lookup: &Arc<RowLookup>| {
+        let reverse = |lookup: &Arc<ColumnLookup>| {
             let taken = vec![(lookup.finder.take()?.to_owned(), String::new())];
             Some(RowFinder::new(
                 lookup.table().to_owned(),
@@ -143,7 +143,7 @@ impl RowKey {
     }
 }
 
-fn finders(lookups: &[Option<Arc<RowLookup>>]) -> Vec<Option<&RowFinder>> {
+fn finders(lookups: &[Option<Arc<ColumnLookup>>]) -> Vec<Option<&RowFinder>> {
     lookups
         .iter()
         .map(|lookup| Some(&lookup.as_ref()?.finder))

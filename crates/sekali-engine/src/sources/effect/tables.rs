@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use sekali_db::{ChangeKind, Columns, RowFinder, Write, WriteKind};
+use sekali_db::{ChangeKind, RowFinder, TableWriter, WriteKind, WrittenColumns};
 use sekali_model::order::EffectOrder;
-use sekali_order::{Guard, OrderedTable, RowChange, Schema, Table, table_identity};
+use sekali_order::{Guard, OrderSchema, OrderedTable, RowChange, TableRules, table_identity};
 
 use super::{Effect, ListEffect, RowEffect};
 
@@ -83,10 +83,10 @@ fn ordered_columns<'e>(
 
 /// The tables whose rows have an order, with what all sources do to each.
 #[derive(Debug, Default)]
-pub struct Tables {
+pub struct WrittenTables {
     written: BTreeMap<String, WrittenTable>,
     /// The same as the order sees it.
-    pub schema: Schema,
+    pub schema: OrderSchema,
 }
 
 /// What all sources do to one table.
@@ -103,12 +103,12 @@ pub struct WrittenTable {
     /// Whether an upsert may lack a column that another event has.
     pub(crate) has_partial_upserts: bool,
     /// For each effect on its rows, an upsert with that effect's key and the columns of all effects.
-    widened: Vec<(Arc<RowEffect>, Write)>,
+    widened: Vec<(Arc<RowEffect>, TableWriter)>,
     /// Each effect on one row, once for each guarded column that it writes, with what locks its row and reads that column.
     guard_readers: Vec<(Arc<RowEffect>, RowFinder)>,
 }
 
-impl Tables {
+impl WrittenTables {
     /// Groups effects by their tables.
     pub fn new<'e>(effects: impl Iterator<Item = &'e Effect> + Clone) -> Self {
         let is_ordered = |effect: &&Effect| {
@@ -219,12 +219,12 @@ impl WrittenTable {
         }
     }
 
-    fn for_order(&self) -> Table {
+    fn for_order(&self) -> TableRules {
         let lookups = self.rows().flat_map(|row| row.names().zip(&row.lookups));
         let lookups = lookups.filter_map(|(name, lookup)| {
             Some((name.to_owned(), lookup.as_ref()?.shape.table.clone()))
         });
-        Table {
+        TableRules {
             columns: self.columns.clone(),
             lists: self.lists.iter().map(|list| list.for_order()).collect(),
             has_deletes: self.has_deletes,
@@ -252,7 +252,7 @@ impl WrittenTable {
 
     /// Returns an upsert with an effect's key and the columns of all effects. With it, a late delete resets columns, and a new row
     /// gets the values of other events.
-    pub fn widened<'t>(&'t self, row: &'t RowEffect) -> &'t Write {
+    pub fn widened<'t>(&'t self, row: &'t RowEffect) -> &'t TableWriter {
         let found = self
             .widened
             .iter()
@@ -292,7 +292,7 @@ fn guard_readers(
         .collect()
 }
 
-fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) -> Write {
+fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) -> TableWriter {
     let base = row.write.columns();
     let mut names = mapped.clone();
     names.extend(base.only_for_new_row());
@@ -312,7 +312,7 @@ fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) ->
             .map(|(_, source)| source.clone())
             .unwrap_or_default()
     };
-    let columns = Columns {
+    let columns = WrittenColumns {
         value_sources: base.keys.iter().chain(&others).map(value_source).collect(),
         optional: all
             .iter()
@@ -325,5 +325,5 @@ fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) ->
         others,
         ..base.clone()
     };
-    Write::new(WriteKind::Upsert, columns)
+    TableWriter::new(WriteKind::Upsert, columns)
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use sekali_db::{Checked, StateColumn};
+use sekali_db::{SchemaCheckTarget, StateColumn};
 use sekali_model::error::Failure;
 
 use sekali_model::machine::Machine;
@@ -12,7 +12,7 @@ use sekali_verify::Span;
 
 use super::key::RowKey;
 use super::statements::{SqlSettings, check_used};
-use super::value::Reader;
+use super::value::ValueReader;
 use super::{
     Cell, ParameterDefinition, PlannedStatements, Statements, ValueDefinition, check_name,
 };
@@ -127,7 +127,7 @@ impl Transition {
             .chain(self.on.values().flat_map(|statements| statements.columns()))
     }
 
-    pub(super) fn checks(&self) -> Vec<(String, Checked)> {
+    pub(super) fn checks(&self) -> Vec<(String, SchemaCheckTarget)> {
         let mut checks: Vec<_> = self
             .on
             .values()
@@ -135,7 +135,8 @@ impl Transition {
             .collect();
         checks.extend(self.key.iter().flat_map(RowKey::checks));
         let column = self.column.clone();
-        checks.extend(column.map(|column| (".column".to_owned(), Checked::State(column))));
+        checks
+            .extend(column.map(|column| (".column".to_owned(), SchemaCheckTarget::State(column))));
         checks
     }
 
@@ -146,7 +147,7 @@ impl Transition {
 
     pub(super) fn plan(
         self: &Arc<Self>,
-        reader: &Reader<'_, '_>,
+        reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedTransition, Failure> {
         let value = reader.column("state", &self.state, false)?.into_text();
         let to = if self.values.is_empty() {

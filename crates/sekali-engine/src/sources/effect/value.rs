@@ -11,24 +11,24 @@ use sekali_model::reason::Reason;
 use sekali_verify::{Json, Path, ValueSource};
 use uuid::{NoContext, Timestamp, Uuid};
 
-use super::computed::Computed;
+use super::computed::ComputedValue;
 use super::filter::FilterError;
 use super::path::{ValuePath, ValuePaths};
 use super::{EventField, FieldRef, ValueDefinition, context, money};
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// Reads the values of one event.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'r, 'a> {
+pub(super) struct ValueReader<'r, 'a> {
     pub(super) event: &'r ClaimedEvent,
-    pub(super) lookup: &'r Lookup<'a>,
+    pub(super) lookup: &'r FieldReader<'a>,
     /// The element of a list whose row is being read.
-    pub(super) item: Option<Item<'r>>,
+    pub(super) item: Option<ListElement<'r>>,
 }
 
 /// An element of a list.
 #[derive(Clone, Copy)]
-pub(super) struct Item<'r> {
+pub(super) struct ListElement<'r> {
     pub(super) index: usize,
     pub(super) json: &'r Json<'r>,
     /// The outputs of each filter for the whole list, by the filter's text.
@@ -36,7 +36,7 @@ pub(super) struct Item<'r> {
 }
 
 /// What an event has at a path.
-pub(super) enum Found<T> {
+pub(super) enum FoundValue<T> {
     Value(T),
     Null,
     /// Nothing, because the object that would hold it is null, or its list is too short.
@@ -47,12 +47,12 @@ pub(super) enum Found<T> {
 }
 
 /// Why a value cannot be read. It is worded to follow the name of its column.
-pub(super) struct Problem {
+pub(super) struct ValueProblem {
     reason: Reason,
-    detail: Detail,
+    detail: ValueProblemDetail,
 }
 
-enum Detail {
+enum ValueProblemDetail {
     /// The reason's own sentence says it all.
     None,
     /// The text has a character that no database accepts.
@@ -60,16 +60,16 @@ enum Detail {
     Text(String),
 }
 
-impl From<Reason> for Problem {
+impl From<Reason> for ValueProblem {
     fn from(reason: Reason) -> Self {
         Self {
             reason,
-            detail: Detail::None,
+            detail: ValueProblemDetail::None,
         }
     }
 }
 
-impl From<FilterError> for Problem {
+impl From<FilterError> for ValueProblem {
     fn from(error: FilterError) -> Self {
         let reason = match error {
             FilterError::Failed(_) => Reason::FieldInvalid,
@@ -77,16 +77,16 @@ impl From<FilterError> for Problem {
         };
         Self {
             reason,
-            detail: Detail::Text(error.to_string()),
+            detail: ValueProblemDetail::Text(error.to_string()),
         }
     }
 }
 
-impl Problem {
+impl ValueProblem {
     pub(super) fn invalid(detail: String) -> Self {
         Self {
             reason: Reason::FieldInvalid,
-            detail: Detail::Text(detail),
+            detail: ValueProblemDetail::Text(detail),
         }
     }
 
@@ -96,14 +96,14 @@ impl Problem {
         Failure {
             reason,
             message: match (detail, reason) {
-                (Detail::Unstorable, _) => format!(
+                (ValueProblemDetail::Unstorable, _) => format!(
                     "{subject}: the text at {paths} has a NUL or half of a surrogate pair, which cannot be stored"
                 ),
-                (Detail::Text(detail), _) => format!("{subject}: {detail}"),
-                (Detail::None, Reason::FieldMissing) => {
+                (ValueProblemDetail::Text(detail), _) => format!("{subject}: {detail}"),
+                (ValueProblemDetail::None, Reason::FieldMissing) => {
                     format!("{subject}: the event has no value at {paths}")
                 }
-                (Detail::None, _) => {
+                (ValueProblemDetail::None, _) => {
                     format!("{subject}: {} (read from {paths})", reason.sentence())
                 }
             },
@@ -114,30 +114,30 @@ impl Problem {
 }
 
 /// Turns what a path selects into the caller's type.
-pub(super) trait Take<T>: Copy {
+pub(super) trait ValueConverter<T>: Copy {
     /// Takes a JSON value that is not null.
-    fn json(self, json: &Json<'_>) -> Result<T, Problem>;
+    fn json(self, json: &Json<'_>) -> Result<T, ValueProblem>;
     /// Takes a value that does not come from JSON.
-    fn cell(self, cell: Cell) -> Result<T, Problem>;
+    fn cell(self, cell: Cell) -> Result<T, ValueProblem>;
 }
 
 /// Takes values as they are.
 #[derive(Clone, Copy)]
 pub(super) struct AsCell;
 
-impl Take<Cell> for AsCell {
-    fn json(self, json: &Json<'_>) -> Result<Cell, Problem> {
-        Cell::from_json(json).ok_or(Problem {
+impl ValueConverter<Cell> for AsCell {
+    fn json(self, json: &Json<'_>) -> Result<Cell, ValueProblem> {
+        Cell::from_json(json).ok_or(ValueProblem {
             reason: Reason::FieldInvalid,
-            detail: Detail::Unstorable,
+            detail: ValueProblemDetail::Unstorable,
         })
     }
 
-    fn cell(self, cell: Cell) -> Result<Cell, Problem> {
+    fn cell(self, cell: Cell) -> Result<Cell, ValueProblem> {
         match cell {
-            Cell::Raw(text) if text.contains('\0') => Err(Problem {
+            Cell::Raw(text) if text.contains('\0') => Err(ValueProblem {
                 reason: Reason::FieldInvalid,
-                detail: Detail::Unstorable,
+                detail: ValueProblemDetail::Unstorable,
             }),
             cell => Ok(cell),
         }
@@ -148,18 +148,18 @@ impl Take<Cell> for AsCell {
 #[derive(Clone, Copy)]
 pub(super) struct AsJson;
 
-impl Take<Cell> for AsJson {
-    fn json(self, json: &Json<'_>) -> Result<Cell, Problem> {
+impl ValueConverter<Cell> for AsJson {
+    fn json(self, json: &Json<'_>) -> Result<Cell, ValueProblem> {
         AsCell.json(json).map(|_| Cell::Text(json.to_string()))
     }
 
-    fn cell(self, cell: Cell) -> Result<Cell, Problem> {
+    fn cell(self, cell: Cell) -> Result<Cell, ValueProblem> {
         Ok(cell)
     }
 }
 
-impl<'r, 'a> Reader<'r, 'a> {
-    pub(super) fn new(event: &'r ClaimedEvent, lookup: &'r Lookup<'a>) -> Self {
+impl<'r, 'a> ValueReader<'r, 'a> {
+    pub(super) fn new(event: &'r ClaimedEvent, lookup: &'r FieldReader<'a>) -> Self {
         Self {
             event,
             lookup,
@@ -167,7 +167,7 @@ impl<'r, 'a> Reader<'r, 'a> {
         }
     }
 
-    /// Reads a column's value. It is [`Cell::Keep`] if `keeps` is set and the event omits an optional value.
+    /// Reads a column's value. It is [`Cell::KeepDuration`] if `keeps` is set and the event omits an optional value.
     pub(super) fn column(
         &self,
         name: &str,
@@ -187,58 +187,62 @@ impl<'r, 'a> Reader<'r, 'a> {
     pub(super) fn value(
         &self,
         value: &ValueDefinition,
-        take: impl Take<Cell>,
+        take: impl ValueConverter<Cell>,
         keeps: bool,
-    ) -> Result<Cell, Problem> {
+    ) -> Result<Cell, ValueProblem> {
         let cell = match self.first(&value.from, take)? {
-            Found::Value(cell) => cell,
-            Found::Null if keeps && self.lacks_input(value) => return Ok(Cell::Keep),
-            Found::Null => return Ok(Cell::Null),
-            Found::Cleared | Found::Missing if !value.optional => {
+            FoundValue::Value(cell) => cell,
+            FoundValue::Null if keeps && self.lacks_input(value) => return Ok(Cell::Keep),
+            FoundValue::Null => return Ok(Cell::Null),
+            FoundValue::Cleared | FoundValue::Missing if !value.optional => {
                 return Err(Reason::FieldMissing.into());
             }
-            Found::Unset | Found::Missing if keeps => return Ok(Cell::Keep),
-            Found::Cleared | Found::Unset | Found::Missing => return Ok(Cell::Null),
+            FoundValue::Unset | FoundValue::Missing if keeps => return Ok(Cell::Keep),
+            FoundValue::Cleared | FoundValue::Unset | FoundValue::Missing => return Ok(Cell::Null),
         };
         let Some(paths) = &value.minor_units else {
             return Ok(cell);
         };
-        let Found::Value(currency) = self.first(paths, AsCell)? else {
+        let FoundValue::Value(currency) = self.first(paths, AsCell)? else {
             // A balance of zero may have no currency yet.
             if cell == Cell::Int(0) {
                 return Ok(cell);
             }
-            return Err(Problem {
+            return Err(ValueProblem {
                 reason: Reason::FieldMissing,
-                detail: Detail::Text(format!(
+                detail: ValueProblemDetail::Text(format!(
                     "the event has no currency at {paths} for the amount {cell}"
                 )),
             });
         };
         money::to_main_units(&cell, &currency, self.lookup.currency_exponents)
-            .map_err(Problem::invalid)
+            .map_err(ValueProblem::invalid)
     }
 
     /// Reads the first path that has a value. A null counts only if no other path has one.
     pub(super) fn first<T>(
         &self,
         paths: &ValuePaths,
-        take: impl Take<T>,
-    ) -> Result<Found<T>, Problem> {
-        let mut best = Found::Missing;
+        take: impl ValueConverter<T>,
+    ) -> Result<FoundValue<T>, ValueProblem> {
+        let mut best = FoundValue::Missing;
         for path in &paths.0 {
             match (self.at(path, take)?, &best) {
-                (found @ Found::Value(_), _) => return Ok(found),
-                (found @ Found::Null, _)
-                | (found @ Found::Unset, Found::Cleared | Found::Missing)
-                | (found @ Found::Cleared, Found::Missing) => best = found,
+                (found @ FoundValue::Value(_), _) => return Ok(found),
+                (found @ FoundValue::Null, _)
+                | (found @ FoundValue::Unset, FoundValue::Cleared | FoundValue::Missing)
+                | (found @ FoundValue::Cleared, FoundValue::Missing) => best = found,
                 _ => {}
             }
         }
         Ok(best)
     }
 
-    fn at<T>(&self, path: &ValuePath, take: impl Take<T>) -> Result<Found<T>, Problem> {
+    fn at<T>(
+        &self,
+        path: &ValuePath,
+        take: impl ValueConverter<T>,
+    ) -> Result<FoundValue<T>, ValueProblem> {
         let cell = match (path, self.item) {
             (ValuePath::Field(FieldRef::Place(place)), _) => return self.at_place(place, take),
             (ValuePath::Field(FieldRef::Event(EventField::Id)), _)
@@ -251,19 +255,23 @@ impl<'r, 'a> Reader<'r, 'a> {
             (ValuePath::ItemIndex, Some(item)) => {
                 Cell::Int(item.index.try_into().unwrap_or(i64::MAX))
             }
-            (ValuePath::Item(_) | ValuePath::ItemIndex, None) => return Ok(Found::Missing),
+            (ValuePath::Item(_) | ValuePath::ItemIndex, None) => return Ok(FoundValue::Missing),
             (ValuePath::RandomUuid, _) => Cell::Text(Uuid::new_v4().to_string()),
             (ValuePath::TimeUuid, _) => Cell::Text(time_uuid(self.event.received_at)),
             (ValuePath::Jq(computed), _) => return self.computed(computed, take),
         };
         if cell == Cell::Null {
-            Ok(Found::Unset)
+            Ok(FoundValue::Unset)
         } else {
-            take.cell(cell).map(Found::Value)
+            take.cell(cell).map(FoundValue::Value)
         }
     }
 
-    fn at_place<T>(&self, place: &ValueSource, take: impl Take<T>) -> Result<Found<T>, Problem> {
+    fn at_place<T>(
+        &self,
+        place: &ValueSource,
+        take: impl ValueConverter<T>,
+    ) -> Result<FoundValue<T>, ValueProblem> {
         let view = &self.lookup.view;
         if let (ValueSource::Body(path), Some(document)) = (place, view.json()) {
             return in_document(document, path, take);
@@ -278,7 +286,7 @@ impl<'r, 'a> Reader<'r, 'a> {
             .and_then(|context| context::find(context, place))
         {
             Some(None) => {
-                return Err(Problem::invalid(format!(
+                return Err(ValueProblem::invalid(format!(
                     "the value at {place} is longer than {} KiB",
                     context::MAX_VALUE_BYTES >> 10
                 )));
@@ -289,7 +297,7 @@ impl<'r, 'a> Reader<'r, 'a> {
             Some(Some(text)) => {
                 return take
                     .cell(Cell::Raw(text.as_str().unwrap_or_default().to_owned()))
-                    .map(Found::Value);
+                    .map(FoundValue::Value);
             }
             None => {}
         }
@@ -299,12 +307,16 @@ impl<'r, 'a> Reader<'r, 'a> {
         match self.lookup.scalar_at(place)? {
             Some(scalar) => take
                 .cell(Cell::Raw(scalar.as_text().to_owned()))
-                .map(Found::Value),
-            None => Ok(Found::Missing),
+                .map(FoundValue::Value),
+            None => Ok(FoundValue::Missing),
         }
     }
 
-    fn computed<T>(&self, computed: &Computed, take: impl Take<T>) -> Result<Found<T>, Problem> {
+    fn computed<T>(
+        &self,
+        computed: &ComputedValue,
+        take: impl ValueConverter<T>,
+    ) -> Result<FoundValue<T>, ValueProblem> {
         let known = self.item.and_then(|item| {
             let index = if computed.reads_item() { item.index } else { 0 };
             item.outputs.get(computed.text())?.get(index).cloned()
@@ -316,7 +328,7 @@ impl<'r, 'a> Reader<'r, 'a> {
         match output.as_ref().map(|text| Json::parse(text.as_bytes())) {
             Some(Ok(json)) => found(&json, take),
             Some(Err(_)) => Err(Reason::FieldInvalid.into()),
-            None => Ok(Found::Missing),
+            None => Ok(FoundValue::Missing),
         }
     }
 
@@ -332,24 +344,24 @@ impl<'r, 'a> Reader<'r, 'a> {
 pub(super) fn in_document<T>(
     document: &Json<'_>,
     path: &Path,
-    take: impl Take<T>,
-) -> Result<Found<T>, Problem> {
+    take: impl ValueConverter<T>,
+) -> Result<FoundValue<T>, ValueProblem> {
     match path.find(document).map_err(|_| Reason::DuplicateKey)? {
         Some((_, json)) => found(json, take),
         None if path
             .pointer()
             .is_some_and(|pointer| pointer.is_cleared_in(document)) =>
         {
-            Ok(Found::Cleared)
+            Ok(FoundValue::Cleared)
         }
-        None => Ok(Found::Missing),
+        None => Ok(FoundValue::Missing),
     }
 }
 
-fn found<T>(json: &Json<'_>, take: impl Take<T>) -> Result<Found<T>, Problem> {
+fn found<T>(json: &Json<'_>, take: impl ValueConverter<T>) -> Result<FoundValue<T>, ValueProblem> {
     match json {
-        Json::Null => Ok(Found::Null),
-        json => take.json(json).map(Found::Value),
+        Json::Null => Ok(FoundValue::Null),
+        json => take.json(json).map(FoundValue::Value),
     }
 }
 
@@ -365,10 +377,10 @@ impl ValueDefinition {
     }
 
     /// Returns whether the event has the field or one of its fallbacks. A null or an unusable value counts.
-    pub fn is_present(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> bool {
+    pub fn is_present(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> bool {
         !matches!(
-            Reader::new(event, lookup).first(&self.from, AsCell),
-            Ok(Found::Missing)
+            ValueReader::new(event, lookup).first(&self.from, AsCell),
+            Ok(FoundValue::Missing)
         )
     }
 }

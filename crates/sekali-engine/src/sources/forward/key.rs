@@ -6,7 +6,7 @@ use std::borrow::Cow;
 
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use sekali_model::event::ClaimedEvent;
-use sekali_model::facts::KeyForm;
+use sekali_model::facts::IdempotencyKeyForm;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 
@@ -48,14 +48,14 @@ impl HeaderEncoding {
 
 impl ForwardSettings {
     /// Returns the form of the key that new events get.
-    pub(crate) fn key_form(&self) -> KeyForm {
+    pub(crate) fn key_form(&self) -> IdempotencyKeyForm {
         match (
             self.idempotency_key,
             self.header_encoding.unwrap_or_default(),
         ) {
-            (IdempotencyKey::Scoped, _) => KeyForm::Scoped,
-            (IdempotencyKey::EventId, HeaderEncoding::Percent) => KeyForm::Percent,
-            (IdempotencyKey::EventId, HeaderEncoding::Utf8) => KeyForm::Plain,
+            (IdempotencyKey::Scoped, _) => IdempotencyKeyForm::Scoped,
+            (IdempotencyKey::EventId, HeaderEncoding::Percent) => IdempotencyKeyForm::Percent,
+            (IdempotencyKey::EventId, HeaderEncoding::Utf8) => IdempotencyKeyForm::Plain,
         }
     }
 }
@@ -64,9 +64,9 @@ impl ForwardSettings {
 pub(crate) fn of(event: &ClaimedEvent) -> Cow<'_, str> {
     let id = &event.position.event_id;
     match event.key_form {
-        KeyForm::Scoped => scoped_key(&event.source, &event.scope, id).into(),
-        KeyForm::Percent => HeaderEncoding::Percent.encode(id),
-        KeyForm::Plain => id.into(),
+        IdempotencyKeyForm::Scoped => scoped_key(&event.source, &event.scope, id).into(),
+        IdempotencyKeyForm::Percent => HeaderEncoding::Percent.encode(id),
+        IdempotencyKeyForm::Plain => id.into(),
     }
 }
 

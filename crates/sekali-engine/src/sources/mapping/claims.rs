@@ -8,7 +8,7 @@ use http::HeaderMap;
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::{Claim, FieldValues, ValueSource};
 
-use super::{Lookup, Mapping};
+use super::{FieldReader, Mapping};
 
 impl Mapping {
     /// Returns whether an event can contradict its signature.
@@ -17,7 +17,7 @@ impl Mapping {
     }
 
     /// Names the fields of an event that contradict each other, if any do. It quotes none of the event's values.
-    pub(crate) fn contradiction(&self, lookup: &Lookup<'_>) -> Option<String> {
+    pub(crate) fn contradiction(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut claims = self.rules.claims.iter();
         claims.find_map(|claim| contradiction(claim, lookup))
     }
@@ -32,7 +32,7 @@ impl Mapping {
 }
 
 /// A field that cannot be read, such as a repeated key, counts against the event. An application may read it differently.
-fn contradiction(claim: &Claim, lookup: &Lookup<'_>) -> Option<String> {
+fn contradiction(claim: &Claim, lookup: &FieldReader<'_>) -> Option<String> {
     let makes_claim = |field: &&ValueSource| match lookup.scalar_at(field) {
         Ok(Some(value)) => lists(&claim.when, &value.as_text().trim().to_lowercase()),
         Ok(None) => false,

@@ -6,7 +6,7 @@ use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::pattern::matches_pattern;
 use sekali_verify::ValueSource;
 
-use super::{Lookup, Mapping};
+use super::{FieldReader, Mapping};
 
 /// The id that shops give to every guest.
 const NOBODY: &str = "0";
@@ -25,7 +25,7 @@ impl Mapping {
     /// Returns the first value that is a usable id, and not a guest's.
     ///
     /// With `["/customer", "/customer/id"]`, both `{"customer": 7}` and `{"customer": {"id": "7"}}` give `7`.
-    pub(crate) fn customer_id(&self, lookup: &Lookup<'_>) -> Option<String> {
+    pub(crate) fn customer_id(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let customers = &self.customers;
         let text =
             |places: &[ValueSource]| lookup.borrow_text(places, MAX_KEY_BYTES).ok().flatten();

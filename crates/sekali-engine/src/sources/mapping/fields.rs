@@ -5,7 +5,7 @@ use sekali_model::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES, MAX_URL_BYTES};
 use sekali_model::reason::Reason;
 use sekali_verify::ValueSource;
 
-use super::{Lookup, Mapping, Matched};
+use super::{FieldReader, Mapping, MatchedRules};
 
 /// The fields read from an event, before admission decides whether it is usable.
 pub(crate) struct MappedFields<'a> {
@@ -18,13 +18,13 @@ pub(crate) struct MappedFields<'a> {
     /// Whether the event may lack both version and time.
     pub(crate) is_untimed: bool,
     pub(crate) provenance: Provenance,
-    pub(crate) lookup: Lookup<'a>,
+    pub(crate) lookup: FieldReader<'a>,
     /// Whether a string in the body has a NUL.
     pub(crate) has_nul: bool,
     /// Whether the sender may send this body without it being JSON.
     pub(crate) may_be_opaque: bool,
     /// What cannot be read, in the order in which fields are read.
-    pub(crate) faults: Vec<Fault>,
+    pub(crate) faults: Vec<UnusableField>,
 }
 
 /// The body, or a key of `map`.
@@ -43,14 +43,14 @@ pub(crate) enum MappedKey {
 
 /// Why one field is unusable.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Fault {
+pub(crate) struct UnusableField {
     pub(crate) key: MappedKey,
     pub(crate) reason: Reason,
 }
 
 impl MappedKey {
-    pub(crate) fn fault(self, reason: Reason) -> Fault {
-        Fault { key: self, reason }
+    pub(crate) fn fault(self, reason: Reason) -> UnusableField {
+        UnusableField { key: self, reason }
     }
 }
 
@@ -62,7 +62,11 @@ impl MappedFields<'_> {
 }
 
 impl Mapping {
-    pub(crate) fn find<'a>(&self, lookup: Lookup<'a>, rules: &Matched<'_>) -> MappedFields<'a> {
+    pub(crate) fn find<'a>(
+        &self,
+        lookup: FieldReader<'a>,
+        rules: &MatchedRules<'_>,
+    ) -> MappedFields<'a> {
         let (lookup, mut faults) = (rules.reading(lookup), Vec::new());
         let mut text = |key, max| {
             noted(
@@ -121,7 +125,7 @@ impl Mapping {
     pub(crate) fn places<'r>(
         &'r self,
         key: MappedKey,
-        rules: &Matched<'r>,
+        rules: &MatchedRules<'r>,
     ) -> (&'static str, &'r [ValueSource]) {
         match key {
             MappedKey::Body => ("", &[]),
@@ -148,7 +152,7 @@ impl Mapping {
     }
 
     /// Names the field that made an event a dead letter. It quotes no value.
-    pub(crate) fn explain(&self, fault: Fault, rules: &Matched<'_>) -> String {
+    pub(crate) fn explain(&self, fault: UnusableField, rules: &MatchedRules<'_>) -> String {
         let ((name, places), sentence) = (self.places(fault.key, rules), fault.reason.sentence());
         let places: Vec<String> = places.iter().map(ToString::to_string).collect();
         match (name, places.is_empty()) {
@@ -159,7 +163,11 @@ impl Mapping {
     }
 }
 
-fn noted<T>(read: Result<Option<T>, Reason>, key: MappedKey, faults: &mut Vec<Fault>) -> Option<T> {
+fn noted<T>(
+    read: Result<Option<T>, Reason>,
+    key: MappedKey,
+    faults: &mut Vec<UnusableField>,
+) -> Option<T> {
     read.unwrap_or_else(|reason| {
         faults.push(key.fault(reason));
         None

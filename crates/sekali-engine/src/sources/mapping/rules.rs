@@ -8,11 +8,11 @@ use sekali_verify::{
     Claim, Map, MapRule, Preset, Progress, Repeats, Revision, ValueSource, ValueSources,
 };
 
-use super::Lookup;
+use super::FieldReader;
 
 /// A preset's rules, without the parts that the source overrides.
 #[derive(Clone, Debug, Default)]
-pub struct Rules {
+pub struct ActiveRules {
     pub revision: Revision,
     pub(crate) types_have_actions: bool,
     pub(crate) all: Vec<MapRule>,
@@ -23,13 +23,13 @@ pub struct Rules {
 }
 
 /// The rules that match an event.
-pub struct Matched<'r> {
+pub struct MatchedRules<'r> {
     /// May include rules of later revisions.
     rules: Arc<[&'r MapRule]>,
     revision: Revision,
 }
 
-impl Rules {
+impl ActiveRules {
     pub(crate) fn new(preset: &Preset, own: &Map, revision: Revision) -> Self {
         let mut all = preset.rules().rules.clone();
         for rule in &mut all {
@@ -67,9 +67,9 @@ impl Rules {
         }
     }
 
-    pub fn matched(&self, lookup: &Lookup<'_>, revision: Revision) -> Matched<'_> {
+    pub fn matched(&self, lookup: &FieldReader<'_>, revision: Revision) -> MatchedRules<'_> {
         if self.all.is_empty() {
-            return Matched {
+            return MatchedRules {
                 rules: Arc::default(),
                 revision,
             };
@@ -84,9 +84,9 @@ impl Rules {
     pub(super) fn matched_as(
         &self,
         event_type: &str,
-        lookup: &Lookup<'_>,
+        lookup: &FieldReader<'_>,
         revision: Revision,
-    ) -> Matched<'_> {
+    ) -> MatchedRules<'_> {
         let is_match = |rule: &&MapRule| {
             rule.revision <= revision
                 && (rule.types.is_empty()
@@ -96,7 +96,7 @@ impl Rules {
                         .any(|pattern| matches_pattern(pattern, event_type)))
                 && rule.has_value_in(&lookup.view)
         };
-        Matched {
+        MatchedRules {
             rules: self.all.iter().filter(is_match).collect(),
             revision,
         }
@@ -152,10 +152,10 @@ impl Rules {
     }
 }
 
-impl<'r> Matched<'r> {
+impl<'r> MatchedRules<'r> {
     /// Returns a lookup that reads headers as these rules say.
-    pub(crate) fn reading<'a>(&self, lookup: Lookup<'a>) -> Lookup<'a> {
-        Lookup {
+    pub(crate) fn reading<'a>(&self, lookup: FieldReader<'a>) -> FieldReader<'a> {
+        FieldReader {
             view: lookup
                 .view
                 .unquoting(self.iter().any(|rule| rule.quoted_headers)),

@@ -5,11 +5,11 @@ use std::borrow::Cow;
 use sekali_model::event::{ClaimedEvent, EntityKey};
 use sekali_model::headers::{self, is_credential};
 use sekali_model::limits::MAX_KEY_BYTES;
-use sekali_order::{Payload, RemappedEvent};
+use sekali_order::{PayloadFacts, RemappedEvent};
 use sekali_verify::{Piece, Revision, ValueSource};
 
-use super::rules::Matched;
-use super::{Lookup, MappedFields, MappedKey, Mapping};
+use super::rules::MatchedRules;
+use super::{FieldReader, MappedFields, MappedKey, Mapping};
 
 const NEWEST_FIRST: [Revision; 4] = [
     Revision::Fourth,
@@ -19,7 +19,11 @@ const NEWEST_FIRST: [Revision; 4] = [
 ];
 
 impl Mapping {
-    pub(crate) fn read_stored(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> RemappedEvent {
+    pub(crate) fn read_stored(
+        &self,
+        event: &ClaimedEvent,
+        lookup: &FieldReader<'_>,
+    ) -> RemappedEvent {
         if self.rules.all.is_empty() || event.entity_id.is_empty() {
             return RemappedEvent::default();
         }
@@ -78,16 +82,19 @@ impl Mapping {
     }
 
     /// Reads what is left of an event for the order. If its body is erased, its type still decides.
-    pub(crate) fn payload(&self, mut event: ClaimedEvent) -> Payload {
+    pub(crate) fn payload(&self, mut event: ClaimedEvent) -> PayloadFacts {
         let has_body = event.body.is_some();
         let body = event.body.take().unwrap_or_default();
-        self.look(&headers::read(&event.headers), &body, |lookup| Payload {
-            is_placed: event.position.is_placed(),
-            received_at: event.received_at,
-            remapped: self.read_stored(&event, &lookup),
-            has_body,
-            sequence: has_body.then(|| self.sequence_in(&lookup)).flatten(),
-            document: (has_body && self.links_events()).then(|| lookup.view.document().to_vec()),
+        self.look(&headers::read(&event.headers), &body, |lookup| {
+            PayloadFacts {
+                is_placed: event.position.is_placed(),
+                received_at: event.received_at,
+                remapped: self.read_stored(&event, &lookup),
+                has_body,
+                sequence: has_body.then(|| self.sequence_in(&lookup)).flatten(),
+                document: (has_body && self.links_events())
+                    .then(|| lookup.view.document().to_vec()),
+            }
         })
     }
 
@@ -95,7 +102,7 @@ impl Mapping {
     pub(crate) fn keep_lost(
         &self,
         found: &mut MappedFields<'_>,
-        rules: &Matched<'_>,
+        rules: &MatchedRules<'_>,
         stored: &ClaimedEvent,
     ) {
         let lookup = found.lookup;
@@ -143,7 +150,7 @@ impl Mapping {
     }
 
     /// Returns the type that the event would get today.
-    pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &Lookup<'_>) -> String {
+    pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> String {
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
         let rules = self
             .rules
@@ -159,7 +166,11 @@ impl Mapping {
 
 /// Reads a value again. Returns `stored` if the value may have come from a part of the request that is not stored: the
 /// URL, the enclosing batch, or a header named like a credential, such as `X-Event-Key`.
-fn read_again<'a>(lookup: &Lookup<'a>, places: &[ValueSource], stored: &'a str) -> Cow<'a, str> {
+fn read_again<'a>(
+    lookup: &FieldReader<'a>,
+    places: &[ValueSource],
+    stored: &'a str,
+) -> Cow<'a, str> {
     if matches!(places, [ValueSource::Literal(only)] if only == stored) {
         return stored.into();
     }

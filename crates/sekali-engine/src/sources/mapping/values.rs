@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha256};
 
 /// Reads values from one event.
 #[derive(Clone, Copy)]
-pub struct Lookup<'a> {
+pub struct FieldReader<'a> {
     pub(crate) view: View<'a>,
     pub(crate) times: &'a TimeFormats,
     pub(crate) currency_exponents: &'a BTreeMap<String, u8>,
@@ -34,7 +34,7 @@ impl TimeFormats {
     }
 }
 
-impl<'a> Lookup<'a> {
+impl<'a> FieldReader<'a> {
     /// Returns the first value that is present and not null.
     pub(crate) fn scalar(&self, sources: &[ValueSource]) -> Result<Option<Scalar<'a>>, Reason> {
         for source in sources {

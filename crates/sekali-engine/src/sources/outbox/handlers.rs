@@ -8,7 +8,9 @@ use sekali_model::error::Failure;
 use sekali_model::observer::Observer;
 
 use super::{Answer, Message, Publisher, Sending};
-use crate::sources::app::{Action, App, AppAnswer, AppEvent, AppRequest, FORWARD, Reply, TooOld};
+use crate::sources::app::{
+    AppAnswer, AppEvent, AppProtocol, AppReply, AppRequest, FORWARD, LibraryAction, TooOld,
+};
 use crate::sources::forward::{ForwardConfig, Forwarder, check_target, scoped_key};
 use crate::sources::source::{IMPORTED, ORIGIN_HEADER, Source};
 
@@ -17,7 +19,7 @@ use crate::sources::source::{IMPORTED, ORIGIN_HEADER, Source};
 pub struct Handlers {
     destination: String,
     is_forward: bool,
-    app: App,
+    app: AppProtocol,
     forwarder: Arc<dyn Forwarder>,
     clock: Clock,
 }
@@ -32,7 +34,9 @@ impl Handlers {
         clock: Clock,
     ) -> Result<Self> {
         let app = check_target(&config.url, config.timeout)
-            .and_then(|timeout| App::new(&config.url, secret, timeout, config.allow_private))
+            .and_then(|timeout| {
+                AppProtocol::new(&config.url, secret, timeout, config.allow_private)
+            })
             .map_err(|problem| Error::config("destination", problem))?;
         Ok(Self {
             destination: destination.to_owned(),
@@ -61,7 +65,7 @@ impl Handlers {
     }
 
     /// Sends an event with an action. Only commands call this.
-    pub async fn ask(&self, event: &AppEvent, action: &Action) -> Result<Reply, TooOld> {
+    pub async fn ask(&self, event: &AppEvent, action: &LibraryAction) -> Result<AppReply, TooOld> {
         let Message {
             source,
             scope,
@@ -69,7 +73,7 @@ impl Handlers {
             ..
         } = &event.message;
         // A trial is to run as the real forward does, in which a handler may answer the sender.
-        let forward_key = (self.is_forward && *action == Action::Rollback)
+        let forward_key = (self.is_forward && *action == LibraryAction::Rollback)
             .then(|| scoped_key(source, scope, event_id));
         let request = AppRequest {
             action: Some(action),
@@ -85,7 +89,7 @@ impl Handlers {
     }
 
     /// Sends a message that belongs to no stored event, such as a test, and asks for the list of handlers.
-    pub async fn test(&self, message: Message) -> Reply {
+    pub async fn test(&self, message: Message) -> AppReply {
         let event = AppEvent::new(message, None);
         let request = AppRequest {
             wants_handlers: true,
@@ -95,7 +99,7 @@ impl Handlers {
     }
 
     /// Sends such a message as an imported object, to learn whether the library takes those.
-    pub async fn test_import(&self, mut message: Message) -> Result<Reply, TooOld> {
+    pub async fn test_import(&self, mut message: Message) -> Result<AppReply, TooOld> {
         message
             .headers
             .insert(ORIGIN_HEADER, http::HeaderValue::from_static(IMPORTED));
@@ -129,7 +133,7 @@ impl Handlers {
         }
     }
 
-    async fn send_request(&self, request: &AppRequest<'_>) -> Reply {
+    async fn send_request(&self, request: &AppRequest<'_>) -> AppReply {
         self.app.send(request, &*self.forwarder, &self.clock).await
     }
 }

@@ -7,13 +7,13 @@ use http::{HeaderName, Method};
 use sekali_db::error::{Error, Result};
 use sekali_model::answers::Answers;
 use sekali_model::edition::Edition;
-use sekali_model::facts::KeyForm;
+use sekali_model::facts::IdempotencyKeyForm;
 use sekali_model::fingerprint::FingerprintRule;
 use sekali_model::headers::KeptHeaders;
 use sekali_model::limits::MAX_KEY_BYTES;
 use sekali_model::order::{EqualVersion, Tie};
 use sekali_model::retry::Retry;
-use sekali_order::OwnOrder;
+use sekali_order::ConfiguredTieBreakers;
 use sekali_verify::{
     AnswerForm, AnswerRules, Condition, EnvironmentMark, Handshake, Map, Pattern, Pointer, Preset,
     Revision, Span, Unusable, ValueSources, Verb, VersionIs,
@@ -26,7 +26,7 @@ use super::environment::EnvironmentSetting;
 use super::setting::{Mode, Ordering, RateLimit, RetryConfig, SchemeRef, SecretRef, Work};
 use crate::sources::effect::{Effect, EffectDefinition};
 use crate::sources::forward::{FixedHeaders, Forward, ForwardSettings};
-use crate::sources::mapping::{Mapping, Rules};
+use crate::sources::mapping::{ActiveRules, Mapping};
 
 /// Validates an effect under an edition.
 pub(crate) type BuildEffect<E> = fn(&E, Edition) -> std::result::Result<Effect, String>;
@@ -299,8 +299,8 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Returns the tie-breakers that it names. Call this before the preset's are merged in.
-    pub(super) fn own_order(&self) -> OwnOrder {
-        OwnOrder {
+    pub(super) fn own_order(&self) -> ConfiguredTieBreakers {
+        ConfiguredTieBreakers {
             has_rank: self.rank.is_some(),
             has_tie: self.tie.is_some(),
         }
@@ -351,7 +351,11 @@ impl<E> SourceDefinition<E> {
     }
 
     /// Validates each effect with `build`, and adds its path to an error.
-    pub(super) fn effects(&self, build: BuildEffect<E>, rules: &Rules) -> Result<Vec<Effect>> {
+    pub(super) fn effects(
+        &self,
+        build: BuildEffect<E>,
+        rules: &ActiveRules,
+    ) -> Result<Vec<Effect>> {
         let build = |(index, effect)| match build(effect, self.edition.unwrap_or_default()) {
             Ok(effect) => Ok(effect.with_preset_rules(rules)),
             Err(problem) => Err(self.error(&format!("effect[{index}]"), problem)),
@@ -359,7 +363,7 @@ impl<E> SourceDefinition<E> {
         self.effect.iter().enumerate().map(build).collect()
     }
 
-    pub(super) fn check_order(&self, effects: &[Effect], rules: &Rules) -> Result<()> {
+    pub(super) fn check_order(&self, effects: &[Effect], rules: &ActiveRules) -> Result<()> {
         let map = &self.map;
         let is_mapped = |places: &Option<ValueSources>| {
             places.as_ref().is_some_and(|places| !places.0.is_empty())
@@ -488,9 +492,9 @@ impl<E> SourceDefinition<E> {
         Ok(KeptHeaders::new(names))
     }
 
-    pub(super) fn key_form(&self) -> KeyForm {
+    pub(super) fn key_form(&self) -> IdempotencyKeyForm {
         self.forward
             .as_ref()
-            .map_or(KeyForm::Plain, ForwardSettings::key_form)
+            .map_or(IdempotencyKeyForm::Plain, ForwardSettings::key_form)
     }
 }

@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::{Source, SourceDefinition};
 use crate::sources::effect::context;
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// The value of a source's `environment`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -104,7 +104,11 @@ impl Source {
     }
 
     /// Reads an event's mark. `context` has the values that were beside it in its batch.
-    fn read_environment(&self, lookup: &Lookup<'_>, context: Option<&str>) -> Option<Environment> {
+    fn read_environment(
+        &self,
+        lookup: &FieldReader<'_>,
+        context: Option<&str>,
+    ) -> Option<Environment> {
         let mark = self.mapping.environment_mark.as_ref()?;
         let context = context.and_then(|text| Json::parse(text.as_bytes()).ok());
         let value = |place: &ValueSource| {
@@ -125,7 +129,7 @@ impl Source {
     /// Returns an event's environment if that keeps it from running. An event without a mark always runs.
     pub(crate) fn excluded_environment(
         &self,
-        lookup: &Lookup<'_>,
+        lookup: &FieldReader<'_>,
         context: Option<&str>,
     ) -> Option<Environment> {
         let only = self.only_environment()?;

@@ -13,8 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Mode, Source, SourceDefinition};
 use crate::sources::effect::Effect;
-use crate::sources::mapping::Lookup;
-use crate::sources::objects::{Fetch, Object, ObjectApi};
+use crate::sources::mapping::FieldReader;
+use crate::sources::objects::{FetchRules, ObjectApi, ObjectDescription};
 use crate::store::IsStored;
 
 /// The type under which a notice is stored.
@@ -60,7 +60,7 @@ impl Notice {
 }
 
 /// What a delivery is to a source that fetches.
-pub(crate) enum Announced {
+pub(crate) enum NoticeKind {
     /// An event like any other.
     Event,
     /// The full twin of a thin event.
@@ -115,13 +115,13 @@ impl<E> SourceDefinition<E> {
             Some(_) if objects.objects.iter().all(|object| object.one.is_none()) => {
                 "api.read describes no object with a request `one`"
             }
-            Some(Fetch::Confirm(_)) if objects.own_events.is_none() => {
+            Some(FetchRules::Confirm(_)) if objects.own_events.is_none() => {
                 "kind = \"confirm\" needs api.read.own_events"
             }
             Some(_) if self.mode == Mode::Sync => {
                 "an object is fetched after its delivery is answered, so the source cannot have mode = \"sync\""
             }
-            Some(Fetch::Bare(bare)) if bare.unsigned && self.secrets.is_empty() => {
+            Some(FetchRules::Bare(bare)) if bare.unsigned && self.secrets.is_empty() => {
                 self.scheme = None;
                 self.unsigned = true;
                 return Ok(());
@@ -154,15 +154,17 @@ impl<E> SourceDefinition<E> {
     /// Refuses effects that the objects of thin events would miss or mislead.
     pub(super) fn check_fetching(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
         let thin = match &objects.fetch {
-            Some(Fetch::Thin(thin)) if self.fetches() => thin,
-            Some(Fetch::Bare(_)) if self.fetches() => return self.check_facts(objects, effects),
+            Some(FetchRules::Thin(thin)) if self.fetches() => thin,
+            Some(FetchRules::Bare(_)) if self.fetches() => {
+                return self.check_facts(objects, effects);
+            }
             _ => return Ok(()),
         };
         let is_fetched = |pattern: &str| {
             objects
                 .objects
                 .iter()
-                .flat_map(Object::type_patterns)
+                .flat_map(ObjectDescription::type_patterns)
                 .any(|own| patterns_overlap(pattern, &own))
         };
         for (index, effect) in effects.iter().enumerate() {
@@ -217,7 +219,7 @@ impl ObjectApi {
 impl Source {
     /// Returns what it fetches, if it does.
     #[doc(hidden)]
-    pub fn fetch(&self) -> Option<&Fetch> {
+    pub fn fetch(&self) -> Option<&FetchRules> {
         if self.fetches {
             self.objects.fetch.as_ref()
         } else {
@@ -228,7 +230,7 @@ impl Source {
     /// Returns whether it can be compared with its provider's log. That has no thin events.
     #[doc(hidden)]
     pub fn has_log(&self) -> bool {
-        self.has_api() && self.knows_log && !matches!(self.fetch(), Some(Fetch::Thin(_)))
+        self.has_api() && self.knows_log && !matches!(self.fetch(), Some(FetchRules::Thin(_)))
     }
 
     /// Lists the applications whose `each` and `after` handlers get the objects of thin events.
@@ -245,15 +247,15 @@ impl Source {
     pub(super) fn is_unsigned_notice(&self, request: &Request<'_>) -> bool {
         /// Anyone may send one, so it must not cost much to store.
         const MAX_BYTES: usize = 1024;
-        matches!(self.fetch(), Some(Fetch::Bare(bare)) if bare.unsigned)
+        matches!(self.fetch(), Some(FetchRules::Bare(bare)) if bare.unsigned)
             && request.body.len() <= MAX_BYTES
             && self.mapping.look(request.headers, request.body, |lookup| {
-                matches!(self.announced(&lookup), Announced::Notice(..))
+                matches!(self.announced(&lookup), NoticeKind::Notice(..))
             })
     }
 
     /// Decides whether a delivery is a notice. The caller fills in its event id.
-    pub(crate) fn announced(&self, lookup: &Lookup<'_>) -> Announced {
+    pub(crate) fn announced(&self, lookup: &FieldReader<'_>) -> NoticeKind {
         let text = |places: &ValueSources| lookup.text(&places.0, MAX_KEY_BYTES).ok().flatten();
         let event_type = lookup
             .text(&self.mapping.event_type, MAX_KEY_BYTES)
@@ -268,8 +270,8 @@ impl Source {
         };
         let objects = &self.objects.objects;
         match self.fetch() {
-            Some(Fetch::Thin(thin)) => {
-                let has_object = |object: &Object| {
+            Some(FetchRules::Thin(thin)) => {
+                let has_object = |object: &ObjectDescription| {
                     object
                         .at()
                         .parse()
@@ -290,14 +292,14 @@ impl Source {
                     .or_else(|| text(&thin.object));
                 match kind.zip(text(&thin.id)) {
                     Some((kind, id)) if self.objects.object(&kind).is_some() || is_wanted_whole => {
-                        Announced::Notice(notice(&kind, id, full_type), text(&thin.tenant))
+                        NoticeKind::Notice(notice(&kind, id, full_type), text(&thin.tenant))
                     }
-                    None if objects.iter().any(has_object) => Announced::FullEvent,
-                    _ => Announced::Event,
+                    None if objects.iter().any(has_object) => NoticeKind::FullEvent,
+                    _ => NoticeKind::Event,
                 }
             }
-            Some(Fetch::Bare(bare)) => {
-                let has_type = |object: &&Object| {
+            Some(FetchRules::Bare(bare)) => {
+                let has_type = |object: &&ObjectDescription| {
                     object
                         .notice_types
                         .iter()
@@ -305,16 +307,18 @@ impl Source {
                 };
                 let mut candidates = objects.iter().filter(has_type).peekable();
                 if candidates.peek().is_none() && self.is_signed() {
-                    return Announced::Event;
+                    return NoticeKind::Event;
                 }
                 let id = text(&bare.id).unwrap_or_default();
                 match candidates.find(|object| has_form(object, &id)) {
-                    Some(object) => Announced::Notice(notice(&object.name, id, event_type), None),
-                    None => Announced::Malformed,
+                    Some(object) => NoticeKind::Notice(notice(&object.name, id, event_type), None),
+                    None => NoticeKind::Malformed,
                 }
             }
-            Some(Fetch::Confirm(confirm)) if !matches!(lookup.scalar(&confirm.has.0), Ok(None)) => {
-                Announced::Notice(
+            Some(FetchRules::Confirm(confirm))
+                if !matches!(lookup.scalar(&confirm.has.0), Ok(None)) =>
+            {
+                NoticeKind::Notice(
                     notice(
                         &objects[0].name,
                         text(&confirm.id).unwrap_or_default(),
@@ -323,16 +327,16 @@ impl Source {
                     None,
                 )
             }
-            Some(Fetch::Confirm(_)) | None => Announced::Event,
+            Some(FetchRules::Confirm(_)) | None => NoticeKind::Event,
         }
     }
 
     /// Warns of statements that take both a payment and its refunds, whose objects all say that it is paid.
     pub(super) fn repeated_by_refunds(&self) -> Vec<Warning> {
-        let Some(Fetch::Bare(_)) = self.fetch() else {
+        let Some(FetchRules::Bare(_)) = self.fetch() else {
             return Vec::new();
         };
-        let risk = |effect: &Effect, object: &Object| {
+        let risk = |effect: &Effect, object: &ObjectDescription| {
             let paid = object.paid_types().find(|own| effect.matches(own))?;
             let totals = object.states.iter().filter(|state| state.total.is_some());
             let again = totals
@@ -356,7 +360,7 @@ impl Source {
     }
 }
 
-fn has_form(object: &Object, id: &str) -> bool {
+fn has_form(object: &ObjectDescription, id: &str) -> bool {
     const MAX_LEN: usize = 64;
     (1..=MAX_LEN).contains(&id.len())
         && id

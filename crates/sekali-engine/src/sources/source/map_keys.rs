@@ -96,8 +96,8 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutMap<A> {
         seed: K,
     ) -> Result<Option<K::Value>, A::Error> {
         match self.entries.next_key_seed(KeySeed(seed))? {
-            Some(Key::Other(key)) => Ok(Some(key)),
-            Some(Key::Map(unused)) => {
+            Some(MapKey::Other(key)) => Ok(Some(key)),
+            Some(MapKey::Map(unused)) => {
                 self.map = self.entries.next_value()?;
                 self.next_key_seed(unused)
             }
@@ -113,20 +113,22 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for WithoutMap<A> {
 /// Reads a key with the seed `K`, unless it is `map`.
 struct KeySeed<K>(K);
 
-enum Key<K, V> {
+enum MapKey<K, V> {
     Map(K),
     Other(V),
 }
 
 impl<'de, K: DeserializeSeed<'de>> DeserializeSeed<'de> for KeySeed<K> {
-    type Value = Key<K, K::Value>;
+    type Value = MapKey<K, K::Value>;
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Self::Value, D::Error> {
         let name = String::deserialize(deserializer)?;
         if name == "map" {
-            Ok(Key::Map(self.0))
+            Ok(MapKey::Map(self.0))
         } else {
-            self.0.deserialize(name.into_deserializer()).map(Key::Other)
+            self.0
+                .deserialize(name.into_deserializer())
+                .map(MapKey::Other)
         }
     }
 }

@@ -6,20 +6,20 @@ use sekali_model::fingerprint::Fingerprinter;
 use sekali_verify::{Customers, Preset, Scheme, ValueSources};
 
 use super::SourceDefinition;
-use crate::sources::mapping::{Mapping, Rules, TimeFormats};
+use crate::sources::mapping::{ActiveRules, Mapping, TimeFormats};
 use crate::sources::objects::ObjectApi;
 
 impl<E> SourceDefinition<E> {
     /// Returns the preset's rules. Call this before the preset's map is merged into the source's.
-    pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<Rules> {
+    pub(super) fn rules(&self, preset: Option<&Preset>) -> Result<ActiveRules> {
         match (preset, self.revision) {
             (Some(preset), revision) => {
-                let mut rules = Rules::new(preset, &self.map, revision.unwrap_or_default());
+                let mut rules = ActiveRules::new(preset, &self.map, revision.unwrap_or_default());
                 // Types that the source ranks itself are compared before states anyway.
                 rules.progress.take_if(|_| self.tie.is_some());
                 Ok(rules)
             }
-            (None, None) => Ok(Rules::default()),
+            (None, None) => Ok(ActiveRules::default()),
             (None, Some(_)) => {
                 Err(self.error("revision", "applies only to a source with a preset"))
             }
@@ -28,7 +28,7 @@ impl<E> SourceDefinition<E> {
 
     pub(super) fn mapping(
         &self,
-        rules: Rules,
+        rules: ActiveRules,
         preset: Option<&Preset>,
         schemes: &[Scheme],
     ) -> Mapping {

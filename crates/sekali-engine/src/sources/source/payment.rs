@@ -12,7 +12,7 @@ use sekali_verify::{PayloadObject, Payloads, Preset};
 
 use super::Source;
 use crate::sources::effect::{Filter, money};
-use crate::sources::mapping::Lookup;
+use crate::sources::mapping::FieldReader;
 
 /// What an event says about money and its object's state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl<'s> PaymentReader<'s> {
         all().filter(move |object| all().filter(|other| other.at == object.at).count() == 1)
     }
 
-    fn money(&self, lookup: &Lookup<'_>, object: &PayloadObject) -> Option<Payment> {
+    fn money(&self, lookup: &FieldReader<'_>, object: &PayloadObject) -> Option<Payment> {
         let path = object.shown.amount.as_deref()?;
         let name = path.rsplit('/').next()?;
         let amount = field(lookup, object, path)?;
@@ -108,7 +108,12 @@ impl<'s> PaymentReader<'s> {
     }
 
     /// Returns the state by which effects order the object, or else its plain status.
-    fn state(&self, lookup: &Lookup<'_>, object: &PayloadObject, body: &[u8]) -> Option<String> {
+    fn state(
+        &self,
+        lookup: &FieldReader<'_>,
+        object: &PayloadObject,
+        body: &[u8],
+    ) -> Option<String> {
         let compute = |text: &str, filter: &Filter| {
             // A filter would take a hidden value for a true or a large one.
             let reads_hidden = object.fields().any(|(name, _)| {
@@ -135,11 +140,11 @@ impl<'s> PaymentReader<'s> {
     }
 }
 
-fn field(lookup: &Lookup<'_>, object: &PayloadObject, name: &str) -> Option<String> {
+fn field(lookup: &FieldReader<'_>, object: &PayloadObject, name: &str) -> Option<String> {
     value(lookup, &format!("{}{name}", object.at))
 }
 
-fn value(lookup: &Lookup<'_>, place: &str) -> Option<String> {
+fn value(lookup: &FieldReader<'_>, place: &str) -> Option<String> {
     lookup.text(&[place.parse().ok()?], MAX_KEY_BYTES).ok()?
 }
 

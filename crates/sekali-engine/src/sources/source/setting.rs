@@ -19,7 +19,7 @@ impl<'de> Deserialize<'de> for SecretRef {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
         #[derive(Deserialize)]
         #[serde(deny_unknown_fields)]
-        struct Dated {
+        struct DatedSecret {
             from: String,
             until: Option<String>,
         }
@@ -30,7 +30,7 @@ impl<'de> Deserialize<'de> for SecretRef {
         )]
         enum SecretForm {
             Plain(String),
-            Dated(Dated),
+            Dated(DatedSecret),
         }
         let (from, until) = match SecretForm::deserialize(deserializer)? {
             SecretForm::Plain(from) => (from, None),

@@ -8,7 +8,7 @@ use sekali_model::warning::Warning;
 
 use super::Source;
 use crate::sources::effect::{
-    Effect, ListEffect, SourceEffects, Tables, check_needs, risk_between,
+    Effect, ListEffect, SourceEffects, WrittenTables, check_needs, risk_between,
 };
 use crate::sources::outbox::Destination;
 
@@ -17,7 +17,7 @@ use crate::sources::outbox::Destination;
 pub struct Sources {
     by_path: BTreeMap<String, Arc<Source>>,
     by_id: BTreeMap<Arc<str>, Arc<Source>>,
-    tables: Arc<Tables>,
+    tables: Arc<WrittenTables>,
 }
 
 impl Sources {
@@ -49,7 +49,7 @@ impl Sources {
             entity_id: &source.mapping.entity_id,
         });
         check_needs(&Vec::from_iter(effects))?;
-        let mut tables = Tables::new(all.by_id.values().flat_map(|source| &source.effects));
+        let mut tables = WrittenTables::new(all.by_id.values().flat_map(|source| &source.effects));
         for (id, source) in &all.by_id {
             tables
                 .schema
@@ -85,7 +85,7 @@ impl Sources {
 
     /// Returns what all sources do to each table.
     #[doc(hidden)]
-    pub fn tables(&self) -> &Tables {
+    pub fn tables(&self) -> &WrittenTables {
         &self.tables
     }
 

@@ -3,12 +3,12 @@
 use std::borrow::Cow;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind};
 use sekali_model::event::{Delivery, Provenance};
 
 use super::known::{ERASED, ExistingEvent, find_known};
-use crate::store::erasures::{ErasureKey, Mark, revive};
+use crate::store::erasures::{ErasureKey, ErasureMark, revive};
 
 static MARKS: Select = Select::new(
     "erased_at, version",
@@ -61,7 +61,7 @@ pub async fn erased_at(conn: &mut Conn<'_>, all: &[Delivery]) -> Result<Vec<Opti
     let Some(key) = ErasureKey::read(conn).await? else {
         return Ok(vec![None; all.len()]);
     };
-    let last = |marks: Vec<Mark>| marks.iter().filter_map(|mark| mark.erased_at).max();
+    let last = |marks: Vec<ErasureMark>| marks.iter().filter_map(|mark| mark.erased_at).max();
     Ok(read_marks(conn, &key, all)
         .await?
         .into_iter()
@@ -74,7 +74,7 @@ async fn read_marks(
     conn: &mut Conn<'_>,
     key: &ErasureKey,
     all: &[Delivery],
-) -> Result<Vec<Vec<Mark>>> {
+) -> Result<Vec<Vec<ErasureMark>>> {
     let mut masks = Vec::new();
     for (index, delivery) in all.iter().enumerate() {
         masks.push((
@@ -91,7 +91,7 @@ async fn read_marks(
             masks.push((index, key.customer(&delivery.source.id, &event.scope, id)));
         }
     }
-    let mut rows = Rows::with_capacity(1, masks.len());
+    let mut rows = ValueRows::with_capacity(1, masks.len());
     masks
         .iter()
         .for_each(|(_, mask)| rows.push([mask.as_str().into()]));
@@ -99,7 +99,7 @@ async fn read_marks(
         .select_all(&MARKS, &rows, |index, row| {
             Ok((
                 masks[index].0,
-                Mark {
+                ErasureMark {
                     erased_at: row.get("erased_at")?,
                     version: row.get("version")?,
                 },

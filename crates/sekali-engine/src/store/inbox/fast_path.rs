@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Native, Rows};
+use sekali_db::rows::{NativeStatement, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
 use super::columns::{event_columns, facts, has_facts, identity, shared_len};
-use super::{ADMIT_TIMEOUT, Admitted, WorkerLease, key, request_lease, request_token};
+use super::{ADMIT_TIMEOUT, AdmissionResult, WorkerLease, key, request_lease, request_token};
 use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
 use crate::store::payloads;
@@ -38,7 +38,7 @@ pub struct FastAdmit {
 /// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
 /// The ids from `former_id` to `former_id$` include that id's accepted variants, which continue with `#`.
 macro_rules! admit {
-    ($columns:ident) => { Native::new(
+    ($columns:ident) => { NativeStatement::new(
         event_columns!($columns, typed [
             ("traceparent", Kind::Key),
             ("headers", Kind::Text),
@@ -106,12 +106,12 @@ macro_rules! admit {
     ) };
 }
 
-static ADMIT: Native = admit!(plain);
-static ADMIT_WITH_FACTS: Native = admit!(with_facts);
+static ADMIT: NativeStatement = admit!(plain);
+static ADMIT_WITH_FACTS: NativeStatement = admit!(with_facts);
 
 impl Transaction for FastAdmit {
     /// A receipt per delivery, or `None` if the delivery needs the slow path.
-    type Output = Admitted<Option<Receipt>>;
+    type Output = AdmissionResult<Option<Receipt>>;
     const STEP: &'static str = "admit deliveries";
 
     fn within(&self) -> Duration {
@@ -131,7 +131,7 @@ impl Transaction for FastAdmit {
             .collect();
         let has_facts = all.iter().any(has_facts);
         let statement = if has_facts { &ADMIT_WITH_FACTS } else { &ADMIT };
-        let mut rows = Rows::with_capacity(shared_len(has_facts) + 17, eligible.len());
+        let mut rows = ValueRows::with_capacity(shared_len(has_facts) + 17, eligible.len());
         for ((index, is_first), (fingerprint, headers)) in eligible.iter().zip(&encoded) {
             let (delivery, lease) = (&all[*index], self.lease.as_ref());
             rows.push_values(
@@ -164,7 +164,7 @@ impl Transaction for FastAdmit {
         for (index, receipt) in done.await.step(Self::STEP)? {
             receipts[index] = receipt;
         }
-        Ok(Admitted {
+        Ok(AdmissionResult {
             receipts,
             leased,
             has_renamed: false,

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Value, from_row};
 use sekali_model::event::{
     Delivery, Fingerprint, InitialState, Receipt, RequestLease, StoredAnswer,
@@ -197,7 +197,7 @@ async fn lease_for_retry(
 
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
     // If the conflicting event is gone, it was just pruned. The sender's retry will be accepted.
-    let Original { seq, .. } = find_by_replay_key(conn, delivery)
+    let OriginalEvent { seq, .. } = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
     // A replay has the body of its event.
@@ -280,7 +280,7 @@ pub(super) async fn find_known<'d>(
 ) -> Result<HashMap<EventKey<'d>, ExistingEvent>> {
     let mut keys: Vec<EventKey<'d>> = keys.collect();
     keys.dedup();
-    let mut rows = Rows::with_capacity(3, keys.len());
+    let mut rows = ValueRows::with_capacity(3, keys.len());
     for (source, scope, event_id) in &keys {
         rows.push([(*source).into(), (*scope).into(), (*event_id).into()]);
     }
@@ -317,7 +317,7 @@ const FIND_BY_REPLAY_KEY: &str =
     "select seq, scope, event_type from webhook_inbox where source = ? and replay_key = ?";
 
 /// The first event with some signed bytes.
-pub(super) struct Original {
+pub(super) struct OriginalEvent {
     seq: i64,
     pub(super) scope: String,
     pub(super) event_type: String,
@@ -326,11 +326,11 @@ pub(super) struct Original {
 pub(super) async fn find_by_replay_key(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
-) -> Result<Option<Original>> {
+) -> Result<Option<OriginalEvent>> {
     let key = delivery.event.replay_key.as_ref().map(|key| &key[..]);
     let values = [Value::Text(&delivery.source.id), key.into()];
     conn.query_one(FIND_BY_REPLAY_KEY, &values, |row| {
-        Ok(from_row!(row => Original { seq, scope, event_type }))
+        Ok(from_row!(row => OriginalEvent { seq, scope, event_type }))
     })
     .await
     .step("find an event by its signed bytes")

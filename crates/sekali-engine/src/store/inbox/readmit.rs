@@ -20,7 +20,7 @@ const STEP: &str = "read a dead letter again";
 
 /// What became of a dead letter that was read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub enum Readmitted {
+pub enum ReadmissionResult {
     /// It is queued, or the events of its batch are.
     Queued,
     /// Its id is that of the event with this number, so it was discarded.
@@ -34,7 +34,7 @@ pub(crate) async fn replace(
     delivery: Delivery,
     note: &str,
     now: i64,
-) -> Result<Readmitted> {
+) -> Result<ReadmissionResult> {
     const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = 'redriven', attempts = 0, \
         next_attempt_at = ?, error_message = null, processed_at = null where seq = ? and processing_status = 'dead_letter'";
     let all = [delivery];
@@ -59,7 +59,7 @@ pub(crate) async fn replace(
             now,
         )
         .await?;
-        return Ok(Readmitted::Duplicate(other));
+        return Ok(ReadmissionResult::Duplicate(other));
     }
     let due = if let InitialState::ScheduledAt(at) = delivery.event.initial_state {
         at
@@ -79,7 +79,7 @@ pub(crate) async fn replace(
     }
     let attempt = operator_attempt(stored.seq, now, Status::Received, Reason::Redriven);
     insert_attempts(conn, &[attempt.with_note(note)]).await?;
-    Ok(Readmitted::Queued)
+    Ok(ReadmissionResult::Queued)
 }
 
 /// Admits the events of a batch that was stored as one, and discards that.
@@ -88,7 +88,7 @@ pub(crate) async fn split(
     stored: &ClaimedEvent,
     deliveries: Vec<Delivery>,
     now: i64,
-) -> Result<Readmitted> {
+) -> Result<ReadmissionResult> {
     discard(
         conn,
         stored.seq,
@@ -105,7 +105,7 @@ pub(crate) async fn split(
     }
     .run(conn)
     .await?;
-    Ok(Readmitted::Queued)
+    Ok(ReadmissionResult::Queued)
 }
 
 /// Wraps an event that was read again.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows, Select, Update};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, Select, Update, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::limits::NEVER_MS;
 use sekali_model::reason::{Reason, Status};
@@ -135,7 +135,7 @@ static WAKE: Update = Update::new(
 /// Wakes the successors of finished messages, which are given as `(order key, seq)`.
 pub async fn wake(conn: &mut Conn<'_>, done: &[(i64, i64)], now_ms: i64) -> Result<()> {
     const STEP: &str = "wake messages";
-    let mut rows = Rows::with_capacity(3, done.len());
+    let mut rows = ValueRows::with_capacity(3, done.len());
     for (key, seq) in done {
         rows.push([(*key).into(), (*seq).into(), WAKE_LIMIT.into()]);
     }
@@ -145,7 +145,7 @@ pub async fn wake(conn: &mut Conn<'_>, done: &[(i64, i64)], now_ms: i64) -> Resu
         .step(STEP)?
         .into_iter()
         .collect();
-    let mut rows = Rows::with_capacity(2, next.len());
+    let mut rows = ValueRows::with_capacity(2, next.len());
     for seq in next {
         rows.push([seq.into(), now_ms.into()]);
     }
@@ -165,7 +165,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
         .filter(|message| message.reason == Some(Reason::WaitingForMessage))
         .filter_map(|message| Some((message.order_key?, message.seq)))
         .collect();
-    let mut rows = Rows::with_capacity(4, waiting.len());
+    let mut rows = ValueRows::with_capacity(4, waiting.len());
     for (key, seq) in &waiting {
         rows.push([(*key).into(), (*seq).into(), 1.into(), 1.into()]);
     }
@@ -188,7 +188,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
         .into_iter()
         .flatten()
         .collect();
-    let mut sooner = Rows::with_capacity(2, 0);
+    let mut sooner = ValueRows::with_capacity(2, 0);
     for (_, seq) in waiting.iter().filter(|(_, seq)| !may_sleep.contains(seq)) {
         sooner.push([(*seq).into(), (now_ms + SOON_MS).into()]);
     }
@@ -242,7 +242,7 @@ impl Transaction for ErasedWithText {
             &[Kind::Int],
         );
         let with_text = self.0.iter().filter(|settled| settled.message.is_some());
-        let rows: Rows<'_> = with_text.map(|settled| settled.seq).collect();
+        let rows: ValueRows<'_> = with_text.map(|settled| settled.seq).collect();
         let erased = conn.select_all(&ERASED, &rows, |_, row| row.get("seq"));
         Ok(BTreeSet::from_iter(erased.await.step(Self::STEP)?))
     }
@@ -263,9 +263,9 @@ impl Transaction for SettleMessages {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut rows = Rows::with_capacity(9, self.settled.len());
-        let mut attempts = Rows::with_capacity(8, self.settled.len());
-        let mut ended = Rows::with_capacity(6, 0);
+        let mut rows = ValueRows::with_capacity(9, self.settled.len());
+        let mut attempts = ValueRows::with_capacity(8, self.settled.len());
+        let mut ended = ValueRows::with_capacity(6, 0);
         let mut finished = Vec::new();
         for settled in &*self.settled {
             let (status, reason) = (Value::Text(settled.status.code()), settled.reason);

@@ -4,7 +4,7 @@
 //! scan first lists the sources and tenants, and the id is then looked up in each.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Value};
 
 const STEP: &str = "look for an event's id";
@@ -104,7 +104,7 @@ async fn in_scopes(
         // Start with small batches. A short prefix exceeds the limit in the first few tenants, which ends the search.
         let (scopes, others) = rest.split_at(rest.len().min(batch_len));
         (rest, batch_len) = (others, SCOPES_PER_QUERY.min(batch_len * 2));
-        let mut rows = Rows::with_capacity(5, scopes.len());
+        let mut rows = ValueRows::with_capacity(5, scopes.len());
         for (source, scope) in scopes {
             let [source, scope, first, last] =
                 [source, scope, ids.first, ids.last].map(Value::Text);

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::Semaphore;
 
 use super::*;
-use crate::client::{FetchPolicy, Fetching};
+use crate::client::{FetchInFlight, FetchPolicy};
 
 const START: i64 = 1_700_000_000_000;
 const SECOND: i64 = 1000;
@@ -29,8 +29,8 @@ impl Fake {
     }
 }
 
-impl Fetch for Fake {
-    fn fetch(&self, _request: FetchRequest) -> Fetching<'_> {
+impl DocumentFetcher for Fake {
+    fn fetch(&self, _request: FetchRequest) -> FetchInFlight<'_> {
         Box::pin(async {
             let number = self.fetches.fetch_add(1, Ordering::SeqCst) + 1;
             let _open = self.gate.acquire().await.unwrap();

@@ -1,4 +1,4 @@
-//! The header `Forwarded` of RFC 7239: `for=192.0.2.60;proto=https, for="[2001:db8::1]:4711"`.
+//! The header `ForwardResult` of RFC 7239: `for=192.0.2.60;proto=https, for="[2001:db8::1]:4711"`.
 
 use http::HeaderMap;
 use http::header::FORWARDED;

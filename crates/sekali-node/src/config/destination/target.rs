@@ -26,7 +26,7 @@ const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Brokers confirm the messages in flight together, so they get more of them.
 const BROKER_CONCURRENCY: usize = 256;
 
-/// The value of `kind`, which selects a variant of [`Target`].
+/// The value of `kind`, which selects a variant of [`DestinationTarget`].
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum DestinationKind {
@@ -42,7 +42,7 @@ pub(super) enum DestinationKind {
 }
 
 /// The system that receives the messages.
-pub(super) enum Target {
+pub(super) enum DestinationTarget {
     /// An application's handlers.
     App(HttpConfig),
     /// An HTTP endpoint.
@@ -50,21 +50,21 @@ pub(super) enum Target {
     /// A RabbitMQ exchange.
     Rabbitmq(RabbitmqConfig),
     /// NATS JetStream.
-    Nats(Connection),
+    Nats(ConnectionSettings),
     /// Redis Streams.
     Redis(RedisConfig),
     /// A file that gets a line of JSON for each message.
     File(FileConfig),
     /// Standard output, with a line of JSON for each message.
-    Stdout(Pace),
+    Stdout(SendSettings),
     /// An Amazon SQS queue.
-    Sqs(Connection),
+    Sqs(ConnectionSettings),
     /// Workers that fetch their messages over HTTP.
     Pull(PullConfig),
 }
 
 pub(super) struct HttpConfig {
-    connection: Connection,
+    connection: ConnectionSettings,
     /// The secret that signs requests: `env:NAME` or `file:PATH`.
     secret: Option<String>,
     /// How values are written into the headers of a request.
@@ -76,13 +76,13 @@ pub(super) struct HttpConfig {
 }
 
 pub(super) struct RabbitmqConfig {
-    connection: Connection,
+    connection: ConnectionSettings,
     /// The exchange to publish to. If it is empty, the topic names a queue.
     exchange: String,
 }
 
 pub(super) struct RedisConfig {
-    connection: Connection,
+    connection: ConnectionSettings,
     /// The approximate maximum length of a stream. Unlimited if unset.
     keep: Option<u64>,
     /// How many replicas must confirm an entry before its message counts as delivered.
@@ -92,7 +92,7 @@ pub(super) struct RedisConfig {
 pub(super) struct FileConfig {
     /// The output file, relative to the config file.
     path: Option<PathBuf>,
-    pace: Pace,
+    pace: SendSettings,
 }
 
 pub(super) struct PullConfig {
@@ -101,7 +101,7 @@ pub(super) struct PullConfig {
 }
 
 /// The settings of every kind that is reached over the network.
-pub(super) struct Connection {
+pub(super) struct ConnectionSettings {
     /// The URL may be given as `env:NAME`.
     url: Option<String>,
     schemes: Schemes,
@@ -109,7 +109,7 @@ pub(super) struct Connection {
     ca_file: Option<PathBuf>,
     /// How long an attempt may take (10s).
     timeout: Option<Span>,
-    pace: Pace,
+    pace: SendSettings,
 }
 
 /// What a kind's URLs look like.
@@ -123,7 +123,7 @@ struct Schemes {
 
 /// The settings of every kind to which Sekali sends by itself.
 #[derive(Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct SendSettings {
     /// The most messages in flight (16, or 256 for a broker).
     concurrency: Option<usize>,
     /// The most messages sent per second.
@@ -131,12 +131,12 @@ pub(super) struct Pace {
 }
 
 /// A key of a destination, and what is wrong with its value.
-pub(super) struct Invalid {
+pub(super) struct InvalidKey {
     pub(super) key: String,
     pub(super) problem: String,
 }
 
-impl Invalid {
+impl InvalidKey {
     pub(super) fn new(key: &str, problem: impl Into<String>) -> Self {
         Self {
             key: key.to_owned(),
@@ -145,7 +145,7 @@ impl Invalid {
     }
 }
 
-impl Target {
+impl DestinationTarget {
     /// Moves the keys of a kind out of `keys`.
     pub(super) fn take(kind: DestinationKind, keys: &mut DestinationConfig) -> Self {
         match kind {
@@ -155,21 +155,23 @@ impl Target {
                 ..HttpConfig::take(keys)
             }),
             DestinationKind::Rabbitmq => Self::Rabbitmq(RabbitmqConfig {
-                connection: Connection::take(keys, "amqps", (5672, 5671)),
+                connection: ConnectionSettings::take(keys, "amqps", (5672, 5671)),
                 exchange: keys.exchange.take().unwrap_or_default(),
             }),
-            DestinationKind::Nats => Self::Nats(Connection::take(keys, "tls", (4222, 4222))),
+            DestinationKind::Nats => {
+                Self::Nats(ConnectionSettings::take(keys, "tls", (4222, 4222)))
+            }
             DestinationKind::Redis => Self::Redis(RedisConfig {
-                connection: Connection::take(keys, "rediss", (6379, 6379)),
+                connection: ConnectionSettings::take(keys, "rediss", (6379, 6379)),
                 keep: keys.keep.take(),
                 replicas: keys.replicas.take().unwrap_or(0),
             }),
             DestinationKind::File => Self::File(FileConfig {
                 path: keys.path.take(),
-                pace: Pace::take(keys),
+                pace: SendSettings::take(keys),
             }),
-            DestinationKind::Stdout => Self::Stdout(Pace::take(keys)),
-            DestinationKind::Sqs => Self::Sqs(Connection::take(keys, "https", (80, 443))),
+            DestinationKind::Stdout => Self::Stdout(SendSettings::take(keys)),
+            DestinationKind::Sqs => Self::Sqs(ConnectionSettings::take(keys, "https", (80, 443))),
             DestinationKind::Pull => Self::Pull(PullConfig {
                 secret: keys.secret.take(),
             }),
@@ -195,7 +197,7 @@ impl Target {
         id: &str,
         resolver: &Resolver,
         forwarder: &Arc<dyn Forwarder>,
-    ) -> Result<Destination, Invalid> {
+    ) -> Result<Destination, InvalidKey> {
         match self {
             Self::App(http) => {
                 http.destination(id, resolver, forwarder, |config, secret, forwarder| {
@@ -226,7 +228,7 @@ impl Target {
             #[cfg(feature = "sqs")]
             Self::Sqs(connection) => connection.broker(id, resolver, crate::destination::Sqs::new),
             #[cfg(not(feature = "sqs"))]
-            Self::Sqs(_) => Err(Invalid::new(
+            Self::Sqs(_) => Err(InvalidKey::new(
                 "kind",
                 "this binary has no SQS; build it with: cargo install --locked --path crates/sekali-server --features sqs",
             )),
@@ -238,7 +240,7 @@ impl Target {
 impl HttpConfig {
     fn take(keys: &mut DestinationConfig) -> Self {
         Self {
-            connection: Connection::take(keys, "https", (80, 443)),
+            connection: ConnectionSettings::take(keys, "https", (80, 443)),
             secret: keys.secret.take(),
             header_encoding: None,
             headers: keys.headers.take().unwrap_or_default(),
@@ -246,9 +248,9 @@ impl HttpConfig {
         }
     }
 
-    pub(super) fn headers(&self, resolver: &Resolver) -> Result<FixedHeaders, Invalid> {
+    pub(super) fn headers(&self, resolver: &Resolver) -> Result<FixedHeaders, InvalidKey> {
         FixedHeaders::read(&self.headers, |reference| resolver.secret(reference))
-            .map_err(|problem| Invalid::new("headers", problem))
+            .map_err(|problem| InvalidKey::new("headers", problem))
     }
 
     /// Builds the destination. `publisher` gets the settings, the secret and the HTTP client.
@@ -258,7 +260,7 @@ impl HttpConfig {
         resolver: &Resolver,
         forwarder: &Arc<dyn Forwarder>,
         publisher: impl FnOnce(&ForwardConfig, Vec<u8>, Arc<dyn Forwarder>) -> Result<P, Error>,
-    ) -> Result<Destination, Invalid> {
+    ) -> Result<Destination, InvalidKey> {
         let timeout = self.connection.timeout()?;
         let forwarder = match self.connection.ca_file(resolver)? {
             Some(ca) => Arc::new(
@@ -268,13 +270,12 @@ impl HttpConfig {
         };
         let forwarder = self.headers(resolver)?.added_to(forwarder);
         let url = self.connection.url(resolver)?;
-        let reference = self
-            .secret
-            .clone()
-            .ok_or_else(|| Invalid::new("secret", "required to sign requests; write env:NAME"))?;
+        let reference = self.secret.clone().ok_or_else(|| {
+            InvalidKey::new("secret", "required to sign requests; write env:NAME")
+        })?;
         let secret = resolver
             .secret(&reference)
-            .map_err(|problem| Invalid::new("secret", problem))?;
+            .map_err(|problem| InvalidKey::new("secret", problem))?;
         let forward = ForwardConfig {
             url,
             secret: reference,
@@ -284,7 +285,7 @@ impl HttpConfig {
         let publisher = publisher(&forward, secret, forwarder).map_err(|error| {
             let whole = invalid("url", error);
             match whole.problem.split_once(": ") {
-                Some((key, problem)) => Invalid::new(key, problem),
+                Some((key, problem)) => InvalidKey::new(key, problem),
                 None => whole,
             }
         })?;
@@ -293,23 +294,23 @@ impl HttpConfig {
 }
 
 /// Attributes an error of the engine to one of the destination's keys.
-fn invalid(key: &str, error: Error) -> Invalid {
+fn invalid(key: &str, error: Error) -> InvalidKey {
     match error {
-        Error::Config { problem, .. } => Invalid::new(key, problem),
-        other => Invalid::new(key, other.to_string()),
+        Error::Config { problem, .. } => InvalidKey::new(key, problem),
+        other => InvalidKey::new(key, other.to_string()),
     }
 }
 
 impl FileConfig {
-    fn path(&self, resolver: &Resolver) -> Result<PathBuf, Invalid> {
+    fn path(&self, resolver: &Resolver) -> Result<PathBuf, InvalidKey> {
         let path = self
             .path
             .as_ref()
             .map(|path| resolver.path(path))
-            .ok_or_else(|| Invalid::new("path", "a file name is required"))?;
+            .ok_or_else(|| InvalidKey::new("path", "a file name is required"))?;
         // A bare file name refers to the current folder.
         match path.parent() {
-            Some(parent) if parent != Path::new("") && !parent.is_dir() => Err(Invalid::new(
+            Some(parent) if parent != Path::new("") && !parent.is_dir() => Err(InvalidKey::new(
                 "path",
                 format!("there is no folder {}", parent.display()),
             )),
@@ -320,8 +321,8 @@ impl FileConfig {
 
 impl PullConfig {
     /// Reads the workers' bearer token.
-    pub(super) fn token(&self, resolver: &Resolver) -> Result<Vec<u8>, Invalid> {
-        let invalid = |problem: &str| Invalid::new("secret", problem);
+    pub(super) fn token(&self, resolver: &Resolver) -> Result<Vec<u8>, InvalidKey> {
+        let invalid = |problem: &str| InvalidKey::new("secret", problem);
         let reference = self.secret.as_deref().ok_or_else(|| {
             invalid("required to authenticate workers that fetch messages; write env:NAME")
         })?;
@@ -337,25 +338,25 @@ impl PullConfig {
     }
 }
 
-impl Connection {
+impl ConnectionSettings {
     fn take(keys: &mut DestinationConfig, tls: &'static str, ports: (u16, u16)) -> Self {
         Self {
             url: keys.url.take(),
             schemes: Schemes { tls, ports },
             ca_file: keys.ca_file.take(),
             timeout: keys.timeout.take(),
-            pace: Pace::take(keys),
+            pace: SendSettings::take(keys),
         }
     }
 
-    fn url(&self, resolver: &Resolver) -> Result<String, Invalid> {
+    fn url(&self, resolver: &Resolver) -> Result<String, InvalidKey> {
         let url = self
             .url
             .as_deref()
-            .ok_or_else(|| Invalid::new("url", "a URL is required"))?;
+            .ok_or_else(|| InvalidKey::new("url", "a URL is required"))?;
         resolver
             .text(url)
-            .map_err(|problem| Invalid::new("url", problem))
+            .map_err(|problem| InvalidKey::new("url", problem))
     }
 
     fn address(&self, resolver: &Resolver) -> Option<String> {
@@ -373,27 +374,27 @@ impl Connection {
         ))
     }
 
-    fn timeout(&self) -> Result<Option<Span>, Invalid> {
+    fn timeout(&self) -> Result<Option<Span>, InvalidKey> {
         match self.timeout {
-            Some(Span(Duration::ZERO)) => Err(Invalid::new("timeout", "must be greater than 0")),
+            Some(Span(Duration::ZERO)) => Err(InvalidKey::new("timeout", "must be greater than 0")),
             timeout => Ok(timeout),
         }
     }
 
-    fn ca_file(&self, resolver: &Resolver) -> Result<Option<CaFile>, Invalid> {
+    fn ca_file(&self, resolver: &Resolver) -> Result<Option<CaFile>, InvalidKey> {
         let Some(path) = &self.ca_file else {
             return Ok(None);
         };
         let tls = format!("{}://", self.schemes.tls);
         if !self.url(resolver)?.starts_with(&tls) {
-            return Err(Invalid::new(
+            return Err(InvalidKey::new(
                 "ca_file",
                 format!("the url does not use TLS; use {tls}"),
             ));
         }
         CaFile::read(resolver.path(path))
             .map(Some)
-            .map_err(|problem| Invalid::new("ca_file", problem))
+            .map_err(|problem| InvalidKey::new("ca_file", problem))
     }
 
     /// Builds a broker's destination. The URL may contain a password, so the errors of `connect` must not quote it.
@@ -402,11 +403,11 @@ impl Connection {
         id: &str,
         resolver: &Resolver,
         connect: impl FnOnce(&str, Option<CaFile>, Duration) -> Result<P, String>,
-    ) -> Result<Destination, Invalid> {
+    ) -> Result<Destination, InvalidKey> {
         let timeout = self.timeout()?.map_or(BROKER_TIMEOUT, Duration::from);
         let publisher = connect(&self.url(resolver)?, self.ca_file(resolver)?, timeout)
-            .map_err(|problem| Invalid::new("url", problem))?;
-        let pace = Pace {
+            .map_err(|problem| InvalidKey::new("url", problem))?;
+        let pace = SendSettings {
             concurrency: self.pace.concurrency.or(Some(BROKER_CONCURRENCY)),
             ..self.pace
         };
@@ -414,7 +415,7 @@ impl Connection {
     }
 }
 
-impl Pace {
+impl SendSettings {
     fn take(keys: &mut DestinationConfig) -> Self {
         Self {
             concurrency: keys.concurrency.take(),
@@ -426,12 +427,12 @@ impl Pace {
         self,
         id: &str,
         publisher: impl Publisher + 'static,
-    ) -> Result<Destination, Invalid> {
+    ) -> Result<Destination, InvalidKey> {
         if self.concurrency == Some(0) {
-            return Err(Invalid::new("concurrency", "must be at least 1"));
+            return Err(InvalidKey::new("concurrency", "must be at least 1"));
         }
         if self.per_second == Some(0) {
-            return Err(Invalid::new("per_second", "must be at least 1"));
+            return Err(InvalidKey::new("per_second", "must be at least 1"));
         }
         let defaults = Destination::new(id, Arc::new(publisher));
         Ok(Destination {

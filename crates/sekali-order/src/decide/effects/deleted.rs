@@ -5,17 +5,17 @@
 use foldhash::HashSet;
 use sekali_model::reason::Reason;
 
-use super::draft::{Draft, Row};
-use super::{Decider, Result};
-use crate::decision::{IfAbsent, Value};
-use crate::event::{Lookup, Parent};
+use super::draft::{DraftWrite, TargetRow};
+use super::{EffectDecider, Result};
+use crate::decision::{IfAbsent, Replacement};
+use crate::event::{Lookup, ParentReference};
 use crate::ids::RowId;
 use crate::snapshot::facts::known;
-use crate::snapshot::need::{TableNeed, Undecided, for_all};
+use crate::snapshot::missing::{MissingTableFact, NoDecision, for_all};
 use crate::stored::shared::SharedRow;
 
 /// What has become of a write's lookups.
-pub(super) enum Lookups<'a, 's> {
+pub(super) enum LookupStatus<'a, 's> {
     /// None stops the write.
     Resolvable,
     /// This one finds a deleted row, and its column cannot be null. The row exists, so its other columns are written.
@@ -24,7 +24,7 @@ pub(super) enum Lookups<'a, 's> {
     InVain(&'s str),
 }
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     /// Returns whether Sekali has deleted a row, perhaps in an earlier effect of this event.
     pub(super) fn is_deleted(&self, id: &RowId) -> Result<bool> {
         if let Some(exists) = self.touched.get(id) {
@@ -59,7 +59,7 @@ impl<'a, 's> Decider<'a, 's> {
             .filter(|id| !self.facts.found.contains_key(id));
         let unasked: Vec<_> = unasked.cloned().collect();
         if !unasked.is_empty() {
-            return Err(Undecided::from(self.need(TableNeed::Found(unasked))).into());
+            return Err(NoDecision::from(self.need(MissingTableFact::Found(unasked))).into());
         }
         for_all(unknown, |id| -> Result<()> {
             let is_gone = match &self.facts.found[id] {
@@ -80,13 +80,13 @@ impl<'a, 's> Decider<'a, 's> {
     /// Takes the lookups that are in vain out of a write. Each column gets null if it can, and otherwise keeps its value.
     pub(super) fn drop_deleted(
         &mut self,
-        row: Row<'a, 's>,
-        draft: &mut Draft<'a, 's>,
-    ) -> Result<Lookups<'a, 's>> {
-        let mut lookups = Lookups::Resolvable;
+        row: TargetRow<'a, 's>,
+        draft: &mut DraftWrite<'a, 's>,
+    ) -> Result<LookupStatus<'a, 's>> {
+        let mut lookups = LookupStatus::Resolvable;
         for lookup in self.deleted_among(draft.lookups.iter().copied())? {
             if lookup.is_optional {
-                draft.set(lookup.name, Value::Null);
+                draft.set(lookup.name, Replacement::Null);
                 continue;
             }
             let is_key = row.effect.key.columns.iter().any(|key| key == lookup.name);
@@ -94,35 +94,38 @@ impl<'a, 's> Decider<'a, 's> {
                 .id()
                 .is_some_and(|id| self.touched.get(id) == Some(&false));
             if is_key || is_deleted || !self.exists(row)? {
-                return Ok(Lookups::InVain(lookup.table));
+                return Ok(LookupStatus::InVain(lookup.table));
             }
-            draft.set(lookup.name, Value::Keep);
+            draft.set(lookup.name, Replacement::Keep);
             draft.write.if_absent = Some(IfAbsent::Skip);
-            lookups = Lookups::Kept(lookup);
+            lookups = LookupStatus::Kept(lookup);
         }
         Ok(lookups)
     }
 
     /// Returns the table of a list's parent, if that parent is gone.
-    pub(super) fn deleted_parent(&mut self, parent: &'a Parent<'s>) -> Result<Option<&'a str>> {
+    pub(super) fn deleted_parent(
+        &mut self,
+        parent: &'a ParentReference<'s>,
+    ) -> Result<Option<&'a str>> {
         match parent {
-            Parent::LookedUp(lookups) => Ok(self
+            ParentReference::LookedUp(lookups) => Ok(self
                 .deleted_among(lookups)?
                 .first()
                 .map(|lookup| lookup.table)),
-            Parent::ForeignKey(id, table) if self.is_deleted(id)? => {
-                let need = || self.need(TableNeed::ParentExists);
+            ParentReference::ForeignKey(id, table) if self.is_deleted(id)? => {
+                let need = || self.need(MissingTableFact::ParentExists);
                 let exists = !self.touched.contains_key(id)
                     && *known(&self.facts.parent_exists, &self.index, need)?;
                 Ok((!exists).then_some(table))
             }
-            Parent::ForeignKey(..) | Parent::Unknown => Ok(None),
+            ParentReference::ForeignKey(..) | ParentReference::Unknown => Ok(None),
         }
     }
 
     /// Returns whether an absent row went with one that Sekali deleted: it was left out, or a cascade removed it.
     fn is_orphaned(&self, id: &RowId) -> Result<bool> {
-        let need = || self.need(TableNeed::FoundLater(id.clone()));
+        let need = || self.need(MissingTableFact::FoundLater(id.clone()));
         Ok(self.snapshot.schema.may_be_orphaned(&id.shape.table)
             && self.has_lost_an_ancestor(id)?
             // Another worker may have created it since it was looked for.
@@ -142,7 +145,7 @@ impl<'a, 's> Decider<'a, 's> {
                 let parent = self.order.peek(id)?;
                 let was_deleted =
                     parent.origins.wiped_by().is_some() || self.touched.get(id) == Some(&false);
-                let need = || self.need(TableNeed::Found(vec![id.clone()]));
+                let need = || self.need(MissingTableFact::Found(vec![id.clone()]));
                 if was_deleted || *known(&self.facts.found, id, need)? == Ok(false) {
                     return Ok(true);
                 }

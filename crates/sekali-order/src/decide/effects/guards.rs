@@ -1,20 +1,20 @@
 //! Compares a write with the values that its row really has in [guarded](Guard) columns.
 
-use super::order::Permit;
-use super::{Decider, Result};
+use super::order::WritePermission;
+use super::{EffectDecider, Result};
 use crate::decision::EffectDecision;
 use crate::ids::RowId;
 use crate::rules::guard::Guard;
 use crate::rules::row::RowChange;
-use crate::rules::states::Report;
+use crate::rules::states::PaymentUpdate;
 use crate::snapshot::facts::known;
-use crate::snapshot::need::TableNeed;
+use crate::snapshot::missing::MissingTableFact;
 use crate::stored::shared::SharedRow;
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     /// Returns the value that the present plan's row has in the column of its guard with this index.
     fn guarded_value(&self, place: usize) -> Result<Option<&'a str>> {
-        let need = || self.need(TableNeed::Guarded);
+        let need = || self.need(MissingTableFact::Guarded);
         let row = known(&self.facts.guarded, &self.index, need)?;
         Ok(row.as_ref().and_then(|values| values[place].as_deref()))
     }
@@ -28,8 +28,8 @@ impl<'a, 's> Decider<'a, 's> {
     ) -> Result<Option<&'s str>> {
         for (place, guard) in guards.iter().enumerate() {
             let origin = row.origins.of_column(&guard.column);
-            let report = origin.and_then(|origin| row.reports.find(origin));
-            if guard.paid.is_empty() || report.is_some_and(Report::has_money) {
+            let report = origin.and_then(|origin| row.payments.find(origin));
+            if guard.paid.is_empty() || report.is_some_and(PaymentUpdate::has_money) {
                 continue;
             }
             let value = self.guarded_value(place)?;
@@ -68,10 +68,10 @@ impl<'a, 's> Decider<'a, 's> {
     pub(super) fn keep(
         &self,
         guards: &[&'s Guard],
-        mut permit: Permit<'s>,
+        mut permit: WritePermission<'s>,
         decision: &mut EffectDecision<'s>,
-    ) -> Result<Permit<'s>> {
-        let extent = &permit.extent;
+    ) -> Result<WritePermission<'s>> {
+        let extent = &permit.allowed;
         if extent.change != RowChange::Delete || !extent.decides_presence {
             permit.kept = self.kept_among(guards, &extent.columns, decision)?;
         }

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use foldhash::HashSet;
 use sekali_model::order::EffectOrder;
 
-use super::draft::Row;
-use super::order::{Permit, Request};
+use super::draft::TargetRow;
+use super::order::{WritePermission, WriteRequest};
 use super::rows::RowOutcome;
-use super::{Decider, Result, Stop};
-use crate::decision::{EffectDecision, Verdict, Write};
+use super::{EarlyExit, EffectDecider, Result};
+use crate::decision::{Disposition, EffectDecision, PlannedWrite};
 use crate::event::{ListPlan, ListValues};
 use crate::ids::{ListId, RowId};
 use crate::rules::row::RowChange;
-use crate::snapshot::need::for_all;
+use crate::snapshot::missing::for_all;
 use crate::stored::origin::Origin;
 use crate::stored::shared::{Parents, SharedRow};
 
@@ -32,7 +32,7 @@ const LEFT_OVER: &str = "the list's key, parent or path has changed, so rows tha
 
 /// Where a write puts its row.
 #[derive(Clone, Copy)]
-pub(super) struct Place<'p> {
+pub(super) struct ListContext<'p> {
     /// The list that writes it, if one does.
     pub(super) list: Option<&'p ListId>,
     /// The parents that the write names.
@@ -41,7 +41,7 @@ pub(super) struct Place<'p> {
 
 /// What a write or a list does to a row's place in its list.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Placed {
+pub(super) enum ListMembership {
     /// It is in its list, or in none.
     Stays,
     /// It had left its list, and is there again.
@@ -52,7 +52,7 @@ pub(super) enum Placed {
     StaysAway,
 }
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     pub(super) fn list(
         &mut self,
         plan: &'a ListPlan<'s>,
@@ -67,7 +67,7 @@ impl<'a, 's> Decider<'a, 's> {
         self.require_grants(
             "each needs the grants on webhook_origins; run the grants script of this version",
         )?;
-        let request = Request {
+        let request = WriteRequest {
             table: plan.effect.key.table,
             order: self.plan().order,
             change: RowChange::Upsert,
@@ -75,21 +75,21 @@ impl<'a, 's> Decider<'a, 's> {
         };
         let by_entity = self.order.permit_by_entity(&request);
         // Before the rows had origins, a newer event of the entity may have had the list.
-        if !by_entity.extent.decides_presence
+        if !by_entity.allowed.decides_presence
             && let Some(table) = self.event.source.table(request.table)
-            && self.order.may_lose_to_unrecorded(table)?
+            && self.order.may_lose_to_entity_only_write(table)?
         {
             decision.skip();
             return Ok(());
         }
         if let Some(failure) = &list.failure {
-            return Err(Stop::Verdict(Verdict::Refuse(failure.clone())));
+            return Err(EarlyExit::Verdict(Disposition::Refuse(failure.clone())));
         }
         let deleted_parent = self.deleted_parent(&list.parent)?;
         let newer = self.newer_list(&list.id)?;
         // A newer event may have had the list under another name.
         if let (None, EffectOrder::LatestWins) = (&newer, request.order)
-            && let Some(overtakers) = self.order.overtakers()?
+            && let Some(overtakers) = self.order.newer_events()?
             && overtakers.had_list(&list.id)?
         {
             decision.skip();
@@ -159,7 +159,7 @@ impl<'a, 's> Decider<'a, 's> {
         let table = &schema.tables[&*list.id.table];
         // One query finds the lookups of all rows.
         self.deleted_among(list.rows.iter().flat_map(|row| &row.lookups))?;
-        let place = Place {
+        let place = ListContext {
             list: Some(&list.id),
             parents: &list.parents,
         };
@@ -168,18 +168,18 @@ impl<'a, 's> Decider<'a, 's> {
             Some((element, values, ids.take(values.id.as_ref()?)?))
         });
         for_all(firsts, |(element, values, id)| {
-            let request = Request {
+            let request = WriteRequest {
                 table: plan.effect.key.table,
                 order: self.plan().order,
                 change: RowChange::Upsert,
                 columns: &values.columns,
             };
             let permit = self.order.permit_by_row(id, &request, |_| None)?;
-            let former_list = permit.row().and_then(|row| row.child.list.as_ref());
+            let former_list = permit.row().and_then(|row| row.list_position.list.as_ref());
             if former_list.is_some_and(|name| schema.list(&list.id.table, name).is_none()) {
                 decision.add_note(LEFT_OVER);
             }
-            let row = Row {
+            let row = TargetRow {
                 effect: &plan.effect,
                 table,
                 values,
@@ -213,12 +213,18 @@ impl<'a, 's> Decider<'a, 's> {
         let deleted = for_all(leaving, |member| -> Result<u64> {
             let mut row = self.order.row(&member)?;
             // A row that has moved to another parent is that parent's business.
-            if self.snapshot.schema.list_of(&id.table, &row.child).as_ref() != Some(id) {
+            if self
+                .snapshot
+                .schema
+                .list_of(&id.table, &row.list_position)
+                .as_ref()
+                != Some(id)
+            {
                 return Ok(0);
             }
             let placed = self.place(&member, Some(id), &mut row, true)?;
             self.order.set_row(member, row);
-            Ok(matches!(placed, Placed::Left { .. }).into())
+            Ok(matches!(placed, ListMembership::Left { .. }).into())
         })?;
         Ok(deleted.into_iter().sum())
     }
@@ -238,46 +244,51 @@ impl<'a, 's> Decider<'a, 's> {
     /// Records a write, and decides whether its row is in its list.
     pub(super) fn record_child(
         &mut self,
-        row: Row<'_, 's>,
-        permit: &mut Permit<'s>,
-        place: Place<'_>,
-    ) -> Result<Placed> {
+        row: TargetRow<'_, 's>,
+        permit: &mut WritePermission<'s>,
+        place: ListContext<'_>,
+    ) -> Result<ListMembership> {
         let was_there = permit
             .row()
             .is_some_and(|row| row.origins.presence.is_some() && !row.origins.is_deleted);
         let Some((id, mut shared)) = self.order.record(permit)? else {
-            return Ok(Placed::Stays);
+            return Ok(ListMembership::Stays);
         };
         let name = place.list.map(|list| &list.name);
-        let has_moved =
-            shared
-                .child
-                .record(place.parents, name, row.effect.key.columns, &permit.extent);
+        let has_moved = shared.list_position.record(
+            place.parents,
+            name,
+            row.effect.key.columns,
+            &permit.allowed,
+        );
         // An update alone does not bring back a row that was deleted as unknown.
         let has_moved = has_moved && shared.origins.presence.is_some();
-        let placed = if permit.extent.decides_presence || has_moved {
-            let list =
-                if shared.child.list.as_ref() == name && shared.child.parents == *place.parents {
-                    place.list.cloned()
-                } else {
-                    self.snapshot.schema.list_of(&id.shape.table, &shared.child)
-                };
+        let placed = if permit.allowed.decides_presence || has_moved {
+            let list = if shared.list_position.list.as_ref() == name
+                && shared.list_position.parents == *place.parents
+            {
+                place.list.cloned()
+            } else {
+                self.snapshot
+                    .schema
+                    .list_of(&id.shape.table, &shared.list_position)
+            };
             // Without a list, only the table knows the row's parent, unless this upsert writes it.
             let is_written = |name: &String| {
-                row.effect.key.columns.contains(name) || permit.extent.columns.contains(&&**name)
+                row.effect.key.columns.contains(name) || permit.allowed.columns.contains(&&**name)
             };
-            let names_parent = permit.extent.change == RowChange::Upsert
-                && shared.child.parents.keys().all(is_written);
-            if list.is_some() || names_parent || shared.child.has_left {
+            let names_parent = permit.allowed.change == RowChange::Upsert
+                && shared.list_position.parents.keys().all(is_written);
+            if list.is_some() || names_parent || shared.list_position.has_left {
                 self.place(&id, list.as_ref(), &mut shared, was_there)?
             } else {
-                Placed::Stays
+                ListMembership::Stays
             }
-        } else if shared.child.has_left {
+        } else if shared.list_position.has_left {
             // The row has left its list. Comparing those two events again could break their tie the other way.
-            Placed::StaysAway
+            ListMembership::StaysAway
         } else {
-            Placed::Stays
+            ListMembership::Stays
         };
         self.order.set_row(id, shared);
         Ok(placed)
@@ -290,10 +301,10 @@ impl<'a, 's> Decider<'a, 's> {
         list: Option<&ListId>,
         row: &mut SharedRow,
         was_there: bool,
-    ) -> Result<Placed> {
-        let had_left = std::mem::take(&mut row.child.has_left);
+    ) -> Result<ListMembership> {
+        let had_left = std::mem::take(&mut row.list_position.has_left);
         if row.origins.is_deleted {
-            return Ok(Placed::Stays);
+            return Ok(ListMembership::Stays);
         }
         let left = match list {
             Some(list) => {
@@ -305,28 +316,28 @@ impl<'a, 's> Decider<'a, 's> {
             }
             None => self.cleared_by(id, row)?,
         };
-        row.child.has_left = left.is_some();
+        row.list_position.has_left = left.is_some();
         let Some(list) = &left else {
             return Ok(if had_left {
-                Placed::Returns
+                ListMembership::Returns
             } else {
-                Placed::Stays
+                ListMembership::Stays
             });
         };
         if had_left {
-            return Ok(Placed::StaysAway);
+            return Ok(ListMembership::StaysAway);
         }
         let effect = self.snapshot.schema.list(&list.table, &list.name);
         if effect.is_some_and(|effect| effect.key_with(&id.shape.columns).is_some()) {
             self.leave(list, id)?;
         }
-        Ok(Placed::Left { was_there })
+        Ok(ListMembership::Left { was_there })
     }
 
     /// Deletes a row that has left a list. It may be a parent itself.
     pub(super) fn leave(&mut self, list: &ListId, id: &RowId) -> Result<()> {
         self.empty_lists_under(id)?;
-        self.push(Write::Leave(list.clone(), id.clone()));
+        self.push(PlannedWrite::Leave(list.clone(), id.clone()));
         self.touch(id, false);
         Ok(())
     }

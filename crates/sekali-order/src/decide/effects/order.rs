@@ -8,35 +8,35 @@ use std::sync::Arc;
 
 use sekali_model::order::EffectOrder;
 
-use super::overtakers::Overtakers;
-use super::rivals::Rivals;
-use crate::decide::entity::Entity;
+use super::comparer::OriginComparer;
+use super::newer_events::NewerEvents;
+use crate::decide::entity::EntityBefore;
 use crate::decide::entity::tie::PositionedEvent;
 use crate::decision::Comparison;
-use crate::event::Event;
+use crate::event::OrderEvent;
 use crate::ids::{EventRef, ListId, RowId};
-use crate::rules::compare::Standing;
-use crate::rules::row::{RowChange, RowOrigins, WriteExtent};
+use crate::rules::compare::Freshness;
+use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
 use crate::schema::OrderedTable;
-use crate::snapshot::need::{Result, for_all};
-use crate::snapshot::{Changes, Inherited, Snapshot};
+use crate::snapshot::missing::{Result, for_all};
+use crate::snapshot::{InheritedEntity, OrderChanges, Snapshot};
 use crate::stored::entity::EntityState;
 use crate::stored::origin::Origin;
-use crate::stored::origins::{IncomingEvent, Origins};
+use crate::stored::origins::{EntityOrigins, IncomingEvent};
 use crate::stored::shared::{SharedList, SharedRow};
 
 /// One event's pending changes to the order of its entity, rows and lists.
 pub(super) struct EventOrder<'a, 's> {
-    event: &'a Event<'s>,
+    event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
-    standing: Standing,
+    standing: Freshness,
     is_late: bool,
     entity: Option<EntityOrder<'a>>,
     /// Created when the event first meets a shared row.
-    rivals: Option<Rivals<'a, 's>>,
+    comparer: Option<OriginComparer<'a, 's>>,
     /// Found when a late event first gets to write something.
-    overtakers: Option<Overtakers<'a, 's>>,
-    changes: Changes,
+    newer_events: Option<NewerEvents<'a, 's>>,
+    changes: OrderChanges,
     /// Whether it became the origin of anything.
     has_written: bool,
 }
@@ -44,9 +44,9 @@ pub(super) struct EventOrder<'a, 's> {
 struct EntityOrder<'a> {
     /// The entity before the event.
     state: &'a EntityState,
-    origins_before: &'a Origins,
+    origins_before: &'a EntityOrigins,
     /// Its origins, which end with the event.
-    origins: Origins,
+    origins: EntityOrigins,
     event: IncomingEvent,
     /// Set if the event is the newest to create or delete some row. Deleting one leaves a tombstone, even if its other effects
     /// write rows.
@@ -55,7 +55,7 @@ struct EntityOrder<'a> {
 }
 
 /// A write that an event asks for.
-pub(super) struct Request<'r, 's> {
+pub(super) struct WriteRequest<'r, 's> {
     /// The table as the effect names it.
     pub(super) table: &'r str,
     pub(super) order: EffectOrder,
@@ -64,11 +64,11 @@ pub(super) struct Request<'r, 's> {
 }
 
 /// What a write may do. It is not recorded yet.
-pub(super) struct Permit<'s> {
+pub(super) struct WritePermission<'s> {
     /// How much of the row it may write.
-    pub(super) extent: WriteExtent<'s>,
+    pub(super) allowed: AllowedChanges<'s>,
     /// What the entity's order allows, if the source orders the table.
-    by_entity: Option<(&'s OrderedTable, WriteExtent<'s>)>,
+    by_entity: Option<(&'s OrderedTable, AllowedChanges<'s>)>,
     /// The row before the write, if it is shared.
     shared: Option<(RowId, SharedRow)>,
     /// Those of that row's origins that the event may not overwrite.
@@ -88,7 +88,7 @@ pub(super) enum VersionGuard {
     Expects(i64),
 }
 
-impl Permit<'_> {
+impl WritePermission<'_> {
     /// Has the write recorded with the entity too, as far as the entity's own order allows it.
     pub(super) fn recorded_like(self, by_entity: Self) -> Self {
         Self {
@@ -122,13 +122,13 @@ fn has(origins: &[Arc<Origin>], origin: &Arc<Origin>) -> bool {
 impl<'a, 's> EventOrder<'a, 's> {
     /// Compares the event with the origins that its entity has. `comparison` is the gate's result for the entity's last event.
     pub(super) fn new(
-        event: &'a Event<'s>,
-        entity: Option<&'a Entity<'a, 's>>,
+        event: &'a OrderEvent<'s>,
+        entity: Option<&'a EntityBefore<'a, 's>>,
         comparison: Comparison,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Self> {
-        let standing = comparison.row_standing;
-        let order_of = |entity: &'a Entity<'a, 's>| -> Result<_> {
+        let standing = comparison.row_freshness;
+        let order_of = |entity: &'a EntityBefore<'a, 's>| -> Result<_> {
             let positioned = PositionedEvent::of(event);
             let mut origins = entity.origins.clone();
             // The first origin is the last event, which the gate has compared. What is newer than that is newer than all.
@@ -136,9 +136,9 @@ impl<'a, 's> EventOrder<'a, 's> {
                 for_all(
                     origins.events().iter().enumerate(),
                     |(index, other)| match standing {
-                        Standing::Newer => Ok(true),
-                        Standing::Stale(_) if index == 0 => Ok(false),
-                        Standing::Stale(_) => positioned.is_newer(other, &snapshot.facts),
+                        Freshness::Newer => Ok(true),
+                        Freshness::Stale(_) if index == 0 => Ok(false),
+                        Freshness::Stale(_) => positioned.is_newer(other, &snapshot.facts),
                     },
                 )?;
             let last = entity.state.position.as_ref();
@@ -146,7 +146,7 @@ impl<'a, 's> EventOrder<'a, 's> {
                 if last.is_some_and(|last| !last.is_import()) {
                     origins.last_sent = last.cloned();
                 }
-            } else if comparison.standing == Standing::Newer && standing != Standing::Newer {
+            } else if comparison.freshness == Freshness::Newer && standing != Freshness::Newer {
                 origins.last_sent = Some(event.position.clone());
             }
             Ok(EntityOrder {
@@ -164,9 +164,9 @@ impl<'a, 's> EventOrder<'a, 's> {
             standing,
             entity: entity.map(order_of).transpose()?,
             is_late: comparison.is_late(),
-            rivals: None,
-            overtakers: None,
-            changes: Changes::default(),
+            comparer: None,
+            newer_events: None,
+            changes: OrderChanges::default(),
             has_written: false,
         })
     }
@@ -176,39 +176,39 @@ impl<'a, 's> EventOrder<'a, 's> {
         self.entity.as_ref().map(|entity| entity.state)
     }
 
-    fn inherited(&self) -> Inherited<'a> {
+    fn inherited(&self) -> InheritedEntity<'a> {
         self.event.key().zip(self.state())
     }
 
-    fn rivals(&mut self) -> &mut Rivals<'a, 's> {
+    fn comparer(&mut self) -> &mut OriginComparer<'a, 's> {
         let last = self.state().and_then(|state| state.position.as_ref());
-        self.rivals.get_or_insert_with(|| {
+        self.comparer.get_or_insert_with(|| {
             let own = Origin {
                 position: PositionedEvent::of(self.event).position_after(last),
                 epoch: self.entity.as_ref().and_then(|entity| entity.origins.epoch),
                 ..self.event.origin()
             };
             let last_event_id = last.map(|last| &*last.event_id);
-            Rivals::new(self.event, own, self.standing, last_event_id, self.snapshot)
+            OriginComparer::new(self.event, own, self.standing, last_event_id, self.snapshot)
         })
     }
 
     /// Returns the event as an origin.
     pub(super) fn own(&mut self) -> Arc<Origin> {
-        self.rivals().own.clone()
+        self.comparer().own.clone()
     }
 
     /// Returns whether the event may overwrite what another wrote.
     pub(super) fn overwrites(&mut self, order: EffectOrder, other: &Origin) -> Result<bool> {
-        self.rivals().overwrites(order, other)
+        self.comparer().overwrites(order, other)
     }
 
     /// Decides how much of a row a write may change. If the row is unknown, the entity's order decides.
     pub(super) fn permit(
         &mut self,
         id: Option<&RowId>,
-        request: &Request<'_, 's>,
-    ) -> Result<Permit<'s>> {
+        request: &WriteRequest<'_, 's>,
+    ) -> Result<WritePermission<'s>> {
         let mut permit = self.permit_by_entity(request);
         let table = permit.by_entity.as_ref().map(|(table, _)| *table);
         let is_shared = |id: &&RowId| {
@@ -218,19 +218,19 @@ impl<'a, 's> EventOrder<'a, 's> {
         if let Some(id) = id.filter(is_shared) {
             let mut by_row = self.permit_by_row(id, request, |_| None)?;
             if let Some(table) = table
-                && !by_row.extent.is_superseded()
-                && self.may_lose_to_unrecorded(table)?
+                && !by_row.allowed.is_superseded()
+                && self.may_lose_to_entity_only_write(table)?
             {
-                by_row.extent.limit_to(&permit.extent, &table.columns);
+                by_row.allowed.limit_to(&permit.allowed, &table.columns);
             }
             permit = by_row.recorded_like(permit);
         }
         if request.order == EffectOrder::LatestWins
-            && !permit.extent.is_superseded()
+            && !permit.allowed.is_superseded()
             && let Some(table) = table
-            && let Some(overtakers) = self.overtakers()?
+            && let Some(overtakers) = self.newer_events()?
         {
-            overtakers.limit(table, id, &mut permit.extent)?;
+            overtakers.limit(table, id, &mut permit.allowed)?;
             if let Some((_, by_entity)) = &mut permit.by_entity {
                 overtakers.limit(table, id, by_entity)?;
             }
@@ -239,31 +239,31 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns the newer events of the entity, if the event is late.
-    pub(super) fn overtakers(&mut self) -> Result<Option<&Overtakers<'a, 's>>> {
-        if let (true, None, Some(entity)) = (self.is_late, &self.overtakers, &self.entity) {
-            self.overtakers = Some(Overtakers::of(
+    pub(super) fn newer_events(&mut self) -> Result<Option<&NewerEvents<'a, 's>>> {
+        if let (true, None, Some(entity)) = (self.is_late, &self.newer_events, &self.entity) {
+            self.newer_events = Some(NewerEvents::of(
                 self.event,
                 entity.origins_before,
                 &self.snapshot.facts,
             )?);
         }
-        Ok(self.overtakers.as_ref())
+        Ok(self.newer_events.as_ref())
     }
 
     /// Returns whether the entity's order must limit a write to a shared row, because a newer write to the table is not recorded
     /// with any row. It need not, if the newer events show which rows they wrote. That may have been only the entity's own.
-    pub(super) fn may_lose_to_unrecorded(&mut self, table: &OrderedTable) -> Result<bool> {
-        if self.follows_unrecorded(&table.name) {
+    pub(super) fn may_lose_to_entity_only_write(&mut self, table: &OrderedTable) -> Result<bool> {
+        if self.is_newer_than_entity_only_writes(&table.name) {
             return Ok(false);
         }
         Ok(table.has_opaque_writes
             || table.has_several_keys
-            || self.overtakers()?.is_none_or(|newer| !newer.are_all))
+            || self.newer_events()?.is_none_or(|newer| !newer.are_all))
     }
 
     /// Decides by the order of the event's entity alone.
-    pub(super) fn permit_by_entity(&self, request: &Request<'_, 's>) -> Permit<'s> {
-        let Request {
+    pub(super) fn permit_by_entity(&self, request: &WriteRequest<'_, 's>) -> WritePermission<'s> {
+        let WriteRequest {
             change, columns, ..
         } = *request;
         let table = self.event.source.table(request.table);
@@ -272,15 +272,15 @@ impl<'a, 's> EventOrder<'a, 's> {
                 table,
                 entity
                     .origins
-                    .extent(&entity.event, &table.name, change, columns),
+                    .allowed_changes(&entity.event, &table.name, change, columns),
             )
         });
         let extent = match &by_entity {
             Some((_, extent)) if request.order == EffectOrder::LatestWins => extent.clone(),
-            _ => RowOrigins::<()>::default().extent(|()| true, change, columns),
+            _ => RowOrigins::<()>::default().allowed_changes(|()| true, change, columns),
         };
-        Permit {
-            extent,
+        WritePermission {
+            allowed: extent,
             by_entity,
             shared: None,
             newer_writers: Vec::new(),
@@ -292,11 +292,11 @@ impl<'a, 's> EventOrder<'a, 's> {
     pub(super) fn permit_by_row(
         &mut self,
         id: &RowId,
-        request: &Request<'_, 's>,
+        request: &WriteRequest<'_, 's>,
         overrule: impl Fn(&Origin) -> Option<bool>,
-    ) -> Result<Permit<'s>> {
+    ) -> Result<WritePermission<'s>> {
         let row = self.row(id)?;
-        let rivals = self.rivals();
+        let rivals = self.comparer();
         let mut compared = Vec::new();
         let mut newer_writers = Vec::new();
         for origin in row.origins.events() {
@@ -315,8 +315,8 @@ impl<'a, 's> EventOrder<'a, 's> {
                 newer_writers.push(origin.clone());
             }
         }
-        Ok(Permit {
-            extent: row.origins.extent(
+        Ok(WritePermission {
+            allowed: row.origins.allowed_changes(
                 |origin| !has(&newer_writers, origin),
                 request.change,
                 request.columns,
@@ -329,15 +329,21 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns whether the event is newer than each of its entity's writes to a table that no row has recorded.
-    pub(super) fn follows_unrecorded(&self, table: &str) -> bool {
-        self.entity
-            .as_ref()
-            .is_none_or(|entity| entity.origins.follows_unrecorded(&entity.event, table))
+    pub(super) fn is_newer_than_entity_only_writes(&self, table: &str) -> bool {
+        self.entity.as_ref().is_none_or(|entity| {
+            entity
+                .origins
+                .is_newer_than_entity_only_writes(&entity.event, table)
+        })
     }
 
     /// Records a write with the entity. `is_recorded_with_rows` says whether shared rows know of it, so that the entity's order
     /// need not guard it.
-    pub(super) fn record_with_entity(&mut self, permit: &Permit<'s>, is_recorded_with_rows: bool) {
+    pub(super) fn record_with_entity(
+        &mut self,
+        permit: &WritePermission<'s>,
+        is_recorded_with_rows: bool,
+    ) {
         let (Some(entity), Some((table, extent))) = (&mut self.entity, &permit.by_entity) else {
             return;
         };
@@ -353,25 +359,28 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Records a write of one row. Returns the new state of a shared row, which [`Self::set_row`] must get.
-    pub(super) fn record(&mut self, permit: &mut Permit<'s>) -> Result<Option<(RowId, SharedRow)>> {
+    pub(super) fn record(
+        &mut self,
+        permit: &mut WritePermission<'s>,
+    ) -> Result<Option<(RowId, SharedRow)>> {
         let is_recorded_with_row = permit.shared.is_some() && self.snapshot.stores_rows()?;
         self.record_with_entity(permit, is_recorded_with_row);
         let Some((id, mut row)) = permit.shared.take() else {
             return Ok(None);
         };
         let overwrites = |origin: &Arc<Origin>| !has(&permit.newer_writers, origin);
-        row.origins.record(&self.own(), overwrites, &permit.extent);
+        row.origins.record(&self.own(), overwrites, &permit.allowed);
         row.waiting.remove(&self.event.seq);
-        self.has_written |= !permit.extent.is_superseded();
+        self.has_written |= !permit.allowed.is_superseded();
         Ok(Some((id, row)))
     }
 
     /// Lets a write of one row decide on the entity's tombstone, if no newer event of the entity has.
-    pub(super) fn note_presence(&mut self, permit: &Permit<'s>) {
-        let change = permit.extent.change;
+    pub(super) fn note_presence(&mut self, permit: &WritePermission<'s>) {
+        let change = permit.allowed.change;
         let decides = match &permit.by_entity {
             Some((_, extent)) => extent.decides_presence,
-            None => self.standing == Standing::Newer && change != RowChange::Update,
+            None => self.standing == Freshness::Newer && change != RowChange::Update,
         };
         if decides && let Some(entity) = &mut self.entity {
             *entity.is_deleted.get_or_insert(false) |= change == RowChange::Delete;
@@ -411,14 +420,14 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns the origins that a row has with the entity, and the positions that they refer to.
-    fn own_row(&self, permit: &Permit<'s>) -> Option<(RowOrigins<usize>, &Origins)> {
+    fn own_row(&self, permit: &WritePermission<'s>) -> Option<(RowOrigins<usize>, &EntityOrigins)> {
         let origins = &self.entity.as_ref()?.origins;
         let (table, _) = permit.by_entity.as_ref()?;
         Some((origins.row(&table.name), origins))
     }
 
     /// Returns whether Sekali had deleted the row before a write.
-    pub(super) fn was_deleted(&self, permit: &Permit<'s>) -> bool {
+    pub(super) fn was_deleted(&self, permit: &WritePermission<'s>) -> bool {
         match permit.row() {
             Some(row) => row.is_gone(),
             None => self.own_row(permit).is_some_and(|(row, _)| row.is_deleted),
@@ -426,7 +435,7 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Returns the version that the row should have before a write.
-    pub(super) fn version_guard(&mut self, permit: &Permit<'s>) -> VersionGuard {
+    pub(super) fn version_guard(&mut self, permit: &WritePermission<'s>) -> VersionGuard {
         if self.state().is_some_and(|state| state.reset_at.is_some()) {
             return VersionGuard::Off;
         }
@@ -445,9 +454,9 @@ impl<'a, 's> EventOrder<'a, 's> {
     }
 
     /// Lists those of `columns` that an event has given a value, each with that event.
-    pub(super) fn givers(
+    pub(super) fn column_origins(
         &self,
-        permit: &Permit<'s>,
+        permit: &WritePermission<'s>,
         columns: &[&'s str],
     ) -> Vec<(&'s str, EventRef)> {
         fn given<'s, O: Clone + PartialEq>(
@@ -476,13 +485,13 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    pub(super) fn finish(mut self, is_applied: bool) -> Changes {
+    pub(super) fn finish(mut self, is_applied: bool) -> OrderChanges {
         if (is_applied || self.has_written)
             && let Some(entity) = self.entity
         {
             let mut state = entity.state.clone();
             state.machine_state = entity.machine_state.or(state.machine_state);
-            if self.standing == Standing::Newer {
+            if self.standing == Freshness::Newer {
                 state.position = entity.origins.events().last().cloned();
                 state.reset_at = None;
             }

@@ -4,30 +4,30 @@
 //! it had left its list, or updates came first. The new row then gets the values of those events. Required columns are also
 //! taken from events that wait for the row, so that two partial events do not wait for each other.
 
-use super::draft::{Draft, Row};
-use super::order::Permit;
-use super::{Decider, Result};
+use super::draft::{DraftWrite, TargetRow};
+use super::order::WritePermission;
+use super::{EffectDecider, Result};
 use crate::decision::{EffectDecision, IfAbsent};
 use crate::ids::RowId;
 use crate::rules::row::RowChange;
 use crate::snapshot::facts::known;
-use crate::snapshot::need::{TableNeed, for_all};
+use crate::snapshot::missing::{MissingTableFact, for_all};
 use crate::stored::shared::SharedRow;
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     /// Returns the write with which an upsert creates its row, or updates it.
     pub(super) fn refill(
         &mut self,
-        row: Row<'a, 's>,
-        permit: &Permit<'s>,
-        mut draft: Draft<'a, 's>,
+        row: TargetRow<'a, 's>,
+        permit: &WritePermission<'s>,
+        mut draft: DraftWrite<'a, 's>,
         decision: &mut EffectDecision<'s>,
-    ) -> Result<Draft<'a, 's>> {
+    ) -> Result<DraftWrite<'a, 's>> {
         let left: Vec<_> = row
             .ordered_columns()
-            .filter(|name| !permit.extent.columns.contains(name))
+            .filter(|name| !permit.allowed.columns.contains(name))
             .collect();
-        let mut givers = self.order.givers(permit, &left);
+        let mut givers = self.order.column_origins(permit, &left);
         givers.retain(|(_, giver)| giver.event_id != self.event.position.event_id);
         let mut waiting = permit.row().into_iter().flat_map(|row| &row.waiting);
         let has_others = !givers.is_empty() || waiting.any(|seq| *seq != self.event.seq);
@@ -42,7 +42,7 @@ impl<'a, 's> Decider<'a, 's> {
             draft.write.if_absent = Some(IfAbsent::Refill);
             return Ok(draft);
         }
-        let mut whole = Draft::new(row);
+        let mut whole = DraftWrite::new(row);
         whole.write.is_widened = true;
         whole.write.is_guarded = draft.write.is_guarded;
         whole.write.keeps_version = draft.write.keeps_version;
@@ -77,8 +77,8 @@ impl<'a, 's> Decider<'a, 's> {
     }
 
     /// Returns whether a row of the present plan is in its table.
-    pub(super) fn exists(&self, row: Row<'_, '_>) -> Result<bool> {
-        let need = || self.need(TableNeed::Exists(row.element));
+    pub(super) fn exists(&self, row: TargetRow<'_, '_>) -> Result<bool> {
+        let need = || self.need(MissingTableFact::Exists(row.element));
         Ok(*known(
             &self.facts.exists,
             &(self.index, row.element),
@@ -92,10 +92,10 @@ impl<'a, 's> Decider<'a, 's> {
         id: &RowId,
         row: &SharedRow,
         has_value: impl Fn(&str) -> bool,
-        draft: &mut Draft<'a, 's>,
+        draft: &mut DraftWrite<'a, 's>,
     ) -> Result<()> {
         let required = known(&self.facts.required, &self.index, || {
-            self.need(TableNeed::Required)
+            self.need(MissingTableFact::Required)
         })?;
         for &column in required.iter().filter(|column| !has_value(column)) {
             let waiting = for_all(&row.waiting, |seq| self.facts.past(*seq))?;

@@ -3,16 +3,16 @@
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Status;
 
-use super::deleted::Lookups;
-use super::draft::{Draft, Row};
-use super::lists::{Place, Placed};
-use super::order::{Permit, Request, VersionGuard};
-use super::{Decider, Result};
-use crate::decision::{EffectDecision, IfAbsent, Value, Write};
+use super::deleted::LookupStatus;
+use super::draft::{DraftWrite, TargetRow};
+use super::lists::{ListContext, ListMembership};
+use super::order::{VersionGuard, WritePermission, WriteRequest};
+use super::{EffectDecider, Result};
+use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, Replacement};
 use crate::event::RowPlan;
 use crate::ids::RowId;
 use crate::rules::row::RowChange;
-use crate::snapshot::need::for_all;
+use crate::snapshot::missing::for_all;
 
 /// What became of one row.
 pub(super) enum RowOutcome<'s> {
@@ -24,7 +24,7 @@ pub(super) enum RowOutcome<'s> {
     LacksDeleted(&'s str),
 }
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     pub(super) fn row(
         &mut self,
         plan: &'a RowPlan<'s>,
@@ -38,13 +38,13 @@ impl<'a, 's> Decider<'a, 's> {
         else {
             return Ok(());
         };
-        let row = Row {
+        let row = TargetRow {
             effect: &plan.effect,
             table,
             values: &plan.values,
             element: 0,
         };
-        let request = Request {
+        let request = WriteRequest {
             table: plan.effect.key.table,
             order: self.plan().order,
             change: plan.effect.change,
@@ -56,13 +56,13 @@ impl<'a, 's> Decider<'a, 's> {
         let Some(permit) = self.permit_by_states(plan, row, &request, decision)? else {
             return Ok(());
         };
-        decision.limit(&permit.extent, permit.newer(), request.order);
+        decision.limit(&permit.allowed, permit.newer(), request.order);
         let deleted = match (request.change, row.id()) {
             (RowChange::Delete, Some(id)) => self.empty_lists_under(id)?,
             _ => 0,
         };
         self.order.note_presence(&permit);
-        let place = Place {
+        let place = ListContext {
             list: None,
             parents: &plan.parents,
         };
@@ -81,15 +81,15 @@ impl<'a, 's> Decider<'a, 's> {
     /// Records a write, and adds it unless newer events have replaced it.
     pub(super) fn write_row(
         &mut self,
-        row: Row<'a, 's>,
-        mut permit: Permit<'s>,
-        place: Place<'_>,
+        row: TargetRow<'a, 's>,
+        mut permit: WritePermission<'s>,
+        place: ListContext<'_>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<RowOutcome<'s>> {
-        let change = permit.extent.change;
-        let is_superseded = permit.extent.is_superseded();
+        let change = permit.allowed.change;
+        let is_superseded = permit.allowed.is_superseded();
         let mut write = None;
-        if !is_superseded || permit.row().is_some_and(|row| row.child.has_left) {
+        if !is_superseded || permit.row().is_some_and(|row| row.list_position.has_left) {
             let mut draft = self.draft(row, &permit, decision)?;
             if change == RowChange::Update
                 && draft.write.if_absent == Some(IfAbsent::Wait)
@@ -101,51 +101,52 @@ impl<'a, 's> Decider<'a, 's> {
                 draft.write.if_absent = Some(IfAbsent::SkipDeleted);
             }
             for column in &permit.kept {
-                draft.set(column, Value::Keep);
+                draft.set(column, Replacement::Keep);
             }
             match self.drop_deleted(row, &mut draft)? {
-                Lookups::Resolvable => write = Some(draft.write),
-                Lookups::Kept(lookup) => {
+                LookupStatus::Resolvable => write = Some(draft.write),
+                LookupStatus::Kept(lookup) => {
                     decision.add_note(format!(
                         "{} was left as it is, because the row in {} that it looks up was deleted",
                         lookup.name, lookup.table
                     ));
                     write = Some(draft.write);
                 }
-                Lookups::InVain(_) if change == RowChange::Delete => {}
-                Lookups::InVain(table) => {
+                LookupStatus::InVain(_) if change == RowChange::Delete => {}
+                LookupStatus::InVain(table) => {
                     self.leave_out(row, permit, place)?;
                     return Ok(RowOutcome::LacksDeleted(table));
                 }
             }
         }
         let placed = self.record_child(row, &mut permit, place)?;
-        let decides_presence = permit.extent.decides_presence;
+        let decides_presence = permit.allowed.decides_presence;
         if let Some(id) = row.id()
-            && (decides_presence || placed != Placed::Stays)
+            && (decides_presence || placed != ListMembership::Stays)
         {
             self.touch(
                 id,
-                change != RowChange::Delete && matches!(placed, Placed::Stays | Placed::Returns),
+                change != RowChange::Delete
+                    && matches!(placed, ListMembership::Stays | ListMembership::Returns),
             );
         }
         match (placed, write) {
-            (Placed::Left { was_there: true }, _) => {}
-            (Placed::Left { was_there: false }, _) | (_, None) => {
+            (ListMembership::Left { was_there: true }, _) => {}
+            (ListMembership::Left { was_there: false }, _) | (_, None) => {
                 return Ok(RowOutcome::Superseded);
             }
-            (Placed::Returns, Some(write)) => self.push(Write::Row(write)),
-            (Placed::StaysAway, _) if change == RowChange::Upsert => {
+            (ListMembership::Returns, Some(write)) => self.push(PlannedWrite::Row(write)),
+            (ListMembership::StaysAway, _) if change == RowChange::Upsert => {
                 return Ok(RowOutcome::Superseded);
             }
-            (Placed::Stays | Placed::StaysAway, Some(_)) if is_superseded => {
+            (ListMembership::Stays | ListMembership::StaysAway, Some(_)) if is_superseded => {
                 return Ok(RowOutcome::Superseded);
             }
-            (Placed::Stays | Placed::StaysAway, Some(mut write)) => {
+            (ListMembership::Stays | ListMembership::StaysAway, Some(mut write)) => {
                 if change == RowChange::Upsert && !decides_presence {
                     write.if_absent = Some(IfAbsent::Skip);
                 }
-                self.push(Write::Row(write));
+                self.push(PlannedWrite::Row(write));
             }
         }
         Ok(RowOutcome::Written)
@@ -155,9 +156,9 @@ impl<'a, 's> Decider<'a, 's> {
     /// these values, whichever came first of this write and that delete.
     fn leave_out(
         &mut self,
-        row: Row<'a, 's>,
-        mut permit: Permit<'s>,
-        place: Place<'_>,
+        row: TargetRow<'a, 's>,
+        mut permit: WritePermission<'s>,
+        place: ListContext<'_>,
     ) -> Result<()> {
         self.record_child(row, &mut permit, place)?;
         if let (None, Some(id)) = (place.list, row.id())
@@ -172,22 +173,22 @@ impl<'a, 's> Decider<'a, 's> {
     /// Chooses the statement and the values with which a write changes no more than it may.
     fn draft(
         &mut self,
-        row: Row<'a, 's>,
-        permit: &Permit<'s>,
+        row: TargetRow<'a, 's>,
+        permit: &WritePermission<'s>,
         decision: &mut EffectDecision<'s>,
-    ) -> Result<Draft<'a, 's>> {
-        let extent = &permit.extent;
+    ) -> Result<DraftWrite<'a, 's>> {
+        let extent = &permit.allowed;
         let deletes = extent.change == RowChange::Delete && extent.decides_presence;
         // A late delete leaves the row, and resets the columns that are older than it.
         let resets = extent.change == RowChange::Delete && !deletes;
-        let mut draft = Draft::new(row);
+        let mut draft = DraftWrite::new(row);
         draft.write.is_widened = resets;
         if !deletes && (resets || !extent.is_whole) {
             for column in row
                 .ordered_columns()
                 .filter(|name| !extent.columns.contains(name))
             {
-                draft.set(column, Value::Keep);
+                draft.set(column, Replacement::Keep);
             }
         }
         draft.write.keeps_version = !extent.is_newest && !deletes;
@@ -196,9 +197,11 @@ impl<'a, 's> Decider<'a, 's> {
             draft.write.is_guarded = guard != VersionGuard::Off;
             // A late write has the guard compare with the version that the row should have.
             match guard {
-                VersionGuard::ExpectsNull if !extent.is_newest => draft.set(column, Value::Null),
+                VersionGuard::ExpectsNull if !extent.is_newest => {
+                    draft.set(column, Replacement::Null)
+                }
                 VersionGuard::Expects(version) if !extent.is_newest => {
-                    draft.set(column, Value::Version(version))
+                    draft.set(column, Replacement::Version(version))
                 }
                 _ => {}
             }
@@ -209,7 +212,9 @@ impl<'a, 's> Decider<'a, 's> {
             RowChange::Update if row.effect.waits_for_row => Some(IfAbsent::Wait),
             RowChange::Update => Some(IfAbsent::Skip),
             RowChange::Upsert | RowChange::Replace => {
-                if extent.decides_presence || permit.row().is_some_and(|row| row.child.has_left) {
+                if extent.decides_presence
+                    || permit.row().is_some_and(|row| row.list_position.has_left)
+                {
                     return self.refill(row, permit, draft, decision);
                 }
                 Some(IfAbsent::Skip)
@@ -238,9 +243,9 @@ impl<'a, 's> Decider<'a, 's> {
             .flatten()
         {
             for write in past.writes(id) {
-                let extent = row
-                    .origins
-                    .extent(|_| true, write.change, &write.values.columns);
+                let extent =
+                    row.origins
+                        .allowed_changes(|_| true, write.change, &write.values.columns);
                 row.origins.record(&past.origin, |_| true, &extent);
             }
         }

@@ -2,16 +2,16 @@
 
 use sekali_model::order::EffectOrder;
 
-use super::order::{Permit, Request};
-use super::{Decider, Result};
-use crate::decision::{EffectDecision, IfAbsent, StatementsWrite, Write};
-use crate::event::{Action, Plan, StatementsPlan, TableWrite};
+use super::order::{WritePermission, WriteRequest};
+use super::{EffectDecider, Result};
+use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, StatementsWrite};
+use crate::event::{Plan, PlanAction, StatementsPlan, TableWrite};
 use crate::ids::RowId;
-use crate::rules::compare::Standing;
-use crate::rules::row::{RowChange, WriteExtent};
+use crate::rules::compare::Freshness;
+use crate::rules::row::{AllowedChanges, RowChange};
 use crate::schema::OrderedTable;
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     pub(super) fn statements(
         &mut self,
         plan: &'a StatementsPlan<'s>,
@@ -24,7 +24,7 @@ impl<'a, 's> Decider<'a, 's> {
             && let Some(write) = &row.write
             && let Some(table) = self.snapshot.schema.tables.get(&row.key.shape.table)
         {
-            let request = Request {
+            let request = WriteRequest {
                 table: row.key.table,
                 order: EffectOrder::LatestWins,
                 change: write.change,
@@ -62,12 +62,12 @@ impl<'a, 's> Decider<'a, 's> {
             }
         }
         if let Some(permit) = named {
-            if let (RowChange::Delete, Some(id)) = (permit.extent.change, id) {
+            if let (RowChange::Delete, Some(id)) = (permit.allowed.change, id) {
                 self.empty_lists_under(id)?;
             }
             self.record_named(permit, id)?;
         }
-        self.push(Write::Statements(run));
+        self.push(PlannedWrite::Statements(run));
         Ok(())
     }
 
@@ -113,20 +113,20 @@ impl<'a, 's> Decider<'a, 's> {
     fn allows(
         &self,
         plan: &StatementsPlan<'s>,
-        request: &Request<'_, 's>,
-        permit: &Permit<'s>,
+        request: &WriteRequest<'_, 's>,
+        permit: &WritePermission<'s>,
     ) -> bool {
         let is_newest_sent =
-            self.comparison.standing == Standing::Newer && !permit.has_newer_sent();
+            self.comparison.freshness == Freshness::Newer && !permit.has_newer_sent();
         let is_replaced =
-            plan.only_sets == Some(request.columns.len()) && permit.extent.columns.is_empty();
-        allows_all(&permit.extent) || (is_newest_sent && !is_replaced)
+            plan.only_sets == Some(request.columns.len()) && permit.allowed.columns.is_empty();
+        allows_all(&permit.allowed) || (is_newest_sent && !is_replaced)
     }
 
     /// Records a write to a table that names no row. It counts for every row that the event's entity writes there.
     pub(super) fn record_unnamed(&mut self, table: &'s OrderedTable, write: &TableWrite) {
         // If it is unknown which columns it writes, the event's own upsert or delete says which.
-        let is_of_table = |plan: &Plan<'_>| matches!(&plan.action, Action::Row(row) if row.effect.key.table == table.name);
+        let is_of_table = |plan: &Plan<'_>| matches!(&plan.action, PlanAction::Row(row) if row.effect.key.table == table.name);
         if (write.change == RowChange::Update || !self.event.plans.iter().any(is_of_table))
             && let Some(request) = unnamed_request(table, write, &write.among(&table.columns))
         {
@@ -139,12 +139,12 @@ impl<'a, 's> Decider<'a, 's> {
     /// Records a write of a named row whose values are unknown.
     pub(super) fn record_named(
         &mut self,
-        mut permit: Permit<'s>,
+        mut permit: WritePermission<'s>,
         id: Option<&RowId>,
     ) -> Result<()> {
         self.order.note_presence(&permit);
-        if let (true, Some(id)) = (permit.extent.decides_presence, id) {
-            self.touch(id, permit.extent.change != RowChange::Delete);
+        if let (true, Some(id)) = (permit.allowed.decides_presence, id) {
+            self.touch(id, permit.allowed.change != RowChange::Delete);
         }
         if let Some((id, row)) = self.order.record(&mut permit)? {
             self.order.set_row(id, row);
@@ -158,14 +158,14 @@ fn unnamed_request<'r, 's>(
     table: &'r OrderedTable,
     write: &TableWrite,
     columns: &'r [&'s str],
-) -> Option<Request<'r, 's>> {
+) -> Option<WriteRequest<'r, 's>> {
     let change = match write.change {
         RowChange::Update if columns.is_empty() => return None,
         RowChange::Update => RowChange::Update,
         // It may have deleted any row, so the entity's row is not known to be gone.
         RowChange::Upsert | RowChange::Delete | RowChange::Replace => RowChange::Replace,
     };
-    Some(Request {
+    Some(WriteRequest {
         table: &table.name,
         order: EffectOrder::LatestWins,
         change,
@@ -173,7 +173,7 @@ fn unnamed_request<'r, 's>(
     })
 }
 
-fn allows_all(extent: &WriteExtent<'_>) -> bool {
+fn allows_all(extent: &AllowedChanges<'_>) -> bool {
     match extent.change {
         RowChange::Update => extent.is_whole,
         RowChange::Delete => extent.decides_presence,

@@ -14,32 +14,32 @@ use std::sync::Arc;
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::{Reason, Status};
 
-use super::deleted::Lookups;
-use super::draft::{Draft, Row};
-use super::order::{Permit, Request};
-use super::{Decider, Result};
-use crate::decision::{EffectDecision, IfAbsent, Value, Write};
+use super::deleted::LookupStatus;
+use super::draft::{DraftWrite, TargetRow};
+use super::order::{WritePermission, WriteRequest};
+use super::{EffectDecider, Result};
+use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, Replacement};
 use crate::event::RowPlan;
 use crate::ids::RowId;
 use crate::rules::guard::Guard;
 use crate::rules::row::RowChange;
-use crate::rules::states::{Report, Reports, States};
-use crate::snapshot::need::for_all;
+use crate::rules::states::{PaymentHistory, PaymentUpdate, States};
+use crate::snapshot::missing::for_all;
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
 /// A column, and the event whose value it should get. Without one it is reset, because only another payment attempt had a value.
-type Change<'s> = (&'s str, Option<Arc<Origin>>);
+type OriginChange<'s> = (&'s str, Option<Arc<Origin>>);
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     /// Decides a write by its row's reports, or as usual if its effect has no `states`. Returns `None` if nothing is left to do.
     pub(super) fn permit_by_states(
         &mut self,
         plan: &RowPlan<'s>,
-        row: Row<'a, 's>,
-        request: &Request<'_, 's>,
+        row: TargetRow<'a, 's>,
+        request: &WriteRequest<'_, 's>,
         decision: &mut EffectDecision<'s>,
-    ) -> Result<Option<Permit<'s>>> {
+    ) -> Result<Option<WritePermission<'s>>> {
         let (Some(id), Some((states, planned))) = (row.id(), &plan.states) else {
             let permit = self.order.permit(row.id(), request)?;
             return self.keep(&plan.guards, permit, decision).map(Some);
@@ -54,7 +54,7 @@ impl<'a, 's> Decider<'a, 's> {
         );
         let mut shared = self.order.row(id)?;
         let mut known: Vec<_> = shared
-            .reports
+            .payments
             .0
             .iter()
             .map(|report| report.origin.clone())
@@ -65,20 +65,23 @@ impl<'a, 's> Decider<'a, 's> {
         self.follow_renames(id, &row.table.columns, &mut shared)?;
         let was_reset =
             |other: &Origin| own.origin.has_entity_of(other) && other.epoch < own.origin.epoch;
-        shared.reports.0.retain(|report| !was_reset(&report.origin));
-        let newer = self.newer_reports(states, &own, &shared.reports, decision)?;
+        shared
+            .payments
+            .0
+            .retain(|report| !was_reset(&report.origin));
+        let newer = self.newer_reports(states, &own, &shared.payments, decision)?;
         let is_newer = |origin: &Origin| newer.iter().any(|newer| newer.is(origin));
         let is_known = |origin: &Origin| known.iter().any(|known| known.is(origin));
         let before = shared.clone();
         shared
-            .reports
+            .payments
             .insert(own.clone(), |other| !is_newer(&other.origin));
 
-        let shown = shared.reports.shown().unwrap_or(&own).clone();
+        let shown = shared.payments.winning_update().unwrap_or(&own).clone();
         let mut changes = changes(&shared, &shown, &row.table.columns, is_known);
         // What the application writes after a reversal stays against the other events of that attempt.
-        let is_news = shared.reports.has_news(&own.attempt, &before.reports);
-        let reverses = (is_news || own.is_refund()) && shared.reports.is_reversed(&own.attempt);
+        let is_news = shared.payments.has_changed(&own.attempt, &before.payments);
+        let reverses = (is_news || own.is_refund()) && shared.payments.is_reversed(&own.attempt);
         // Another attempt's refund was written already, but the application may have overwritten it since.
         if reverses
             && is_news
@@ -87,16 +90,17 @@ impl<'a, 's> Decider<'a, 's> {
             && changes.is_empty()
         {
             for column in self.showing_payment(&plan.guards)? {
-                let origin = shared.reports.origin_of(&shown.attempt, column);
+                let origin = shared.payments.origin_of(&shown.attempt, column);
                 changes.extend(origin.map(|origin| (column, Some(origin.clone()))));
             }
         }
-        let is_own =
-            |(_, origin): &Change<'_>| origin.as_ref().is_some_and(|origin| origin.is(&own.origin));
+        let is_own = |(_, origin): &OriginChange<'_>| {
+            origin.as_ref().is_some_and(|origin| origin.is(&own.origin))
+        };
         let is_usual = shown.attempt == own.attempt && changes.iter().all(is_own);
         let keep = if reverses { &[] } else { &plan.guards[..] };
-        let is_about_money = shared.reports.has_money(&own.attempt)
-            || (is_news && shared.reports.was_paid(&own.attempt));
+        let is_about_money = shared.payments.has_money(&own.attempt)
+            || (is_news && shared.payments.was_paid(&own.attempt));
         let writes_again = before.origins.events().any(|origin| origin.is(&own.origin));
         if (writes_again || !changes.is_empty())
             && !is_about_money
@@ -140,13 +144,13 @@ impl<'a, 's> Decider<'a, 's> {
     fn newer_reports(
         &mut self,
         states: &States,
-        own: &Report,
-        reports: &Reports,
+        own: &PaymentUpdate,
+        reports: &PaymentHistory,
         decision: &mut EffectDecision<'s>,
     ) -> Result<Vec<Arc<Origin>>> {
         let mut newer = Vec::new();
         for other in reports
-            .of(&own.attempt)
+            .of_attempt(&own.attempt)
             .filter(|other| !other.origin.is(&own.origin))
         {
             let follows = match states.follows(own, other, self.event.source.own_order) {
@@ -170,7 +174,7 @@ impl<'a, 's> Decider<'a, 's> {
     /// only one with a value for a renamed column.
     fn follow_renames(&self, id: &RowId, columns: &[String], row: &mut SharedRow) -> Result<()> {
         let mut has_changed = false;
-        for report in &mut row.reports.0 {
+        for report in &mut row.payments.0 {
             if report.columns.iter().any(|name| !columns.contains(name))
                 && let Some(past) = self.facts.past_of(&report.origin.event())?
                 && let Some(today) = past.report(id)
@@ -179,10 +183,10 @@ impl<'a, 's> Decider<'a, 's> {
                 has_changed = true;
             }
         }
-        if has_changed && let Some(shown) = row.reports.shown() {
+        if has_changed && let Some(shown) = row.payments.winning_update() {
             for column in columns {
                 if row.origins.of_column(column).is_none() {
-                    let origin = row.reports.origin_of(&shown.attempt, column);
+                    let origin = row.payments.origin_of(&shown.attempt, column);
                     row.origins.set_column(column, origin.cloned());
                 }
             }
@@ -222,7 +226,7 @@ impl<'a, 's> Decider<'a, 's> {
         for past in for_all(seqs, |seq| self.facts.past(seq))? {
             if let Some(report) = past.and_then(|past| past.report(id)) {
                 learned.push(report.origin.clone());
-                row.reports.add(
+                row.payments.add(
                     report,
                     states,
                     self.event.source.own_order,
@@ -236,14 +240,14 @@ impl<'a, 's> Decider<'a, 's> {
     /// Adds the write that shows another payment attempt than the row has. Returns `false` if it leaves the row as it is.
     fn show(
         &mut self,
-        row: Row<'a, 's>,
+        row: TargetRow<'a, 's>,
         id: &RowId,
-        shown: &Report,
-        changes: &[Change<'s>],
+        shown: &PaymentUpdate,
+        changes: &[OriginChange<'s>],
         keep: &[&'s Guard],
         decision: &mut EffectDecision<'s>,
     ) -> Result<bool> {
-        let mut draft = Draft::new(row);
+        let mut draft = DraftWrite::new(row);
         draft.write.is_widened = true;
         draft.write.if_absent = match row.effect.change {
             RowChange::Update if row.effect.waits_for_row => Some(IfAbsent::Wait),
@@ -255,9 +259,9 @@ impl<'a, 's> Decider<'a, 's> {
             draft.set(
                 column,
                 if is_changed {
-                    Value::Default
+                    Replacement::Default
                 } else {
-                    Value::Keep
+                    Replacement::Keep
                 },
             );
         }
@@ -280,7 +284,7 @@ impl<'a, 's> Decider<'a, 's> {
                 return Ok(false);
             }
         }
-        if let Lookups::InVain(table) = self.drop_deleted(row, &mut draft)? {
+        if let LookupStatus::InVain(table) = self.drop_deleted(row, &mut draft)? {
             decision.lacks_deleted_row(table);
             return Ok(false);
         }
@@ -290,9 +294,9 @@ impl<'a, 's> Decider<'a, 's> {
         ));
         let changed: Vec<_> = changes.iter().map(|(column, _)| *column).collect();
         for column in self.kept_among(keep, &changed, decision)? {
-            draft.set(column, Value::Keep);
+            draft.set(column, Replacement::Keep);
         }
-        self.push(Write::Row(draft.write));
+        self.push(PlannedWrite::Row(draft.write));
         if row.effect.change == RowChange::Upsert {
             self.touch(id, true);
         }
@@ -304,12 +308,13 @@ impl<'a, 's> Decider<'a, 's> {
 /// payment attempt that is paid next.
 fn forget_unreported(
     row: &mut SharedRow,
-    changes: &[Change<'_>],
+    changes: &[OriginChange<'_>],
     is_known: impl Fn(&Origin) -> bool,
 ) {
     for (column, _) in changes {
         let origin = row.origins.of_column(column);
-        if origin.is_some_and(|origin| is_known(origin) && row.reports.place(origin).is_none()) {
+        if origin.is_some_and(|origin| is_known(origin) && row.payments.index_of(origin).is_none())
+        {
             row.origins.set_column(column, None);
         }
     }
@@ -320,12 +325,12 @@ fn forget_unreported(
 /// `is_known` returns whether an event has reported a state. What any other event wrote is only replaced by a newer one.
 fn changes<'s>(
     row: &SharedRow,
-    shown: &Report,
+    shown: &PaymentUpdate,
     columns: &'s [String],
     is_known: impl Fn(&Origin) -> bool,
-) -> Vec<Change<'s>> {
+) -> Vec<OriginChange<'s>> {
     let change = |column: &'s String| {
-        let wanted = row.reports.origin_of(&shown.attempt, column);
+        let wanted = row.payments.origin_of(&shown.attempt, column);
         let differs = match (wanted, row.origins.of_column(column)) {
             (Some(wanted), Some(own)) => !wanted.is(own) && (is_known(own) || wanted.is_newer(own)),
             (None, Some(own)) => is_known(own),

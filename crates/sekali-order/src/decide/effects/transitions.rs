@@ -6,18 +6,18 @@ use sekali_model::machine::Step;
 use sekali_model::order::EffectOrder;
 use sekali_model::reason::Reason;
 
-use super::order::Request;
-use super::{Decider, Result, Stop};
-use crate::decision::{EffectDecision, Verdict, Write};
-use crate::event::{Action, TransitionPlan};
+use super::order::WriteRequest;
+use super::{EarlyExit, EffectDecider, Result};
+use crate::decision::{Disposition, EffectDecision, PlannedWrite};
+use crate::event::{PlanAction, TransitionPlan};
 use crate::rules::row::RowChange;
 use crate::snapshot::facts::known;
-use crate::snapshot::need::TableNeed;
+use crate::snapshot::missing::MissingTableFact;
 
 /// How often a waiting event checks whether another program changed the state column.
 const RECHECK_MS: i64 = 60_000;
 
-impl<'a, 's> Decider<'a, 's> {
+impl<'a, 's> EffectDecider<'a, 's> {
     /// Adds a transition's write, unless it needs a deleted row. [`Self::check_transitions`] may take it back.
     pub(super) fn transition(
         &mut self,
@@ -34,7 +34,7 @@ impl<'a, 's> Decider<'a, 's> {
             None => None,
         };
         if decision.runs() {
-            self.push(Write::Transition(on));
+            self.push(PlannedWrite::Transition(on));
         }
         Ok(())
     }
@@ -42,7 +42,7 @@ impl<'a, 's> Decider<'a, 's> {
     /// Checks each transition against its state. It comes after all other effects, so that a faulty event locks no row.
     pub(super) fn check_transitions(&mut self, decisions: &mut [EffectDecision<'s>]) -> Result<()> {
         for (index, (plan, decision)) in self.event.plans.iter().zip(decisions).enumerate() {
-            let (Action::Transition(plan), true) = (&plan.action, decision.runs()) else {
+            let (PlanAction::Transition(plan), true) = (&plan.action, decision.runs()) else {
                 continue;
             };
             self.index = index;
@@ -66,7 +66,7 @@ impl<'a, 's> Decider<'a, 's> {
         };
         let from = if plan.row.is_some() {
             match known(&self.facts.states, &self.index, || {
-                self.need(TableNeed::State)
+                self.need(MissingTableFact::State)
             })? {
                 Ok(Some(state)) => state,
                 Ok(None) => {
@@ -97,7 +97,7 @@ impl<'a, 's> Decider<'a, 's> {
 
     /// Makes the event wait. Returns only if its time is up.
     fn wait(&self, plan: &TransitionPlan<'_>, reason: Reason) -> Result<()> {
-        let deadline = self.event.received_at.saturating_add(plan.wait_ms);
+        let deadline = self.event.received_at_ms.saturating_add(plan.wait_ms);
         let recheck = self.now + RECHECK_MS;
         let until = match (self.now < deadline, self.event.key()) {
             // A transition wakes the event, but another program's write to a state column does not.
@@ -107,13 +107,13 @@ impl<'a, 's> Decider<'a, 's> {
             (false, Some(key)) if self.facts.is_other_held(key, self.event.seq)? => recheck,
             (false, _) => return Ok(()),
         };
-        Err(Stop::Verdict(Verdict::Wait(reason, until)))
+        Err(EarlyExit::Verdict(Disposition::Wait(reason, until)))
     }
 
     /// Records what a transition writes, so that an older event does not undo it.
     fn record_transition(&mut self, plan: &TransitionPlan<'s>, state: &str) -> Result<()> {
         if let Some(row) = &plan.row {
-            let request = Request {
+            let request = WriteRequest {
                 table: row.key.table,
                 order: EffectOrder::LatestWins,
                 change: RowChange::Update,

@@ -2,16 +2,16 @@
 
 use foldhash::HashSet;
 
-use super::draft::Row;
-use super::{Decider, Result};
-use crate::decision::Write;
+use super::draft::TargetRow;
+use super::{EffectDecider, Result};
+use crate::decision::PlannedWrite;
 use crate::event::Plan;
 use crate::ids::{ListId, RowId};
 use crate::snapshot::facts::known;
-use crate::snapshot::need::{TableNeed, for_all};
+use crate::snapshot::missing::{MissingTableFact, for_all};
 use crate::stored::shared::{Parents, SharedRow};
 
-impl Decider<'_, '_> {
+impl EffectDecider<'_, '_> {
     /// Deletes the unknown rows of a list of which the event is the newest, and returns their number. `parent` is set if
     /// the event deletes that.
     pub(super) fn delete_unknown(&mut self, list: &ListId, parent: Option<&RowId>) -> Result<u64> {
@@ -19,12 +19,12 @@ impl Decider<'_, '_> {
         if !schema.deletes_unknown(list) {
             return Ok(0);
         }
-        let need = || self.need(TableNeed::Children(list.clone(), parent.cloned()));
+        let need = || self.need(MissingTableFact::Children(list.clone(), parent.cloned()));
         let children = known(&self.facts.children, list, need)?;
         // The table may ignore letter case, and so have one of the event's rows in another spelling.
         let named = self.event.plans.iter().flat_map(Plan::rows);
         let left = self.writes.iter().filter_map(|(_, write)| match write {
-            Write::Leave(_, id) => Some(id),
+            PlannedWrite::Leave(_, id) => Some(id),
             _ => None,
         });
         let settled: HashSet<_> = named
@@ -37,7 +37,8 @@ impl Decider<'_, '_> {
             .filter(|id| !settled.contains(&id.in_lower_case()));
         let deleted = for_all(unknown, |id| -> Result<u64> {
             let mut row = self.order.row(id)?;
-            let is_listed = !row.is_gone() && schema.list_of(&list.table, &row.child).is_some();
+            let is_listed =
+                !row.is_gone() && schema.list_of(&list.table, &row.list_position).is_some();
             let is_newer = match &row.origins.presence {
                 Some(upsert) if !row.is_gone() => {
                     !self.order.overwrites(self.plan().row_order(), upsert)?
@@ -49,7 +50,7 @@ impl Decider<'_, '_> {
             }
             self.leave(list, id)?;
             // It stays away until a newer event has it.
-            row.child.has_left = true;
+            row.list_position.has_left = true;
             self.order.set_row(id.clone(), row);
             Ok(1)
         })?;
@@ -59,7 +60,7 @@ impl Decider<'_, '_> {
     /// Finds a list that would have deleted a row which no list had, if it had arrived after the row's newest upsert.
     pub(super) fn cleared_by(&mut self, id: &RowId, row: &SharedRow) -> Result<Option<ListId>> {
         let table = &self.snapshot.schema.tables[&id.shape.table];
-        for list in table.clearing_lists(&row.child.parents) {
+        for list in table.clearing_lists(&row.list_position.parents) {
             if self.has_left(&list, row)? && self.snapshot.lacks(&list, self.order.list(&list)?, id)
             {
                 return Ok(Some(list));
@@ -69,7 +70,7 @@ impl Decider<'_, '_> {
     }
 
     /// Returns whether a newer list of the row's parent would have deleted it as unknown. If it is absent, it will not come.
-    pub(super) fn is_cleared(&mut self, row: Row<'_, '_>, parents: &Parents) -> Result<bool> {
+    pub(super) fn is_cleared(&mut self, row: TargetRow<'_, '_>, parents: &Parents) -> Result<bool> {
         for list in row.table.clearing_lists(parents) {
             if self.newer_list(&list)?.is_some() {
                 return Ok(true);

@@ -6,12 +6,12 @@ use sekali_verify::Json;
 
 use crate::rules::compare::moment;
 use crate::rules::tick::{ChangedFields, MAX_CHAIN, link};
-use crate::schema::{Sequence, SourceRules};
+use crate::schema::{SenderSequence, SourceRules};
 use crate::snapshot::facts::{EventSummary, Facts};
-use crate::snapshot::need::{Result, for_all};
+use crate::snapshot::missing::{Result, for_all};
 
 /// Events with one version, time and rank.
-pub(crate) struct Tied<'f> {
+pub(crate) struct TiedEvents<'f> {
     /// Oldest first.
     pub(crate) events: Vec<&'f EventSummary>,
     /// Whether their payloads showed that order. If they did not, it is that of the source's tie-breaker.
@@ -45,7 +45,7 @@ pub(crate) fn order_tied<'f>(
     at: &Position,
     recent: Vec<&'f EventSummary>,
     facts: &Facts<'_>,
-) -> Result<Tied<'f>> {
+) -> Result<TiedEvents<'f>> {
     let (mut events, others): (Vec<_>, Vec<_>) = recent
         .into_iter()
         .filter(|event| !event.position.is_import())
@@ -55,8 +55,9 @@ pub(crate) fn order_tied<'f>(
         Tie::Arrival => events.sort_by_key(|event| event.seq),
         Tie::Id => events.sort_by_key(|event| &event.position.event_id),
     }
-    let (Some(Sequence::Follows(change, progress)), 2..) = (source.sequence, events.len()) else {
-        return Ok(Tied {
+    let (Some(SenderSequence::Follows(change, progress)), 2..) = (source.sequence, events.len())
+    else {
+        return Ok(TiedEvents {
             events,
             is_linked: false,
         });
@@ -88,11 +89,11 @@ pub(crate) fn order_tied<'f>(
         .collect();
     let (changes, base) = changes.split_at(events.len());
     Ok(match link(changes, base.first().copied()) {
-        Some(order) => Tied {
+        Some(order) => TiedEvents {
             events: order.into_iter().map(|index| events[index]).collect(),
             is_linked: true,
         },
-        None => Tied {
+        None => TiedEvents {
             events,
             is_linked: false,
         },

@@ -9,16 +9,16 @@ use sekali_model::event::EntityKey;
 use sekali_model::order::{EqualVersion, Position};
 use sekali_model::reason::Status;
 
-use crate::event::Event;
-use crate::rules::compare::{Standing, compare};
-use crate::snapshot::facts::Payload;
-use crate::snapshot::need::Result;
+use crate::event::OrderEvent;
+use crate::rules::compare::{Freshness, compare};
+use crate::snapshot::facts::PayloadFacts;
+use crate::snapshot::missing::Result;
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::entity::EntityState;
 
 /// Upgrades an entity's stored state to the source's revision, before an event is compared with it.
 pub(super) fn inherit(
-    event: &Event<'_>,
+    event: &OrderEvent<'_>,
     state: &mut Cow<'_, EntityState>,
     snapshot: &Snapshot<'_>,
 ) -> Result<()> {
@@ -47,12 +47,12 @@ pub(super) fn inherit(
 /// Finds the newest event about the event's entity that was applied under `former`. Older ones than `event` may be skipped.
 fn last_under(
     former: &EntityKey,
-    event: &Event<'_>,
+    event: &OrderEvent<'_>,
     snapshot: &Snapshot<'_>,
 ) -> Result<Option<EntityState>> {
     let facts = &snapshot.facts;
     // Whether a stored event would have the same entity today, or `None` if its body is gone.
-    let is_about_entity = |payload: Option<&Payload>| {
+    let is_about_entity = |payload: Option<&PayloadFacts>| {
         let payload = payload.filter(|payload| payload.has_body)?;
         Some(payload.remapped.new_entity.as_ref() == Some(&event.entity))
     };
@@ -88,6 +88,6 @@ fn last_under(
     }))
 }
 
-fn is_newer(event: &Event<'_>, one: &Position, other: Option<&Position>) -> bool {
-    compare(event.source.rules, one, other, EqualVersion::TieBreak) == Standing::Newer
+fn is_newer(event: &OrderEvent<'_>, one: &Position, other: Option<&Position>) -> bool {
+    compare(event.source.rules, one, other, EqualVersion::TieBreak) == Freshness::Newer
 }

@@ -11,12 +11,12 @@ use sekali_model::order::{EqualVersion, Position, Tie, TieRule};
 use sekali_model::reason::Reason;
 
 use super::chain::chain;
-use crate::event::Event;
-use crate::rules::compare::{Standing, compare, is_tied, is_tied_import};
+use crate::event::OrderEvent;
+use crate::rules::compare::{Freshness, compare, is_tied, is_tied_import};
 use crate::rules::tick::SequenceValue;
-use crate::schema::{Sequence, SourceRules};
+use crate::schema::{SenderSequence, SourceRules};
 use crate::snapshot::facts::{EventSummary, Facts};
-use crate::snapshot::need::Result;
+use crate::snapshot::missing::Result;
 
 /// An event that is to be compared with others of its entity.
 pub(crate) struct PositionedEvent<'a> {
@@ -30,7 +30,7 @@ pub(crate) struct PositionedEvent<'a> {
 }
 
 impl<'a> PositionedEvent<'a> {
-    pub(crate) fn of(event: &'a Event<'_>) -> Self {
+    pub(crate) fn of(event: &'a OrderEvent<'_>) -> Self {
         Self {
             source: &event.source,
             key: &event.entity,
@@ -66,7 +66,7 @@ impl<'a> PositionedEvent<'a> {
     }
 
     pub(crate) fn is_newer(&self, other: &Position, facts: &Facts<'_>) -> Result<bool> {
-        Ok(self.compare(Some(other), facts)?.0 == Standing::Newer)
+        Ok(self.compare(Some(other), facts)?.0 == Freshness::Newer)
     }
 
     /// Compares the event with `last`. Also returns the tie-breaker, if one was needed.
@@ -74,7 +74,7 @@ impl<'a> PositionedEvent<'a> {
         &self,
         last: Option<&Position>,
         facts: &Facts<'_>,
-    ) -> Result<(Standing, Option<TieRule>)> {
+    ) -> Result<(Freshness, Option<TieRule>)> {
         let equal = if self.is_accepted_variant {
             EqualVersion::TieBreak
         } else {
@@ -89,14 +89,14 @@ impl<'a> PositionedEvent<'a> {
             return Ok((compare(rules, self.position, last, equal), None));
         };
         if tied.event_id == self.position.event_id {
-            return Ok((Standing::Stale(Reason::AlreadyApplied), None));
+            return Ok((Freshness::Stale(Reason::AlreadyApplied), None));
         }
         let (ordering, rule) = self.break_tie(tied, facts)?;
         let standing = match (ordering, rule) {
-            (Ordering::Greater, _) => Standing::Newer,
-            (_, TieRule::Sequence) => Standing::Stale(Reason::EarlierInSequence),
-            (_, TieRule::Id) => Standing::Stale(Reason::LowerEventId),
-            (_, TieRule::Arrival) => Standing::Stale(Reason::EarlierArrival),
+            (Ordering::Greater, _) => Freshness::Newer,
+            (_, TieRule::Sequence) => Freshness::Stale(Reason::EarlierInSequence),
+            (_, TieRule::Id) => Freshness::Stale(Reason::LowerEventId),
+            (_, TieRule::Arrival) => Freshness::Stale(Reason::EarlierArrival),
         };
         Ok((standing, Some(rule)))
     }
@@ -105,7 +105,8 @@ impl<'a> PositionedEvent<'a> {
         let other = &*tied.event_id;
         // An imported object has neither previous values nor an id of the sender's.
         let are_sent = !self.position.is_import() && !tied.is_import();
-        let has_sequence = are_sent || matches!(self.source.sequence, Some(Sequence::RisingValue));
+        let has_sequence =
+            are_sent || matches!(self.source.sequence, Some(SenderSequence::RisingValue));
         if has_sequence && let Some(ordering) = self.by_sequence(other, facts)? {
             Ok((ordering, TieRule::Sequence))
         } else if self.source.tie == Tie::Id && are_sent && !self.is_untimed {
@@ -122,12 +123,12 @@ impl<'a> PositionedEvent<'a> {
         let ids = [&*self.position.event_id, other];
         let [own, theirs] = match self.source.sequence {
             None => return Ok(None),
-            Some(Sequence::RisingId) => ids.map(SequenceValue::read),
-            Some(Sequence::RisingValue) => {
+            Some(SenderSequence::RisingId) => ids.map(SequenceValue::read),
+            Some(SenderSequence::RisingValue) => {
                 let payloads = [facts.payload(self.seq)?, facts.payload_of(self.key, other)?];
                 payloads.map(|payload| payload?.sequence)
             }
-            Some(Sequence::Follows(..)) => {
+            Some(SenderSequence::Follows(..)) => {
                 let chain = chain(self.source, self.key, self.position, facts)?;
                 return match ids
                     .map(|id| chain.iter().position(|event| event.position.event_id == id))

@@ -8,19 +8,19 @@
 
 use sekali_model::reason::{Reason, Status};
 
-use crate::event::Event;
-use crate::rules::compare::Standing;
+use crate::event::OrderEvent;
+use crate::rules::compare::Freshness;
 use crate::snapshot::facts::{EventSummary, Facts, RECENT_EVENTS};
-use crate::snapshot::need::Result;
+use crate::snapshot::missing::Result;
 use crate::stored::entity::EntityState;
 
 /// Corrects the standing that positions give, if the event or its entity's last one has no time.
 pub(super) fn correct(
-    standing: Standing,
-    event: &Event<'_>,
+    standing: Freshness,
+    event: &OrderEvent<'_>,
     state: &EntityState,
     facts: &Facts<'_>,
-) -> Result<Standing> {
+) -> Result<Freshness> {
     if event.remapped.is_untimed {
         return compare_with_overtakers(standing, event, state, facts);
     }
@@ -43,9 +43,9 @@ pub(super) fn correct(
         && occurred_at / 1_000_000 <= last.received_at
     {
         return Ok(if event.remapped.restores && event.seq > seq {
-            Standing::Newer
+            Freshness::Newer
         } else {
-            Standing::Stale(Reason::OlderTime)
+            Freshness::Stale(Reason::OlderTime)
         });
     }
     Ok(standing)
@@ -55,13 +55,13 @@ pub(super) fn correct(
 ///
 /// A deletion is stale if a restore overtook it. It is newer if only delayed updates did.
 fn compare_with_overtakers(
-    standing: Standing,
-    event: &Event<'_>,
+    standing: Freshness,
+    event: &OrderEvent<'_>,
     state: &EntityState,
     facts: &Facts<'_>,
-) -> Result<Standing> {
-    const OVERTAKEN: Standing = Standing::Stale(Reason::EarlierArrival);
-    if standing != Standing::Newer && standing != OVERTAKEN {
+) -> Result<Freshness> {
+    const OVERTAKEN: Freshness = Freshness::Stale(Reason::EarlierArrival);
+    if standing != Freshness::Newer && standing != OVERTAKEN {
         return Ok(standing);
     }
     let mut later = overtakers(event, facts)?;
@@ -71,7 +71,7 @@ fn compare_with_overtakers(
     }
     let was_delayed = |other: &&EventSummary| {
         let at = other.position.occurred_at;
-        at.is_some_and(|at| at / 1_000_000 <= event.received_at)
+        at.is_some_and(|at| at / 1_000_000 <= event.received_at_ms)
     };
     // What this transaction has applied is not in the list yet.
     let last = state.position.as_ref().map(|last| &last.event_id);
@@ -80,7 +80,7 @@ fn compare_with_overtakers(
         .any(|other| Some(&other.position.event_id) == last);
     let outdates_all = event.remapped.deletes && has_last && later.iter().all(was_delayed);
     Ok(if outdates_all {
-        Standing::Newer
+        Freshness::Newer
     } else {
         standing
     })
@@ -88,7 +88,7 @@ fn compare_with_overtakers(
 
 /// Lists the events that arrived after an event, but were taken up first because it was retried or slow to forward.
 pub(in crate::decide) fn overtakers<'f>(
-    event: &Event<'_>,
+    event: &OrderEvent<'_>,
     facts: &'f Facts<'_>,
 ) -> Result<Vec<&'f EventSummary>> {
     let mut others = facts.recent(&event.entity, None)?;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::Admit;
 use sekali_engine::store::erasures::ErasureKey;
@@ -16,14 +16,14 @@ const STEP: &str = "compare listed events with the inbox";
 
 /// An event's key within its source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct EventKey {
+pub(crate) struct KeyInSource {
     pub(crate) scope: String,
     pub(crate) event_id: String,
 }
 
 /// A listed event that the inbox has.
 #[derive(Clone, Copy)]
-pub(crate) struct StoredEvent {
+pub(crate) struct InboxMatch {
     pub(crate) status: Status,
     pub(crate) origin: EventOrigin,
 }
@@ -31,7 +31,7 @@ pub(crate) struct StoredEvent {
 /// Reads the status of events. Each event has a list of keys that it may be stored under.
 pub(crate) struct FindStatuses {
     pub(crate) source: Arc<str>,
-    pub(crate) events: Vec<Vec<EventKey>>,
+    pub(crate) events: Vec<Vec<KeyInSource>>,
 }
 
 static STATUS: Select = Select::new(
@@ -43,14 +43,14 @@ static STATUS: Select = Select::new(
 
 impl Transaction for FindStatuses {
     /// One for each event. `None` if it is not stored.
-    type Output = Vec<Option<StoredEvent>>;
+    type Output = Vec<Option<InboxMatch>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let erasure = ErasureKey::read(conn).await?;
         let mut sought = Vec::new();
         for (event, keys) in self.events.iter().enumerate() {
-            for EventKey { scope, event_id } in keys {
+            for KeyInSource { scope, event_id } in keys {
                 sought
                     .extend([event_id.clone(), webhook_id(event_id)].map(|id| (event, scope, id)));
                 sought.extend(
@@ -60,7 +60,7 @@ impl Transaction for FindStatuses {
                 );
             }
         }
-        let mut rows = Rows::with_capacity(3, sought.len());
+        let mut rows = ValueRows::with_capacity(3, sought.len());
         for (_, scope, event_id) in &sought {
             rows.push([&*self.source, scope, event_id].map(Value::Text));
         }
@@ -72,7 +72,7 @@ impl Transaction for FindStatuses {
                     row.get("signature_valid")?,
                     &row.get::<Vec<u8>>("payload_hash")?,
                 );
-                Ok((index, status.map(|status| StoredEvent { status, origin })))
+                Ok((index, status.map(|status| InboxMatch { status, origin })))
             })
             .await
             .step(STEP)?;
@@ -129,9 +129,9 @@ impl Transaction for FindOldest {
 }
 
 /// Reads whether any event of a source has a tenant.
-pub(crate) struct HasTenants(pub(crate) Arc<str>);
+pub(crate) struct SourceHasTenants(pub(crate) Arc<str>);
 
-impl Transaction for HasTenants {
+impl Transaction for SourceHasTenants {
     type Output = bool;
     const STEP: &'static str = STEP;
 

@@ -4,10 +4,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 
-use super::EventKey;
+use super::KeyInSource;
 
 const STEP: &str = "record the state of reconciling";
 
@@ -20,7 +20,7 @@ pub(crate) struct SaveMissing {
     /// Without a schedule, the problem of an earlier one is cleared.
     pub(crate) has_schedule: bool,
     /// Each event with the time under which it is listed.
-    pub(crate) events: Vec<(EventKey, i64)>,
+    pub(crate) events: Vec<(KeyInSource, i64)>,
 }
 
 static MISSING: Insert = Insert::new(
@@ -54,7 +54,7 @@ impl Transaction for SaveMissing {
         ];
         conn.execute(CLEAR, &window).await.step(STEP)?;
         for events in self.events.chunks(500) {
-            let mut rows = Rows::with_capacity(4, events.len());
+            let mut rows = ValueRows::with_capacity(4, events.len());
             for (key, at) in events {
                 rows.push([
                     source,

@@ -2,21 +2,21 @@
 
 use sekali_db::Conn;
 use sekali_db::error::Result;
-use sekali_order::{Child, ListId, RowId};
+use sekali_order::{ListId, ListPosition, RowId};
 
-use super::Pass;
-use crate::rebuild::Mode;
+use super::BuildTransaction;
+use crate::rebuild::RebuildMode;
 use crate::rebuild::history::EntityEvents;
-use crate::rebuild::values::Folded;
+use crate::rebuild::values::RebuiltRow;
 
-impl Pass<'_> {
+impl BuildTransaction<'_> {
     /// Returns whether a row has left its list. One that no list had is compared with those that have `delete_unknown`.
     pub(super) async fn has_left(
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
-        stored: &Child,
-        folded: &Folded<'_>,
+        stored: &ListPosition,
+        folded: &RebuiltRow<'_>,
     ) -> Result<bool> {
         let schema = self.loader.snapshot.schema;
         if let Some(list) = schema.list_of(&id.shape.table, &folded.child) {
@@ -42,12 +42,12 @@ impl Pass<'_> {
         &mut self,
         conn: &mut Conn<'_>,
         list: &ListId,
-        folded: &Folded<'_>,
+        folded: &RebuiltRow<'_>,
     ) -> Result<bool> {
         if folded.presence().is_none() {
             return Ok(false);
         }
-        if self.build.job.mode == Mode::InPlace {
+        if self.build.job.mode == RebuildMode::InPlace {
             self.loader
                 .lock(conn, &[], std::slice::from_ref(list))
                 .await?;

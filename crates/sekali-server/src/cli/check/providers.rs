@@ -4,27 +4,27 @@ use std::time::Duration;
 
 use anyhow::bail;
 use sekali_db::Store;
-use sekali_engine::sources::objects::{Fetch, ObjectApi};
+use sekali_engine::sources::objects::{FetchRules, ObjectApi};
 use sekali_model::handled::HandlerKind;
 use sekali_model::text::counted;
 use sekali_model::warning::{Warning, WarningCode};
-use sekali_node::config::{Provider, Schedule};
+use sekali_node::config::{ProviderSchedule, ProviderSource};
 use sekali_provider::import::ProbeTables;
-use sekali_status::findings::Job;
+use sekali_status::findings::ProviderJob;
 use sekali_status::handlers::registrations;
 use sekali_status::nodes::RequireNewNodes;
 
-use super::Report;
+use super::CheckReport;
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 
 /// A database that still needs migrating cannot answer all of this, so most of its errors are ignored.
 pub(super) async fn check(
-    provider: &Provider<'_>,
+    provider: &ProviderSource<'_>,
     store: &Store,
-    report: &mut Report,
+    report: &mut CheckReport,
 ) -> anyhow::Result<()> {
-    let Provider {
+    let ProviderSource {
         source, settings, ..
     } = provider;
     if settings.fetches() {
@@ -52,7 +52,7 @@ pub(super) async fn check(
     let has_other_effects =
         source.effects.len() > source.importing_effects().count() || source.forward().is_some();
     if provider.start().is_none() && has_other_effects {
-        if matches!(source.fetch(), Some(Fetch::Bare(_))) {
+        if matches!(source.fetch(), Some(FetchRules::Bare(_))) {
             warn(
                 WarningCode::NoStart,
                 "a notice about a payment from before Sekali would count it again; set reconcile.start to when Sekali took over",
@@ -67,7 +67,7 @@ pub(super) async fn check(
 
     for schedule in provider.schedules()? {
         let (what, requests, every) = match schedule {
-            Schedule::Reconcile(reconciler) => {
+            ProviderSchedule::Reconcile(reconciler) => {
                 let every = settings
                     .reconcile
                     .as_ref()
@@ -78,8 +78,8 @@ pub(super) async fn check(
                     every.map_or(MONTH, Into::into),
                 )
             }
-            Schedule::Import(importer, job, every) => {
-                let what = if job == Job::Unfinished {
+            ProviderSchedule::Import(importer, job, every) => {
+                let what = if job == ProviderJob::Unfinished {
                     "import.unfinished"
                 } else {
                     "import"
@@ -90,7 +90,7 @@ pub(super) async fn check(
                     every,
                 )
             }
-            Schedule::Endpoint(..) => continue,
+            ProviderSchedule::Endpoint(..) => continue,
         };
         let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);
         report.line(&format!(
@@ -103,9 +103,9 @@ pub(super) async fn check(
 }
 
 /// Fails if a listed handler that runs for each event would get fetched objects, and its effect does not allow that.
-async fn check_handlers(provider: &Provider<'_>, store: &Store) -> anyhow::Result<()> {
+async fn check_handlers(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<()> {
     let source = provider.source;
-    let Some(Fetch::Thin(_)) = source.fetch() else {
+    let Some(FetchRules::Thin(_)) = source.fetch() else {
         return Ok(());
     };
     for (to, handler) in registrations(store, source).await.unwrap_or_default() {

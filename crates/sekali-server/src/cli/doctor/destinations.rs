@@ -7,30 +7,30 @@ use std::net::ToSocketAddrs as _;
 
 use futures_util::future::join_all;
 use sekali_db::Store;
-use sekali_engine::sources::app::Reply;
+use sekali_engine::sources::app::AppReply;
 use sekali_engine::sources::source::Sources;
 use sekali_model::error::chain;
 use sekali_node::config::Config;
 use sekali_status::handlers::{ApplicationId, record_listing};
-use sekali_status::health::{Cause, Health, HealthProblem, ProblemKind};
+use sekali_status::health::{FailureCause, Health, HealthProblem, ProblemKind};
 
 use super::{DoctorFinding, PROBE_TIMEOUT, failed, passed, warned};
 
 /// The results of all tests.
-pub(super) struct Tests(Vec<Test>);
+pub(super) struct TestResults(Vec<DestinationTest>);
 
 /// The test of one destination or forward.
-struct Test {
+struct DestinationTest {
     id: ApplicationId,
     /// The address of a destination that has one, or why no connection to it could be opened.
     connection: Option<Result<String, DoctorFinding>>,
     /// The reply of an application that could be reached.
-    reply: Option<anyhow::Result<Reply>>,
+    reply: Option<anyhow::Result<AppReply>>,
     /// The verdict's problem, if its events or messages fail.
     problem: Option<HealthProblem>,
 }
 
-impl Tests {
+impl TestResults {
     /// Runs the tests together, so that the timeouts do not add up.
     pub(super) async fn run(config: &Config, sources: &Sources) -> Self {
         let destinations = config.destination.iter();
@@ -39,13 +39,16 @@ impl Tests {
         let forwards = config.applications().into_iter().map(|one| (one.id, None));
         let forwards = forwards.filter(|(id, _)| id.forward_of.is_some());
         let all = destinations.chain(forwards);
-        Self(join_all(all.map(|(id, address)| Test::run(id, address, config, sources))).await)
+        Self(
+            join_all(all.map(|(id, address)| DestinationTest::run(id, address, config, sources)))
+                .await,
+        )
     }
 
     /// Records the handlers that the applications have listed, and warns if that fails.
     pub(super) async fn record_listings(&self, store: &Store) -> Vec<DoctorFinding> {
         let mut findings = Vec::new();
-        for Test { id, reply, .. } in &self.0 {
+        for DestinationTest { id, reply, .. } in &self.0 {
             if let Some(Ok(reply)) = reply
                 && let Err(error) = record_listing(store, id, &reply.report).await
             {
@@ -98,15 +101,15 @@ impl Tests {
     /// Returns whether an application's handlers have answered its test.
     pub(super) fn has_answered(&self, id: &ApplicationId) -> bool {
         let mut tests = self.0.iter().filter(|test| test.id == *id);
-        tests.any(Test::has_passed)
+        tests.any(DestinationTest::has_passed)
     }
 
     pub(super) fn findings(self) -> impl Iterator<Item = DoctorFinding> {
-        self.0.into_iter().filter_map(Test::finding)
+        self.0.into_iter().filter_map(DestinationTest::finding)
     }
 }
 
-impl Test {
+impl DestinationTest {
     async fn run(
         id: ApplicationId,
         address: Option<String>,
@@ -151,20 +154,24 @@ impl Test {
     }
 
     /// Returns what the destination has just accepted, if the cause would have prevented that.
-    fn accepted_despite(&self, cause: &Cause) -> Option<&'static str> {
+    fn accepted_despite(&self, cause: &FailureCause) -> Option<&'static str> {
         if self.has_passed() {
             return cause.fails_tests().then_some("a test");
         }
         let has_connected = matches!(self.connection, Some(Ok(_)));
-        (has_connected && matches!(cause, Cause::ConnectionRefused | Cause::UnknownHost))
-            .then_some("a connection")
+        (has_connected
+            && matches!(
+                cause,
+                FailureCause::ConnectionRefused | FailureCause::UnknownHost
+            ))
+        .then_some("a connection")
     }
 
     /// Only a failed connection is an error. People run `doctor` before they deploy the application's side.
     fn finding(self) -> Option<DoctorFinding> {
         let is_failing = self.problem.is_some();
         let cause = self.problem.as_ref().and_then(|one| one.cause.as_ref());
-        if self.has_passed() && cause.is_some_and(Cause::fails_tests) {
+        if self.has_passed() && cause.is_some_and(FailureCause::fails_tests) {
             // The updated problem has said so.
             return None;
         }
@@ -200,7 +207,7 @@ impl Test {
             });
         };
         let error = &failure.message;
-        Some(match Cause::of(failure.reason, error) {
+        Some(match FailureCause::of(failure.reason, error) {
             Some(cause) => warned(
                 format!("{id} did not accept a test: {cause}; the error is: {error}"),
                 cause.advice(),
@@ -215,7 +222,7 @@ impl Test {
 
 /// Opens a TCP connection without sending anything.
 async fn connect(id: &ApplicationId, address: &str) -> Result<(), DoctorFinding> {
-    let fail = |cause: Cause, problem: String| {
+    let fail = |cause: FailureCause, problem: String| {
         let remedy = format!("{}; its messages stay queued until then", cause.advice());
         failed(format!("{id} at {address}: {cause}{problem}"), &remedy)
     };
@@ -223,15 +230,15 @@ async fn connect(id: &ApplicationId, address: &str) -> Result<(), DoctorFinding>
     let found =
         tokio::task::spawn_blocking(move || host.to_socket_addrs().map(Vec::from_iter)).await;
     let Ok(Ok(addresses)) = found else {
-        return Err(fail(Cause::UnknownHost, String::new()));
+        return Err(fail(FailureCause::UnknownHost, String::new()));
     };
     let connected =
         tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(&*addresses)).await;
     match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(_) => Ok(()),
         Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
-            Err(fail(Cause::ConnectionRefused, String::new()))
+            Err(fail(FailureCause::ConnectionRefused, String::new()))
         }
-        Err(error) => Err(fail(Cause::ConnectionFailed, format!(": {error}"))),
+        Err(error) => Err(fail(FailureCause::ConnectionFailed, format!(": {error}"))),
     }
 }

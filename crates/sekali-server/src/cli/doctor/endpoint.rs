@@ -1,11 +1,11 @@
 //! Asks providers about their endpoints. Nothing here is an error, since starting a server does not depend on it.
 
 use sekali_db::Store;
-use sekali_node::config::Provider;
+use sekali_node::config::ProviderSource;
 
 use super::{DoctorFinding, passed, warned};
 
-pub(super) async fn findings(provider: &Provider<'_>, store: &Store) -> Vec<DoctorFinding> {
+pub(super) async fn findings(provider: &ProviderSource<'_>, store: &Store) -> Vec<DoctorFinding> {
     ask(provider, store).await.unwrap_or_else(|error| {
         vec![passed(format!(
             "note: the endpoint of source {} was not checked at its provider: {error:#}",
@@ -14,7 +14,7 @@ pub(super) async fn findings(provider: &Provider<'_>, store: &Store) -> Vec<Doct
     })
 }
 
-async fn ask(provider: &Provider<'_>, store: &Store) -> anyhow::Result<Vec<DoctorFinding>> {
+async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec<DoctorFinding>> {
     let Some(check) = provider.endpoint_check()? else {
         return Ok(Vec::new());
     };

@@ -7,7 +7,7 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::event::{CustomerKey, EntityKey};
 use sekali_model::text::counted;
 use sekali_node::config::Config;
-use sekali_repair::erasure::{HasTenants, StoredEvent};
+use sekali_repair::erasure::{EventToErase, HasTenants};
 use sekali_terminal::output;
 use serde_json::{Value, json};
 
@@ -71,7 +71,7 @@ impl CustomerEvents {
 pub(super) struct LinkedEvents(BTreeMap<String, Vec<i64>>);
 
 impl LinkedEvents {
-    pub(super) fn new(events: &[StoredEvent]) -> Self {
+    pub(super) fn new(events: &[EventToErase]) -> Self {
         let mut commands = BTreeMap::<_, Vec<i64>>::new();
         for event in events {
             let command = match event.entity() {

@@ -10,16 +10,19 @@ use sekali_model::text::counted;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::erasure;
-use sekali_repair::erasure::{Erased, FindEntities, Found, HasTenants, Matching, Plan, Selection};
+use sekali_repair::erasure::{
+    ErasurePlan, ErasureResult, ErasureSelection, FindEntities, HasTenants, MatchMode, TextHolder,
+};
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 use serde_json::{Value, json};
 
 use super::customers::sources_if_valid;
 use super::lists::{MAX_LISTED, listed};
-use super::remains::{Remains, note_customer_ids_left, note_what_is_left, print_shared};
+use super::remains::{RemainingData, note_customer_ids_left, note_what_is_left, print_shared};
 use super::search::{
-    Match, entity_json, entity_row, fail_if_damaged, matches, parse_text, print_matches, search,
+    SearchMatch, entity_json, entity_row, fail_if_damaged, matches, parse_text, print_matches,
+    search,
 };
 use super::{quoted_list, shell_quote};
 use crate::cli::audit;
@@ -30,7 +33,7 @@ use crate::cli::audit;
        sekali entities erase <SOURCE> --customer <ID> [OPTIONS]
        sekali entities erase <SOURCE> --tenant <TENANT> [OPTIONS]
        sekali entities erase --matching <TEXT> [OPTIONS]")]
-pub(crate) struct EraseArgs {
+pub(crate) struct EraseEntityArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Source id
@@ -68,14 +71,14 @@ pub(crate) struct EraseArgs {
     json: bool,
 }
 
-impl EraseArgs {
+impl EraseEntityArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         // A source that is no longer configured can still hold a person's events.
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
         let found = match &self.matching {
             Some(text) => search(&config, &store, text).await?,
-            None => Found::default(),
+            None => TextHolder::default(),
         };
         let customer = self.customer(&store).await?;
         let sources = match &customer {
@@ -115,15 +118,15 @@ impl EraseArgs {
             bail!("nothing is stored for this tenant or text; it may have been erased already");
         }
         let remains = match (&customer, &self.tenant) {
-            (Some(_), _) => Remains::of_customer(&store, &sources, &plan).await?,
-            (None, Some(_)) => Remains::default(),
-            (None, None) => Remains::of_entities(&store, &sources, &plan).await?,
+            (Some(_), _) => RemainingData::of_customer(&store, &sources, &plan).await?,
+            (None, Some(_)) => RemainingData::default(),
+            (None, None) => RemainingData::of_entities(&store, &sources, &plan).await?,
         };
         let print_json = |mut json: Value| {
             if self.matching.is_some() {
-                json["matches"] = taken.iter().map(Match::json).collect();
+                json["matches"] = taken.iter().map(SearchMatch::json).collect();
                 json["damaged"] = json!(damaged);
-                json["not_erased"] = spared.iter().map(Match::json).collect();
+                json["not_erased"] = spared.iter().map(SearchMatch::json).collect();
             }
             if customer.is_some() {
                 json["damaged"] = json!(damaged);
@@ -194,8 +197,8 @@ impl EraseArgs {
         &self,
         store: &Store,
         sources: &Sources,
-        selection: &Selection,
-    ) -> anyhow::Result<Erased> {
+        selection: &ErasureSelection,
+    ) -> anyhow::Result<ErasureResult> {
         let progress = |done, all| output::progress(&format!("erased {done} of {all} events"));
         let actor = audit::actor();
         let erased = erasure::erase(store, sources, &actor, selection, self.force, progress).await;
@@ -208,7 +211,7 @@ impl EraseArgs {
         &self,
         store: &Store,
         sources: &Sources,
-        selection: &Selection,
+        selection: &ErasureSelection,
     ) -> anyhow::Result<()> {
         if self.yes {
             self.erase(store, sources, selection).await?;
@@ -221,17 +224,17 @@ impl EraseArgs {
         Ok(())
     }
 
-    async fn select(&self, store: &Store, found: &Found) -> anyhow::Result<Selection> {
+    async fn select(&self, store: &Store, found: &TextHolder) -> anyhow::Result<ErasureSelection> {
         let source = self.source.clone().unwrap_or_default();
         if let Some(text) = &self.matching {
             let matching = if self.partial {
-                Matching::Partial
+                MatchMode::Partial
             } else {
-                Matching::Whole
+                MatchMode::Whole
             };
-            return Ok(Selection::of_search(text, found, matching));
+            return Ok(ErasureSelection::of_search(text, found, matching));
         } else if let Some(tenant) = &self.tenant {
-            return Ok(Selection::of_tenant(source, tenant.clone()));
+            return Ok(ErasureSelection::of_tenant(source, tenant.clone()));
         }
         let mut entities = store
             .read(FindEntities {
@@ -262,10 +265,10 @@ impl EraseArgs {
                 ),
             }
         }
-        Ok(Selection::of_entities(entities))
+        Ok(ErasureSelection::of_entities(entities))
     }
 
-    fn print_plan(&self, plan: &Plan) {
+    fn print_plan(&self, plan: &ErasurePlan) {
         if !plan.entities.is_empty() {
             output::table(
                 &["source", "tenant", "type", "id"],
@@ -316,7 +319,7 @@ impl EraseArgs {
         }
     }
 
-    fn report(&self, erased: &Erased) -> u8 {
+    fn report(&self, erased: &ErasureResult) -> u8 {
         if !self.json {
             output::line(&format!(
                 "erased {}, {} and {}; your own tables, backups and logs are unchanged",
@@ -349,7 +352,7 @@ async fn select_customer(
     sources: &Sources,
     store: &Store,
     customer: &CustomerKey,
-) -> anyhow::Result<(Selection, Vec<i64>)> {
+) -> anyhow::Result<(ErasureSelection, Vec<i64>)> {
     if !sources
         .get(&customer.source)
         .is_some_and(|source| source.mapping.has_customers())
@@ -365,7 +368,7 @@ async fn select_customer(
     Ok(selected?)
 }
 
-fn unfinished(plan: &Plan) -> Vec<i64> {
+fn unfinished(plan: &ErasurePlan) -> Vec<i64> {
     plan.events
         .iter()
         .filter(|event| !event.is_finished)
@@ -373,7 +376,7 @@ fn unfinished(plan: &Plan) -> Vec<i64> {
         .collect()
 }
 
-fn plan_json(plan: &Plan) -> Value {
+fn plan_json(plan: &ErasurePlan) -> Value {
     json!({
         "entities": plan.entities.iter().map(entity_json).collect::<Vec<_>>(),
         "events": plan.events.len(),

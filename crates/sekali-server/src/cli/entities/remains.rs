@@ -5,7 +5,9 @@ use sekali_engine::sources::source::Sources;
 use sekali_model::event::CustomerKey;
 use sekali_model::text::counted;
 use sekali_repair::erasure;
-use sekali_repair::erasure::{CountForgotten, CountUnreadable, FindEntities, Plan, Selection};
+use sekali_repair::erasure::{
+    CountForgotten, CountUnreadable, ErasurePlan, ErasureSelection, FindEntities,
+};
 use sekali_terminal::output;
 use serde_json::Value;
 
@@ -14,7 +16,7 @@ use super::lists::{MAX_LISTED, listed};
 
 /// What a plan leaves of its events' customers. Read it before erasing.
 #[derive(Default)]
-pub(super) struct Remains {
+pub(super) struct RemainingData {
     /// The customers that have other events.
     others: Vec<CustomerEvents>,
     /// The customers that have none, but no mark either.
@@ -22,12 +24,12 @@ pub(super) struct Remains {
     linked: LinkedEvents,
 }
 
-impl Remains {
+impl RemainingData {
     /// Reads it for a plan that takes a whole customer.
     pub(super) async fn of_customer(
         store: &Store,
         sources: &Sources,
-        plan: &Plan,
+        plan: &ErasurePlan,
     ) -> anyhow::Result<Self> {
         Ok(Self {
             linked: LinkedEvents::new(&erasure::linked_events(store, sources, plan).await?),
@@ -39,7 +41,7 @@ impl Remains {
     pub(super) async fn of_entities(
         store: &Store,
         sources: &Sources,
-        plan: &Plan,
+        plan: &ErasurePlan,
     ) -> anyhow::Result<Self> {
         let events = erasure::other_events(store, sources, plan).await?;
         let customers = CustomerEvents::list(store, events).await?;
@@ -71,7 +73,7 @@ impl Remains {
 }
 
 /// Names what stays because it is also another person's.
-pub(super) fn print_shared(selection: &Selection, plan: &Plan) {
+pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     for entity in selection.shared.iter().take(MAX_LISTED) {
         output::line(&format!(
             "{} keeps its id and its other events, because it also has events of another customer",

@@ -10,7 +10,7 @@ use sekali_node::config::Config;
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::erasure;
-use sekali_repair::erasure::{Found, FoundEntity, Hits, Plan};
+use sekali_repair::erasure::{ErasurePlan, FoundEntity, SearchHits, TextHolder};
 use sekali_status::customers::customers_of;
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
@@ -25,7 +25,7 @@ use crate::cli::audit;
 const MAX_WORDS: usize = 3;
 
 #[derive(Debug, Args)]
-pub(crate) struct Search {
+pub(crate) struct SearchArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// What to look for, such as an email address. Case does not matter
@@ -45,7 +45,7 @@ pub(super) fn parse_text(text: &str) -> Result<String, &'static str> {
     }
 }
 
-impl Search {
+impl SearchArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
@@ -70,7 +70,7 @@ impl Search {
         Ok(DONE)
     }
 
-    fn print(&self, found: &Found) {
+    fn print(&self, found: &TextHolder) {
         let matches = matches(found);
         if matches.is_empty() {
             output::line("no event, entity or kept request holds this text");
@@ -133,9 +133,9 @@ pub(super) fn fail_if_damaged(seqs: &[i64]) -> anyhow::Result<()> {
 }
 
 /// One result of a search.
-pub(super) struct Match<'f> {
+pub(super) struct SearchMatch<'f> {
     holder: Holder<'f>,
-    hits: &'f Hits,
+    hits: &'f SearchHits,
 }
 
 enum Holder<'f> {
@@ -144,7 +144,7 @@ enum Holder<'f> {
     KeptRequest(i64),
 }
 
-pub(super) fn matches(found: &Found) -> Vec<Match<'_>> {
+pub(super) fn matches(found: &TextHolder) -> Vec<SearchMatch<'_>> {
     let entities = found
         .entities
         .iter()
@@ -160,12 +160,12 @@ pub(super) fn matches(found: &Found) -> Vec<Match<'_>> {
     entities
         .chain(events)
         .chain(kept)
-        .map(|(holder, hits)| Match { holder, hits })
+        .map(|(holder, hits)| SearchMatch { holder, hits })
         .collect()
 }
 
-impl Match<'_> {
-    pub(super) fn is_in(&self, plan: &Plan) -> bool {
+impl SearchMatch<'_> {
+    pub(super) fn is_in(&self, plan: &ErasurePlan) -> bool {
         match self.holder {
             Holder::Entity(key) => plan.entities.contains(key),
             Holder::Event(seq) => plan.has_event(seq),
@@ -185,12 +185,12 @@ impl Match<'_> {
     }
 }
 
-pub(super) fn print_matches(title: &str, matches: &[Match<'_>]) {
+pub(super) fn print_matches(title: &str, matches: &[SearchMatch<'_>]) {
     if matches.is_empty() {
         return;
     }
     output::line(&format!("{title}:"));
-    for Match { holder, hits } in matches.iter().take(MAX_LISTED) {
+    for SearchMatch { holder, hits } in matches.iter().take(MAX_LISTED) {
         let holder = match holder {
             Holder::Entity(key) => {
                 let mut parts = entity_row(key);
@@ -207,7 +207,7 @@ pub(super) fn print_matches(title: &str, matches: &[Match<'_>]) {
     }
 }
 
-fn found_json(found: &Found, customers: &[CustomerEvents]) -> Value {
+fn found_json(found: &TextHolder, customers: &[CustomerEvents]) -> Value {
     let entities = found.entities.iter().map(|(key, entity)| {
         let mut json = entity_json(key);
         json["events"] = json!(entity.events);
@@ -219,11 +219,15 @@ fn found_json(found: &Found, customers: &[CustomerEvents]) -> Value {
         "other_events": Vec::from_iter(found.other_events.keys()),
         "kept_requests": Vec::from_iter(found.kept_requests.keys()),
         "damaged": found.damaged,
-        "matches": Value::from_iter(matches(found).iter().map(Match::json)),
+        "matches": Value::from_iter(matches(found).iter().map(SearchMatch::json)),
     })
 }
 
-pub(super) async fn search(config: &Config, store: &Store, text: &str) -> anyhow::Result<Found> {
+pub(super) async fn search(
+    config: &Config,
+    store: &Store,
+    text: &str,
+) -> anyhow::Result<TextHolder> {
     // The text is what must not be stored.
     audit::actor()
         .record(store, "entities.search", "all sources")
@@ -255,6 +259,6 @@ pub(super) fn entity_row(entity: &EntityKey) -> Vec<String> {
     .into()
 }
 
-fn words(hits: &Hits) -> String {
+fn words(hits: &SearchHits) -> String {
     abridged(hits.words().iter().cloned(), MAX_WORDS)
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use sekali_db::Store;
 use sekali_db::error::{Error, if_granted};
-use sekali_engine::admit::readmit::Readmitted;
+use sekali_engine::admit::readmit::ReadmissionResult;
 use sekali_engine::store::EventFilter;
 use sekali_model::reason::{Detail, Status};
 use sekali_model::text::counted;
@@ -16,10 +16,10 @@ use sekali_node::config::args::ConfigArgs;
 use sekali_node::run;
 use sekali_repair::actions;
 use sekali_repair::bulk;
-use sekali_repair::bulk::{BulkResult, Selection, expect_unfinished};
+use sekali_repair::bulk::{BulkResult, BulkSelection, expect_unfinished};
 use sekali_repair::corrections::Erase;
 use sekali_repair::erasure;
-use sekali_repair::erasure::Hidden;
+use sekali_repair::erasure::HideResult;
 use sekali_repair::retry::FindRetryable;
 use sekali_status::reports::{ReadDepth, ShowEvent};
 use sekali_terminal::exit_code::DONE;
@@ -122,8 +122,8 @@ impl RedriveArgs {
             (config.sources_without_secrets()?, 0, Vec::new());
         for seq in &seqs {
             match actions::readmit_event(store, &audit::actor(), &sources, *seq).await {
-                Ok(Readmitted::Queued) => queued += 1,
-                Ok(Readmitted::Duplicate(other)) => output::note(&format!(
+                Ok(ReadmissionResult::Queued) => queued += 1,
+                Ok(ReadmissionResult::Duplicate(other)) => output::note(&format!(
                     "#{seq} is a duplicate of #{other}, and was discarded"
                 )),
                 Err(error @ Error::Conflict { .. }) => refusals.push(error),
@@ -156,7 +156,7 @@ impl RedriveArgs {
                 "warning: without ids or a filter, all dead letters are retried; add --all to confirm that",
             );
         }
-        let selection = Selection::Events {
+        let selection = BulkSelection::Events {
             filter,
             results,
             before: None,
@@ -228,7 +228,7 @@ async fn note_dead_messages(store: &Store) -> anyhow::Result<()> {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Accept {
+pub(crate) struct AcceptArgs {
     #[command(flatten)]
     one: EventArgs,
     /// Variant number, from `events show`
@@ -236,7 +236,7 @@ pub(crate) struct Accept {
     variant: i64,
 }
 
-impl Accept {
+impl AcceptArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, history) = self.one.find().await?;
         let name = format!("{} of {}", self.variant, history.event.event_id);
@@ -264,7 +264,7 @@ impl Accept {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Dismiss {
+pub(crate) struct DismissEventsArgs {
     #[command(flatten)]
     one: EventArgs,
     /// The reason, for the event's history and the audit log
@@ -272,7 +272,7 @@ pub(crate) struct Dismiss {
     because: String,
 }
 
-impl Dismiss {
+impl DismissEventsArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let (store, history) = self.one.find().await?;
         let actor = audit::actor().with_reason(Some(self.because));
@@ -290,7 +290,7 @@ impl Dismiss {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct EraseArgs {
+pub(crate) struct EraseEventsArgs {
     #[command(flatten)]
     one: EventArgs,
     /// Confirm the erasure, which cannot be undone
@@ -298,7 +298,7 @@ pub(crate) struct EraseArgs {
     yes: bool,
 }
 
-impl EraseArgs {
+impl EraseEventsArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         if !self.yes {
             bail!("erasing cannot be undone; repeat the command with --yes");
@@ -321,11 +321,11 @@ impl EraseArgs {
         let sources =
             crate::cli::entities::sources_if_valid(&self.one.config.load_for_source(None)?)?;
         match if_granted(erasure::hide_if_last(&store, &sources, event).await)? {
-            Some(Hidden::HasOtherEvents) => {}
-            Some(Hidden::Everywhere) => {
+            Some(HideResult::HasOtherEvents) => {}
+            Some(HideResult::Everywhere) => {
                 output::line("it was its entity's last event, so the entity's id is hidden too")
             }
-            Some(Hidden::ExceptInOrder) => output::line(
+            Some(HideResult::ExceptInOrder) => output::line(
                 "it was its entity's last event, so the entity's id is hidden too, except where it keeps your rows in order; \
                  `sekali entities erase` with the id removes that as well",
             ),

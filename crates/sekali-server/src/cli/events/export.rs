@@ -12,7 +12,7 @@ use sekali_model::text::{counted, time, time_ns};
 use sekali_node::config::args::ConfigArgs;
 use sekali_node::destination::embed;
 use sekali_node::run;
-use sekali_status::reports::{EventRow, StoredEvent};
+use sekali_status::reports::{EventRow, EventWithBody};
 use sekali_terminal::exit_code::DONE;
 use sekali_terminal::output;
 use serde::Serialize;
@@ -22,7 +22,7 @@ use super::filter::ResultArgs;
 use super::scan::EventSelection;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-enum Format {
+enum ExportFormat {
     /// The fields of `events list --json`, plus headers and body
     #[default]
     Sekali,
@@ -31,7 +31,7 @@ enum Format {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Export {
+pub(crate) struct ExportArgs {
     #[command(flatten)]
     config: ConfigArgs,
     #[command(flatten)]
@@ -40,7 +40,7 @@ pub(crate) struct Export {
     results: ResultArgs,
     /// Output format
     #[arg(long, value_enum, default_value_t)]
-    format: Format,
+    format: ExportFormat,
     /// Write to this file instead of standard output
     #[arg(short, long, value_name = "FILE")]
     output: Option<PathBuf>,
@@ -82,7 +82,7 @@ struct CloudEvent<'e> {
     data_base64: Option<String>,
 }
 
-impl Export {
+impl ExportArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self
             .config
@@ -114,8 +114,8 @@ impl Export {
                     *body = redact(&event.row.source, body);
                 }
                 let line = match self.format {
-                    Format::Sekali => serde_json::to_string(&exported_event(&event)),
-                    Format::Cloudevents => serde_json::to_string(&cloud_event(&event)),
+                    ExportFormat::Sekali => serde_json::to_string(&exported_event(&event)),
+                    ExportFormat::Cloudevents => serde_json::to_string(&cloud_event(&event)),
                 };
                 writeln!(out, "{}", escape_json(&line?))?;
                 count += 1;
@@ -147,7 +147,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .is_some_and(|error| error.kind() == std::io::ErrorKind::BrokenPipe)
 }
 
-fn exported_event(event: &StoredEvent) -> ExportedEvent<'_> {
+fn exported_event(event: &EventWithBody) -> ExportedEvent<'_> {
     let (body, body_base64) = event.body.as_deref().map(embed).unwrap_or_default();
     ExportedEvent {
         event: &event.row,
@@ -157,7 +157,7 @@ fn exported_event(event: &StoredEvent) -> ExportedEvent<'_> {
     }
 }
 
-fn cloud_event(event: &StoredEvent) -> CloudEvent<'_> {
+fn cloud_event(event: &EventWithBody) -> CloudEvent<'_> {
     let row = &event.row;
     let (data, data_base64) = event.body.as_deref().map(embed).unwrap_or_default();
     // CloudEvents requires `source` plus `id` to be unique, so `source` includes the tenant.

@@ -23,7 +23,7 @@ use crate::cli::audit;
 mod handler;
 
 #[derive(Debug, Args)]
-pub(crate) struct Replay {
+pub(crate) struct ReplayArgs {
     #[command(flatten)]
     config: ConfigArgs,
     /// Event id, or #NUMBER. If omitted, the running server replays all events that match the filter options in the
@@ -65,7 +65,7 @@ pub(crate) struct Replay {
     wait: bool,
 }
 
-impl Replay {
+impl ReplayArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self
             .config

@@ -6,7 +6,7 @@ use indicatif::ProgressBar;
 use sekali_db::Store;
 use sekali_engine::sources::effect::Filter as PayloadFilter;
 use sekali_engine::store::{EventFilter, FindSpan, NextEvents};
-use sekali_status::reports::{ReadEvents, StoredEvent};
+use sekali_status::reports::{EventWithBody, ReadEvents};
 use sekali_terminal::output;
 use sekali_tools::where_filter::matches_where;
 
@@ -102,7 +102,7 @@ impl EventScan<'_> {
     /// returns how many those are.
     pub(super) async fn for_each(
         mut self,
-        mut visit: impl FnMut(StoredEvent) -> anyhow::Result<()>,
+        mut visit: impl FnMut(EventWithBody) -> anyhow::Result<()>,
     ) -> anyhow::Result<usize> {
         let mut damaged = 0;
         while let Some(mut seqs) = self.next_page().await? {

@@ -1,13 +1,13 @@
 //! What a rebuild has changed, or would change, as lines and as JSON.
 
-use sekali_repair::rebuild::{Rebuild, Rebuilt, Report, Tally, UnknownRows};
+use sekali_repair::rebuild::{Rebuild, RebuildReport, Rebuilt, RowTally, UnknownRows};
 use serde::Serialize;
 
 use super::RebuildArgs;
 
 /// The result of a full pass.
 #[derive(Serialize)]
-pub(super) struct Summary<'a> {
+pub(super) struct RebuildSummary<'a> {
     table: &'a str,
     into: Option<&'a str>,
     dry_run: bool,
@@ -15,13 +15,13 @@ pub(super) struct Summary<'a> {
     entities: u64,
     incomplete: u64,
     #[serde(flatten)]
-    report: Report,
+    report: RebuildReport,
     /// Only a dry run looks for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unknown_rows: Option<Vec<UnknownRows>>,
 }
 
-impl<'a> Summary<'a> {
+impl<'a> RebuildSummary<'a> {
     pub(super) fn new(args: &'a RebuildArgs, rebuild: &Rebuild, rebuilt: Rebuilt) -> Self {
         Self {
             table: &args.table,
@@ -78,7 +78,7 @@ impl<'a> Summary<'a> {
             Some(into) => format!("{into}, compared with {}", self.table),
             None => self.table.to_owned(),
         };
-        let Report {
+        let RebuildReport {
             created,
             changed,
             deleted,
@@ -93,7 +93,7 @@ impl<'a> Summary<'a> {
 }
 
 /// Adds a number of rows and their examples, unless it is zero.
-fn add<const N: usize>(lines: &mut Vec<String>, title: &str, tally: &Tally<N>) {
+fn add<const N: usize>(lines: &mut Vec<String>, title: &str, tally: &RowTally<N>) {
     if tally.count > 0 {
         lines.push(format!("  {title}: {}", tally.count));
         lines.extend(

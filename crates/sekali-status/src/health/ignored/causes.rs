@@ -15,7 +15,7 @@ const WORD_PREFIXES: [&str; 3] = ["un", "re", "de"];
 
 /// The types that a source's user has asked for.
 #[derive(Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct WantedTypes {
     pub(super) is_stripe: bool,
     /// Whether an event has done something. Its user then knows how the sender names its types.
     pub(super) has_worked: bool,
@@ -25,7 +25,7 @@ pub(super) struct Wanted {
     pub(super) by_handlers: Vec<String>,
 }
 
-impl Wanted {
+impl WantedTypes {
     pub(super) fn cause(&self, event_type: &str) -> Option<IdleCause> {
         // An effect may pass a type on to handlers that miss it, so each list is asked by itself.
         let missing: Vec<_> = [&self.by_effects, &self.by_handlers]
@@ -114,10 +114,10 @@ mod tests {
             ("account.*", "financial_connections.account.created"),
         ] {
             for has_worked in [false, true] {
-                let wanted = Wanted {
+                let wanted = WantedTypes {
                     has_worked,
                     by_effects: vec![pattern.to_owned()],
-                    ..Wanted::default()
+                    ..WantedTypes::default()
                 };
                 assert_eq!(wanted.cause(event_type).is_none(), has_worked, "{pattern}");
             }
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn a_type_that_was_asked_for_has_no_cause() {
-        let mut wanted = Wanted {
+        let mut wanted = WantedTypes {
             is_stripe: true,
             has_worked: false,
             by_effects: vec!["v2.core.*".to_owned(), "invoice.*".to_owned()],
@@ -172,6 +172,6 @@ mod tests {
             wanted.cause("invoice.paid"),
             Some(IdleCause::NearMiss("invoice.payd".to_owned()))
         );
-        assert_eq!(Wanted::default().cause("unknown"), None);
+        assert_eq!(WantedTypes::default().cause("unknown"), None);
     }
 }

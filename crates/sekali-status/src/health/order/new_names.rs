@@ -11,8 +11,8 @@ use sekali_engine::sources::effect::{Effect, RowKey};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::origins::read_owner;
 
-use super::probe::{Loss, Part};
-use super::suspects::sample;
+use super::candidates::sample;
+use super::probe::{MissingOrderPart, OrderPart};
 
 const STEP: &str = "look for values without an order";
 
@@ -23,10 +23,10 @@ pub(super) struct FindNewNames {
 }
 
 impl Transaction for FindNewNames {
-    type Output = Vec<Loss>;
+    type Output = Vec<MissingOrderPart>;
     const STEP: &'static str = STEP;
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Loss>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<MissingOrderPart>> {
         let mut losses = Vec::new();
         for effect in &self.source.effects {
             let key = match (effect.list(), effect.key()) {
@@ -43,11 +43,11 @@ impl Transaction for FindNewNames {
             }
             for part in self.unordered(conn, effect, key).await? {
                 let column = match &part {
-                    Part::Column { name } => name,
-                    Part::Rows { .. } | Part::List { .. } => &key.columns[0].0,
+                    OrderPart::Column { name } => name,
+                    OrderPart::Rows { .. } | OrderPart::List { .. } => &key.columns[0].0,
                 };
                 if has_values(conn, key.table(), column).await.step(STEP)? {
-                    losses.push(Loss {
+                    losses.push(MissingOrderPart {
                         source: self.source.id.clone(),
                         table: key.table().to_owned(),
                         part,
@@ -66,13 +66,13 @@ impl FindNewNames {
         conn: &mut Conn<'_>,
         effect: &Effect,
         key: &RowKey,
-    ) -> Result<Vec<Part>> {
+    ) -> Result<Vec<OrderPart>> {
         let shape = &key.shape;
         if read_owner(conn, &(shape.table.clone(), shape.digest()))
             .await?
             .is_none()
         {
-            return Ok(vec![Part::Rows {
+            return Ok(vec![OrderPart::Rows {
                 key: shape.columns.clone(),
             }]);
         }
@@ -84,9 +84,9 @@ impl FindNewNames {
         if let Some(list) = effect.list()
             && rows
                 .iter()
-                .all(|row| row.child.list.as_deref() != Some(list.name()))
+                .all(|row| row.list_position.list.as_deref() != Some(list.name()))
         {
-            parts.push(Part::List {
+            parts.push(OrderPart::List {
                 name: list.name().into(),
             });
         }
@@ -97,7 +97,7 @@ impl FindNewNames {
         {
             let mut named = rows.iter().flat_map(|row| row.origins.named_columns());
             if key.columns.iter().all(|(own, _)| own != name) && named.all(|other| other != name) {
-                parts.push(Part::Column {
+                parts.push(OrderPart::Column {
                     name: name.to_owned(),
                 });
             }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Cell, Conn, Store, Transaction};
-use sekali_engine::apply::side_paths::stored::{ComputedWrite, Loader, Owners, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{
+    ChangedRows, ComputedWrite, OwnerCache, SnapshotLoader, TableEvent,
+};
 use sekali_engine::sources::effect::{Effect, RowId, RowKey, WrittenTable};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::order::EffectOrder;
@@ -13,7 +15,7 @@ use sekali_model::reason::Status;
 use sekali_order::RowChange;
 use sekali_order::{Origin, SharedRow};
 
-use super::suspects::Suspect;
+use super::candidates::RenameCandidate;
 
 const STEP: &str = "compare an event with the stored order";
 /// How many rows of one event are compared in each table.
@@ -21,7 +23,7 @@ const MAX_ROWS: usize = 3;
 
 /// A part of a table's order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Part {
+pub(super) enum OrderPart {
     /// All of it for the rows with these key columns, payment attempts included.
     Rows { key: String },
     /// Which rows the list with this name has.
@@ -32,18 +34,18 @@ pub(super) enum Part {
 
 /// A part that a source's events are missing from.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Loss {
+pub(super) struct MissingOrderPart {
     pub(super) source: Arc<str>,
     /// The table as the effects name it.
     pub(super) table: String,
-    pub(super) part: Part,
+    pub(super) part: OrderPart,
 }
 
 /// Whether the table has what an event writes. If it does not, the effect or the column is new, and no order was lost.
 ///
 /// The greatest of all samples counts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Evidence {
+enum TableEvidence {
     /// The event gives no value or null, which a new column has too.
     Unsure,
     Lacks,
@@ -51,16 +53,20 @@ enum Evidence {
 }
 
 /// What the suspects have shown.
-pub(super) struct Findings {
-    pub(super) losses: Vec<Loss>,
-    /// Each source, with a [table](Suspect::table), none of whose suspects has a body and an entity.
+pub(super) struct RenameFindings {
+    pub(super) losses: Vec<MissingOrderPart>,
+    /// Each source, with a [table](RenameCandidate::table), none of whose suspects has a body and an entity.
     pub(super) unread: Vec<(Arc<str>, Option<String>)>,
 }
 
-pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>) -> Findings {
+pub(super) async fn run(
+    store: &Store,
+    sources: &Sources,
+    suspects: Vec<RenameCandidate>,
+) -> RenameFindings {
     let mut is_read = BTreeMap::<_, bool>::new();
     let (mut found, mut seen) = (BTreeMap::new(), BTreeSet::new());
-    let owners = Owners::default();
+    let owners = OwnerCache::default();
     for suspect in suspects {
         if !seen.insert((
             suspect.origin.seq,
@@ -70,11 +76,11 @@ pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>
             continue;
         }
         let place = (suspect.origin.entity.source.clone(), suspect.table.clone());
-        let probe = Probe {
+        let probe = RenameProbe {
             sources: sources.clone(),
             owners: owners.clone(),
             suspect,
-            proven: with_evidence(&found, |evidence| evidence == Evidence::Has),
+            proven: with_evidence(&found, |evidence| evidence == TableEvidence::Has),
         };
         // A damaged event, or an effect that does not fit its table, has its own problem. The other events still count.
         let Ok(gaps) = store.read(probe).await else {
@@ -87,38 +93,41 @@ pub(super) async fn run(store: &Store, sources: &Sources, suspects: Vec<Suspect>
         }
     }
     is_read.retain(|_, is_read| !*is_read);
-    Findings {
-        losses: with_evidence(&found, |evidence| evidence != Evidence::Lacks),
+    RenameFindings {
+        losses: with_evidence(&found, |evidence| evidence != TableEvidence::Lacks),
         unread: is_read.into_keys().collect(),
     }
 }
 
-fn with_evidence(found: &BTreeMap<Loss, Evidence>, wanted: impl Fn(Evidence) -> bool) -> Vec<Loss> {
+fn with_evidence(
+    found: &BTreeMap<MissingOrderPart, TableEvidence>,
+    wanted: impl Fn(TableEvidence) -> bool,
+) -> Vec<MissingOrderPart> {
     let found = found.iter().filter(|(_, evidence)| wanted(**evidence));
     found.map(|(loss, _)| loss.clone()).collect()
 }
 
 /// Examines one event.
-struct Probe {
+struct RenameProbe {
     sources: Sources,
-    owners: Owners,
-    suspect: Suspect,
+    owners: OwnerCache,
+    suspect: RenameCandidate,
     /// The losses that need no further evidence.
-    proven: Vec<Loss>,
+    proven: Vec<MissingOrderPart>,
 }
 
 /// A part of a row's order that lacks the event.
-struct Gap<'e> {
+struct OrderGap<'e> {
     key: &'e RowKey,
     id: &'e RowId,
-    part: Part,
+    part: OrderPart,
     /// For a column, whether the event gives it another value than null.
     has_value: bool,
 }
 
-impl Transaction for Probe {
+impl Transaction for RenameProbe {
     /// `None` if the event has no body or no entity.
-    type Output = Option<Vec<(Loss, Evidence)>>;
+    type Output = Option<Vec<(MissingOrderPart, TableEvidence)>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -146,7 +155,7 @@ impl Transaction for Probe {
             .map(|key| &key.shape.table)
             .filter(|table| self.suspect.table.as_ref().is_none_or(|own| own == *table))
             .collect();
-        let mut loader = Loader::new(&self.sources, &self.owners, 0);
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, 0);
         for table in tables {
             let event = TableEvent::read(conn, &mut loader, source, origin.seq, table).await?;
             let (Some(event), Some(written)) = (event, self.sources.tables().get(table)) else {
@@ -156,7 +165,7 @@ impl Transaction for Probe {
                 .gaps(conn, &mut loader, source, &event, written)
                 .await?
             {
-                let loss = Loss {
+                let loss = MissingOrderPart {
                     source: source.id.clone(),
                     table: gap.key.table().to_owned(),
                     part: gap.part.clone(),
@@ -170,15 +179,15 @@ impl Transaction for Probe {
     }
 }
 
-impl Probe {
+impl RenameProbe {
     async fn gaps<'e>(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         source: &'e Source,
         event: &'e TableEvent,
         table: &WrittenTable,
-    ) -> Result<Vec<Gap<'e>>> {
+    ) -> Result<Vec<OrderGap<'e>>> {
         let mut gaps = Vec::new();
         if event.is_unusable {
             return Ok(gaps);
@@ -194,15 +203,15 @@ impl Probe {
             for write in writes {
                 let key = &write.effect.key;
                 gaps.extend(self.missing(&row, id, write).into_iter().map(|part| {
-                    let has_value = matches!(&part, Part::Column { name } if write.effect.cell(&write.cells, name).to_text().is_some());
-                    Gap { key, id, part, has_value }
+                    let has_value = matches!(&part, OrderPart::Column { name } if write.effect.cell(&write.cells, name).to_text().is_some());
+                    OrderGap { key, id, part, has_value }
                 }));
             }
             if self.suspect.may_hide_columns && event.opaque.is_empty() {
                 gaps.extend(
                     self.hidden_columns(&row, writes, table)
                         .into_iter()
-                        .map(|part| Gap {
+                        .map(|part| OrderGap {
                             key: &writes[0].effect.key,
                             id,
                             part,
@@ -216,13 +225,13 @@ impl Probe {
                 .effects
                 .iter()
                 .find(|effect| effect.name() == write.effect);
-            if let Reach::Row(id) = &write.reach
+            if let ChangedRows::Row(id) = &write.reach
                 && let Some(effect) = effect.filter(|effect| effect.statements().is_some())
                 && let Some(key) = effect.key().filter(|key| key.shape == id.shape)
             {
                 let row = loader.peek(conn, id).await?;
                 let parts = self.missing_origins(&row, id, &write.write.among(&table.columns));
-                gaps.extend(parts.into_iter().map(|part| Gap {
+                gaps.extend(parts.into_iter().map(|part| OrderGap {
                     key,
                     id,
                     part,
@@ -234,16 +243,16 @@ impl Probe {
     }
 
     /// Lists the parts of a row's order that lack a write. Pure.
-    fn missing(&self, row: &SharedRow, id: &RowId, write: &ComputedWrite) -> Vec<Part> {
+    fn missing(&self, row: &SharedRow, id: &RowId, write: &ComputedWrite) -> Vec<OrderPart> {
         let given = write.effect.given(Some(&write.cells));
         if let Some(report) = &write.report {
             // The row may show an older payment attempt, so only its reports say what it knows.
-            if row.reports.of(&report.attempt).next().is_none() {
+            if row.payments.of_attempt(&report.attempt).next().is_none() {
                 return vec![rows(id)];
             }
             let unknown = given
                 .into_iter()
-                .filter(|name| row.reports.origin_of(&report.attempt, name).is_none());
+                .filter(|name| row.payments.origin_of(&report.attempt, name).is_none());
             return unknown.map(column).collect();
         }
         let mut parts = self.missing_origins(row, id, &given);
@@ -253,15 +262,15 @@ impl Probe {
                 .sources
                 .tables()
                 .schema
-                .list_of(&id.shape.table, &row.child)
+                .list_of(&id.shape.table, &row.list_position)
                 .is_none()
         {
-            parts.push(Part::List { name: name.clone() });
+            parts.push(OrderPart::List { name: name.clone() });
         }
         parts
     }
 
-    fn missing_origins(&self, row: &SharedRow, id: &RowId, columns: &[&str]) -> Vec<Part> {
+    fn missing_origins(&self, row: &SharedRow, id: &RowId, columns: &[&str]) -> Vec<OrderPart> {
         if self.is_missing_from(id, row.origins.newest.as_ref()) {
             return vec![rows(id)];
         }
@@ -297,7 +306,7 @@ impl Probe {
         row: &SharedRow,
         writes: &[ComputedWrite],
         table: &WrittenTable,
-    ) -> Vec<Part> {
+    ) -> Vec<OrderPart> {
         let is_hidden = |name: &&String| {
             let origin = row.origins.of_column(name);
             origin.is_some_and(|origin| origin.is(&self.suspect.origin))
@@ -314,23 +323,23 @@ impl Probe {
     }
 }
 
-fn rows(id: &RowId) -> Part {
-    Part::Rows {
+fn rows(id: &RowId) -> OrderPart {
+    OrderPart::Rows {
         key: id.shape.columns.clone(),
     }
 }
 
-fn column(name: &str) -> Part {
-    Part::Column {
+fn column(name: &str) -> OrderPart {
+    OrderPart::Column {
         name: name.to_owned(),
     }
 }
 
-impl Gap<'_> {
-    async fn evidence(&self, conn: &mut Conn<'_>) -> Result<Evidence> {
+impl OrderGap<'_> {
+    async fn evidence(&self, conn: &mut Conn<'_>) -> Result<TableEvidence> {
         let column = match &self.part {
-            Part::Column { name } => Some(&**name),
-            Part::Rows { .. } | Part::List { .. } => None,
+            OrderPart::Column { name } => Some(&**name),
+            OrderPart::Rows { .. } | OrderPart::List { .. } => None,
         };
         let stored = self
             .key
@@ -338,11 +347,11 @@ impl Gap<'_> {
             .await
             .step(STEP)?;
         Ok(match (stored, column) {
-            (Some(_), None) => Evidence::Has,
-            (None, None) => Evidence::Lacks,
-            (Some(Cell::Null) | None, Some(_)) if self.has_value => Evidence::Lacks,
-            (Some(Cell::Null) | None, Some(_)) => Evidence::Unsure,
-            (Some(_), Some(_)) => Evidence::Has,
+            (Some(_), None) => TableEvidence::Has,
+            (None, None) => TableEvidence::Lacks,
+            (Some(Cell::Null) | None, Some(_)) if self.has_value => TableEvidence::Lacks,
+            (Some(Cell::Null) | None, Some(_)) => TableEvidence::Unsure,
+            (Some(_), Some(_)) => TableEvidence::Has,
         })
     }
 }

@@ -7,12 +7,14 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
-use sekali_engine::apply::side_paths::stored::{Loader, Owners, Reach, TableEvent};
+use sekali_engine::apply::side_paths::stored::{
+    ChangedRows, OwnerCache, SnapshotLoader, TableEvent,
+};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::ReadAppliedEffects;
 use sekali_model::order::EffectOrder;
 
-use super::suspects::{EVENTS, Suspect};
+use super::candidates::{EVENTS, RenameCandidate};
 
 /// Lists the name and the table of each effect whose statements take part in the order of a row.
 pub(super) fn ordered_statements(source: &Source) -> Vec<(&str, &str)> {
@@ -31,10 +33,10 @@ pub(super) struct FindUnordered {
 }
 
 impl Transaction for FindUnordered {
-    type Output = Vec<Suspect>;
+    type Output = Vec<RenameCandidate>;
     const STEP: &'static str = "look for statements that ran without an order";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Suspect>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<RenameCandidate>> {
         let mut seqs = BTreeSet::new();
         for direction in ["asc", "desc"] {
             let sql = format!(
@@ -52,8 +54,8 @@ impl Transaction for FindUnordered {
         }
         .run(conn)
         .await?;
-        let owners = Owners::default();
-        let mut loader = Loader::new(&self.sources, &owners, 0);
+        let owners = OwnerCache::default();
+        let mut loader = SnapshotLoader::new(&self.sources, &owners, 0);
         let mut suspects = Vec::new();
         for (name, table) in ordered_statements(&self.source) {
             for (seq, effects) in &applied {
@@ -61,11 +63,11 @@ impl Transaction for FindUnordered {
                     && let Some(event) =
                         TableEvent::read(conn, &mut loader, &self.source, *seq, table).await?
                     && let Some(write) = event.opaque.iter().find(|write| write.effect == name)
-                    && let Reach::Row(id) = &write.reach
+                    && let ChangedRows::Row(id) = &write.reach
                     && loader.find_owner(conn, id).await?.as_ref() != Some(&event.origin.entity)
                     && loader.peek(conn, id).await?.origins.newest.is_none()
                 {
-                    suspects.push(Suspect {
+                    suspects.push(RenameCandidate {
                         origin: Arc::new(event.origin),
                         table: Some(table.to_owned()),
                         may_hide_columns: false,

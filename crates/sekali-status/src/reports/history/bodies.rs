@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Kind, Rows, Select};
+use sekali_db::rows::{Kind, Select, ValueRows};
 use sekali_db::{Conn, Transaction};
 use sekali_engine::store::MAX_BODY_BYTES;
 use sekali_engine::store::payloads::StoredBody;
@@ -12,7 +12,7 @@ use super::{EventRow, events_by_seq};
 
 /// An event with its headers and body.
 #[derive(Clone, Debug)]
-pub struct StoredEvent {
+pub struct EventWithBody {
     /// The event's metadata and status.
     pub row: EventRow,
     /// The stored headers, as a JSON object.
@@ -47,15 +47,15 @@ static LENGTHS: Select = Select::new(
 
 impl Transaction for ReadEvents {
     /// The events, and how many entries of `seqs` were consumed.
-    type Output = (Vec<StoredEvent>, usize);
+    type Output = (Vec<EventWithBody>, usize);
     const STEP: &'static str = "read events";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<StoredEvent>, usize)> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<EventWithBody>, usize)> {
         if self.seqs.is_empty() {
             return Ok((Vec::new(), 0));
         }
         let consumed = self.fitting(conn).await?;
-        let rows: Rows<'_> = self.seqs[..consumed].iter().copied().collect();
+        let rows: ValueRows<'_> = self.seqs[..consumed].iter().copied().collect();
         let events = events_by_seq(conn, &self.seqs[..consumed]).await?;
         let mut payloads: HashMap<i64, _> = conn
             .select_all(&PAYLOADS, &rows, |index, row| {
@@ -74,7 +74,7 @@ impl Transaction for ReadEvents {
         let event = |row: EventRow| {
             let (headers, body) = payloads.remove(&row.seq).unwrap_or_default();
             let headers = headers.unwrap_or_default();
-            StoredEvent {
+            EventWithBody {
                 body_damaged: body.as_ref().is_some_and(StoredBody::is_damaged)
                     || sekali_model::headers::decode(&headers).is_none(),
                 headers,
@@ -89,7 +89,7 @@ impl Transaction for ReadEvents {
 impl ReadEvents {
     /// Returns how many leading events fit in one batch.
     pub(crate) async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
-        let rows: Rows<'_> = self.seqs.iter().copied().collect();
+        let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
         let lengths: HashMap<usize, Option<i64>> = conn
             .select_all(&LENGTHS, &rows, |index, row| Ok((index, row.get("bytes")?)))
             .await

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use sekali_db::error::{Error, Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind, Transaction, Value};
 use sekali_engine::store::entities::columns;
 use sekali_engine::store::past::find_event_seq;
@@ -132,8 +132,8 @@ impl Transaction for ReadEntityPage {
     }
 }
 
-fn seq_rows(seqs: &[i64]) -> Rows<'static> {
-    let mut rows = Rows::with_capacity(1, seqs.len());
+fn seq_rows(seqs: &[i64]) -> ValueRows<'static> {
+    let mut rows = ValueRows::with_capacity(1, seqs.len());
     for seq in seqs {
         rows.push([Value::Int(*seq)]);
     }

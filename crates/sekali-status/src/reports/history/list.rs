@@ -93,7 +93,7 @@ impl Transaction for FindEvents {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<EventPage> {
         let (filter, tenant) = (&self.list.filter, self.tenant.as_deref());
         let last_id = filter.id_prefix.as_deref().map(ids::prefix_upper_bound);
-        let mut search = Search {
+        let mut search = PageSearch {
             condition: filter.condition(last_id.as_deref()),
             limit: usize::try_from(self.list.limit).unwrap_or(0),
             min_seq: 0,
@@ -142,7 +142,7 @@ impl Transaction for FindEvents {
 }
 
 /// The state of the search for one page.
-struct Search<'f> {
+struct PageSearch<'f> {
     condition: WhereClause<'f>,
     limit: usize,
     /// The lowest `seq` that can match.
@@ -156,7 +156,7 @@ struct Search<'f> {
     passed_over: usize,
 }
 
-impl<'f> Search<'f> {
+impl<'f> PageSearch<'f> {
     /// Adds a condition, if it has a value.
     fn narrow(&mut self, sql: &str, value: Option<&'f str>) {
         if let Some(value) = value {

@@ -20,18 +20,18 @@ const MAX_NAMED: usize = 6;
 
 /// What is stored about an event beside its row of the inbox.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Evidence {
+pub(super) struct ResultEvidence {
     /// The decisions of each attempt that applied the event. A forced replay adds one, and pruning removes them.
-    pub(super) attempts: Vec<Vec<Decision>>,
+    pub(super) attempts: Vec<Vec<AttemptDecision>>,
     /// Its messages, oldest first.
-    pub(super) messages: Vec<Message>,
+    pub(super) messages: Vec<MessageSummary>,
 }
 
 /// What an attempt recorded about one effect.
 #[derive(Clone, Debug, Deserialize)]
-pub(super) struct Decision {
+pub(super) struct AttemptDecision {
     effect: String,
-    decision: EffectDecision,
+    decision: StoredEffectDecision,
     reason: Option<Reason>,
     /// Present if a late event wrote only some columns.
     columns: Option<IgnoredAny>,
@@ -39,7 +39,7 @@ pub(super) struct Decision {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum EffectDecision {
+enum StoredEffectDecision {
     Applied,
     Unchanged,
     Skipped,
@@ -47,7 +47,7 @@ enum EffectDecision {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Message {
+pub(super) struct MessageSummary {
     pub(super) seq: i64,
     pub(super) destination: String,
     pub(super) effect: String,
@@ -65,7 +65,7 @@ pub(super) struct Message {
 
 /// How a part ended, from the least to the most important.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum State {
+enum PartState {
     NothingToDo,
     Late,
     Done,
@@ -76,14 +76,14 @@ enum State {
     Failed,
 }
 
-struct Part {
-    state: State,
+struct ResultPart {
+    state: PartState,
     words: String,
     error: Option<String>,
 }
 
-impl Part {
-    fn new(state: State, words: impl Into<String>) -> Self {
+impl ResultPart {
+    fn new(state: PartState, words: impl Into<String>) -> Self {
         Self {
             state,
             words: words.into(),
@@ -97,7 +97,7 @@ impl Part {
     }
 }
 
-pub(super) fn result(event: &EventRow, evidence: &Evidence) -> EventResult {
+pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult {
     let mut parts = effect_parts(evidence);
     parts.extend(own_part(event, evidence));
     let messages = &evidence.messages;
@@ -116,13 +116,13 @@ pub(super) fn result(event: &EventRow, evidence: &Evidence) -> EventResult {
     }
     let deciding = parts.first();
     EventResult {
-        kind: match deciding.map_or(State::NothingToDo, |part| part.state) {
-            State::NothingToDo | State::Dismissed => ResultKind::NothingToDo,
-            State::Late => ResultKind::Late,
-            State::Done => ResultKind::Done,
-            State::Waiting => ResultKind::Waiting,
-            State::Retrying => ResultKind::Retrying,
-            State::Failed => ResultKind::Failed,
+        kind: match deciding.map_or(PartState::NothingToDo, |part| part.state) {
+            PartState::NothingToDo | PartState::Dismissed => ResultKind::NothingToDo,
+            PartState::Late => ResultKind::Late,
+            PartState::Done => ResultKind::Done,
+            PartState::Waiting => ResultKind::Waiting,
+            PartState::Retrying => ResultKind::Retrying,
+            PartState::Failed => ResultKind::Failed,
         },
         summary: named.join("; "),
         error: deciding.and_then(|part| part.error.clone()),
@@ -130,21 +130,21 @@ pub(super) fn result(event: &EventRow, evidence: &Evidence) -> EventResult {
 }
 
 /// Returns the state of an event or a message that is neither finished nor given up.
-fn pending_state(status: Status, reason: Option<Reason>, attempts: i64) -> State {
+fn pending_state(status: Status, reason: Option<Reason>, attempts: i64) -> PartState {
     // An attempt that is running is already counted.
     let runs_again = status == Status::Processing && attempts > 1;
     if status.awaits_retry(reason) || runs_again {
-        State::Retrying
+        PartState::Retrying
     } else {
-        State::Waiting
+        PartState::Waiting
     }
 }
 
 /// Describes what the event's own row adds to its effects and messages.
-fn own_part(event: &EventRow, evidence: &Evidence) -> Option<Part> {
+fn own_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart> {
     let reason = event.reason.as_deref().and_then(Reason::from_code);
     let explained = |state, otherwise: &str| {
-        Part::new(state, event.explanation().map_or(otherwise.into(), phrase))
+        ResultPart::new(state, event.explanation().map_or(otherwise.into(), phrase))
     };
     // A later release may have written a status that is unknown here.
     let status = Status::from_code(&event.status).unwrap_or(Status::Received);
@@ -152,63 +152,69 @@ fn own_part(event: &EventRow, evidence: &Evidence) -> Option<Part> {
         Status::Processed => return applied_part(event, reason, evidence),
         // Nothing has failed, although it is stored like an event that waits for its table to fit.
         Status::Received if event.status_detail == Some(Detail::WaitingForLock) => {
-            explained(State::Waiting, "").with_error(&event.error_message)
+            explained(PartState::Waiting, "").with_error(&event.error_message)
         }
         Status::Received | Status::Processing | Status::Failed => {
             explained(pending_state(status, reason, event.attempts), "queued")
                 .with_error(&event.error_message)
         }
         Status::DeadLetter => {
-            explained(State::Failed, "could not be applied").with_error(&event.error_message)
+            explained(PartState::Failed, "could not be applied").with_error(&event.error_message)
         }
-        Status::IgnoredOutOfOrder => explained(State::Late, "a newer event was applied"),
+        Status::IgnoredOutOfOrder => explained(PartState::Late, "a newer event was applied"),
         Status::IgnoredTransition => explained(ignored_state(reason), "no transition"),
         // It is of the other environment.
         Status::IgnoredUnmatched if reason == Some(Reason::NoEffect) => {
             match &event.error_message {
-                Some(exclusion) => Part::new(State::NothingToDo, phrase(exclusion)),
-                None => explained(State::NothingToDo, ""),
+                Some(exclusion) => ResultPart::new(PartState::NothingToDo, phrase(exclusion)),
+                None => explained(PartState::NothingToDo, ""),
             }
         }
-        Status::IgnoredUnmatched => explained(State::NothingToDo, "no effect matches"),
+        Status::IgnoredUnmatched => explained(PartState::NothingToDo, "no effect matches"),
         Status::Discarded if reason == Some(Reason::DiscardedByOperator) => {
-            Part::new(State::Dismissed, "dismissed by an operator")
+            ResultPart::new(PartState::Dismissed, "dismissed by an operator")
         }
-        Status::Discarded => Part::new(State::NothingToDo, "replaced by its webhook"),
-        Status::Erased => Part::new(State::NothingToDo, "erased"),
+        Status::Discarded => ResultPart::new(PartState::NothingToDo, "replaced by its webhook"),
+        Status::Erased => ResultPart::new(PartState::NothingToDo, "erased"),
     })
 }
 
 /// Describes the forward of an applied event, or the event itself if its attempts are gone.
-fn applied_part(event: &EventRow, reason: Option<Reason>, evidence: &Evidence) -> Option<Part> {
+fn applied_part(
+    event: &EventRow,
+    reason: Option<Reason>,
+    evidence: &ResultEvidence,
+) -> Option<ResultPart> {
     if event.is_refused() {
         let answer = event.error_message.as_deref();
-        return Some(Part::new(
-            State::Failed,
+        return Some(ResultPart::new(
+            PartState::Failed,
             answer.unwrap_or("the application refused it"),
         ));
     }
     if let Some((reason, summary)) = event.error_message.as_deref().and_then(read_summary) {
         let words = Vec::from_iter(summary_parts(&summary)).join("; ");
-        return Some(Part::new(handled_state(reason), words));
+        return Some(ResultPart::new(handled_state(reason), words));
     }
     if event.origin == EventOrigin::Imported {
-        return Some(Part::new(State::Done, "handled before Sekali"));
+        return Some(ResultPart::new(PartState::Done, "handled before Sekali"));
     }
-    let has_applied = |decision: &Decision| decision.decision == EffectDecision::Applied;
+    let has_applied =
+        |decision: &AttemptDecision| decision.decision == StoredEffectDecision::Applied;
     let has_effect = evidence.attempts.iter().flatten().any(has_applied);
     match reason {
         _ if event.status_detail == Some(Detail::Forwarded) => {
-            Some(Part::new(State::Done, "forwarded"))
+            Some(ResultPart::new(PartState::Done, "forwarded"))
         }
         Some(Reason::Unchanged) if evidence.attempts.is_empty() => {
-            Some(Part::new(State::NothingToDo, "changed no row"))
+            Some(ResultPart::new(PartState::NothingToDo, "changed no row"))
         }
-        _ if evidence.attempts.is_empty() => {
-            Some(Part::new(State::Done, "applied, but no details are kept"))
-        }
+        _ if evidence.attempts.is_empty() => Some(ResultPart::new(
+            PartState::Done,
+            "applied, but no details are kept",
+        )),
         Some(Reason::AlreadyApplied) if !has_effect => {
-            Some(Part::new(State::Done, "applied before"))
+            Some(ResultPart::new(PartState::Done, "applied before"))
         }
         _ if has_effect => None,
         // Effects that changed nothing leave one of these reasons, unless there is a forward.
@@ -218,20 +224,20 @@ fn applied_part(event: &EventRow, reason: Option<Reason>, evidence: &Evidence) -
             | Reason::VersionRegressed
             | Reason::GapTimedOut,
         ) => None,
-        _ => Some(Part::new(State::Done, "forwarded")),
+        _ => Some(ResultPart::new(PartState::Done, "forwarded")),
     }
 }
 
 /// Describes the effects, except those whose message is stored.
 ///
 /// A forced replay may find an effect late that was applied the first time. Then only the first time counts.
-fn effect_parts(evidence: &Evidence) -> Vec<Part> {
+fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
     let sent: BTreeSet<(&str, &str)> = evidence
         .messages
         .iter()
         .map(|message| (&*message.effect, &*message.destination))
         .collect();
-    let mut described: Vec<(&str, Part)> = Vec::new();
+    let mut described: Vec<(&str, ResultPart)> = Vec::new();
     for decisions in &evidence.attempts {
         // Effects may share a name, so each message stands for one of them.
         let mut unmatched = Vec::from_iter(sent.iter().map(|(effect, _)| *effect));
@@ -250,17 +256,17 @@ fn effect_parts(evidence: &Evidence) -> Vec<Part> {
     }
     let done: BTreeSet<&str> = described
         .iter()
-        .filter(|(_, part)| part.state == State::Done)
+        .filter(|(_, part)| part.state == PartState::Done)
         .map(|(name, _)| *name)
         .collect();
     described
         .into_iter()
-        .filter(|(name, part)| part.state == State::Done || !done.contains(name))
+        .filter(|(name, part)| part.state == PartState::Done || !done.contains(name))
         .map(|(_, part)| part)
         .collect()
 }
 
-fn effect_part(decision: &Decision) -> Part {
+fn effect_part(decision: &AttemptDecision) -> ResultPart {
     let name = decision.effect.as_str();
     // A default name is a verb and a table or destination.
     let (did, target) = match name.split_once(' ') {
@@ -270,63 +276,63 @@ fn effect_part(decision: &Decision) -> Part {
         _ => ("applied", name),
     };
     let (state, did) = match (decision.decision, decision.reason) {
-        (EffectDecision::Applied, _) if decision.columns.is_some() => {
-            (State::Done, "wrote some columns of")
+        (StoredEffectDecision::Applied, _) if decision.columns.is_some() => {
+            (PartState::Done, "wrote some columns of")
         }
         // Its message was pruned, and may have been discarded or unwanted.
-        (EffectDecision::Applied, _) if name.starts_with("message ") => {
-            return Part::new(
-                State::Done,
+        (StoredEffectDecision::Applied, _) if name.starts_with("message ") => {
+            return ResultPart::new(
+                PartState::Done,
                 format!("{did} {target}, but no outcome is kept"),
             );
         }
-        (EffectDecision::Applied, _) => (State::Done, did),
-        (EffectDecision::Unchanged, _) => (State::NothingToDo, "changed no row in"),
-        (EffectDecision::Skipped, None | Some(Reason::AlreadyApplied)) => {
-            (State::NothingToDo, "skipped")
+        (StoredEffectDecision::Applied, _) => (PartState::Done, did),
+        (StoredEffectDecision::Unchanged, _) => (PartState::NothingToDo, "changed no row in"),
+        (StoredEffectDecision::Skipped, None | Some(Reason::AlreadyApplied)) => {
+            (PartState::NothingToDo, "skipped")
         }
-        (EffectDecision::Skipped, Some(_)) => (State::Late, "too late for"),
-        (EffectDecision::Ignored, reason) => (ignored_state(reason), "no transition in"),
+        (StoredEffectDecision::Skipped, Some(_)) => (PartState::Late, "too late for"),
+        (StoredEffectDecision::Ignored, reason) => (ignored_state(reason), "no transition in"),
     };
-    Part::new(state, format!("{did} {target}"))
+    ResultPart::new(state, format!("{did} {target}"))
 }
 
 /// A state machine that has moved past a state makes its event late, as "pending" is after "paid".
-fn ignored_state(reason: Option<Reason>) -> State {
+fn ignored_state(reason: Option<Reason>) -> PartState {
     if reason == Some(Reason::StateClosed) {
-        State::Late
+        PartState::Late
     } else {
-        State::NothingToDo
+        PartState::NothingToDo
     }
 }
 
-fn message_parts(message: &Message, all: &[Message]) -> Vec<Part> {
+fn message_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<ResultPart> {
     let to = &message.destination;
     let part = match message.status {
         // After an erasure, only the reason shows that it went to handlers.
         Status::Processed
-            if message.is_for_handlers || handled_state(message.reason) != State::Done =>
+            if message.is_for_handlers || handled_state(message.reason) != PartState::Done =>
         {
             return handler_parts(message, all);
         }
-        Status::Processed => Part::new(State::Done, format!("sent to {to}")),
-        Status::DeadLetter if message.is_replaced => Part::new(
-            State::Failed,
+        Status::Processed => ResultPart::new(PartState::Done, format!("sent to {to}")),
+        Status::DeadLetter if message.is_replaced => ResultPart::new(
+            PartState::Failed,
             format!("failed at {to} and was replayed, so dismiss it"),
         ),
         Status::DeadLetter => {
-            Part::new(State::Failed, format!("failed at {to}")).with_error(&message.text)
+            ResultPart::new(PartState::Failed, format!("failed at {to}")).with_error(&message.text)
         }
         status if status.is_pending() => {
             let state = pending_state(status, message.reason, message.attempts);
             let words = match state {
-                State::Retrying => format!("failed at {to}"),
+                PartState::Retrying => format!("failed at {to}"),
                 _ => format!("waits for {to}"),
             };
-            Part::new(state, words).with_error(&message.text)
+            ResultPart::new(state, words).with_error(&message.text)
         }
         _ if message.is_replaced => return Vec::new(),
-        _ => Part::new(State::Dismissed, format!("discarded for {to}")),
+        _ => ResultPart::new(PartState::Dismissed, format!("discarded for {to}")),
     };
     vec![part]
 }
@@ -334,9 +340,9 @@ fn message_parts(message: &Message, all: &[Message]) -> Vec<Part> {
 /// Describes what an application's handlers did with one of an event's messages.
 ///
 /// After a replay, one message may say "no handler matched" and the next "ran pay". Then only the second counts.
-fn handler_parts(message: &Message, all: &[Message]) -> Vec<Part> {
+fn handler_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<ResultPart> {
     let state = handled_state(message.reason);
-    let has_done_more = |other: &Message| {
+    let has_done_more = |other: &MessageSummary| {
         other.destination == message.destination
             && other.status == Status::Processed
             && handled_state(other.reason) > state
@@ -346,18 +352,21 @@ fn handler_parts(message: &Message, all: &[Message]) -> Vec<Part> {
     }
     match &message.text {
         Some(summary) => {
-            Vec::from_iter(summary_parts(summary).map(|words| Part::new(state, words)))
+            Vec::from_iter(summary_parts(summary).map(|words| ResultPart::new(state, words)))
         }
-        None => vec![Part::new(state, format!("sent to {}", message.destination))],
+        None => vec![ResultPart::new(
+            state,
+            format!("sent to {}", message.destination),
+        )],
     }
 }
 
 /// Returns the state for the reason why no handler ran.
-fn handled_state(reason: Option<Reason>) -> State {
+fn handled_state(reason: Option<Reason>) -> PartState {
     match reason {
-        Some(Reason::NoEffect | Reason::Unchanged) => State::NothingToDo,
-        Some(Reason::OlderTime) => State::Late,
-        _ => State::Done,
+        Some(Reason::NoEffect | Reason::Unchanged) => PartState::NothingToDo,
+        Some(Reason::OlderTime) => PartState::Late,
+        _ => PartState::Done,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds the events that may be waiting, retrying or failed, through the queues and not through the finished rows.
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind};
 use sekali_engine::store::chunks::parse_seqs;
 use sekali_engine::store::scan::candidates::{Candidates, MAX_CANDIDATES};
@@ -78,7 +78,7 @@ async fn queued(conn: &mut Conn<'_>) -> Result<Option<Vec<i64>>> {
         return Ok(None);
     }
     if !messages.is_empty() {
-        let messages: Rows<'_> = messages.into_iter().collect();
+        let messages: ValueRows<'_> = messages.into_iter().collect();
         let found = conn.select_all(&EVENT, &messages, |_, row| row.get::<i64>("inbox_seq"));
         events.extend(found.await.step(STEP)?);
     }

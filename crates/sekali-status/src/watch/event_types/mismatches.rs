@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{Rows, Select};
+use sekali_db::rows::{Select, ValueRows};
 use sekali_db::{Conn, Kind};
 use sekali_engine::store::details;
 use sekali_model::reason::{Detail, Status};
 
-use super::{Account, Dismissal, Dismissed};
+use super::{Dismissal, Dismissals, EventTypeStats};
 
 /// The most marked events that an account keeps.
 const MAX_MARKED: usize = 1_000;
@@ -46,17 +46,17 @@ static STATES: Select = Select::new(
     &[Kind::Int],
 );
 
-impl Account {
+impl EventTypeStats {
     /// Reads its suspects again, since a worker or a replay may have run them. Keeps those that are marked or unfinished.
     pub(super) async fn judge_suspects(
         &mut self,
         conn: &mut Conn<'_>,
-        dismissed: Option<&Dismissed>,
+        dismissed: Option<&Dismissals>,
     ) -> Result<()> {
         if self.suspects.is_empty() {
             return Ok(());
         }
-        let mut rows = Rows::with_capacity(1, self.suspects.len());
+        let mut rows = ValueRows::with_capacity(1, self.suspects.len());
         for seq in &self.suspects {
             rows.push([(*seq).into()]);
         }

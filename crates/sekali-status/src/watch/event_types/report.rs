@@ -8,7 +8,7 @@ use sekali_db::error::Result;
 use sekali_model::text::time;
 use serde::Serialize;
 
-use super::{Account, Accounts, MAX_NEWEST, MAX_TYPES, TypeCount};
+use super::{AllEventTypeStats, EventTypeStats, MAX_NEWEST, MAX_TYPES, TypeCount};
 use crate::reports::results::ReadResults;
 use crate::reports::{EventRow, ResultKind};
 
@@ -107,12 +107,15 @@ impl EventTypeRow {
 
 /// Reads the accounts of these sources, in their order.
 pub async fn read_event_types(store: &Store, sources: &[String]) -> Result<Vec<SourceTypes>> {
-    let (accounts, empty) = (Accounts::read(store, Vec::new()).await?, Account::default());
+    let (accounts, empty) = (
+        AllEventTypeStats::read(store, Vec::new()).await?,
+        EventTypeStats::default(),
+    );
     let account = |source: &String| accounts.by_source.get(source).unwrap_or(&empty);
     let counts: Vec<_> = sources
         .iter()
         .map(account)
-        .flat_map(Account::counts)
+        .flat_map(EventTypeStats::counts)
         .collect();
     let results_cover = (MAX_RESULTS / counts.len().max(1)).clamp(1, MAX_NEWEST);
     let seqs = counts

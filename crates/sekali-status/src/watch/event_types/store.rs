@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_db::error::{Result, StepContext as _, if_granted};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value, from_row};
 use sekali_engine::sources::source::{Source, Sources};
 use sekali_model::clock::millis;
@@ -14,10 +14,10 @@ use serde::de::DeserializeOwned;
 
 use super::mismatches::may_run;
 use super::shifted::{MAX_SHIFTED, find_shifted};
-use super::{Account, Dismissed};
+use super::{Dismissals, EventTypeStats};
 use crate::reports::results::RESULTS_LEN;
 use crate::reports::{ResultKind, events_by_seq};
-use crate::watch::cursor::{Round, Watcher, follow};
+use crate::watch::cursor::{WatchBatch, Watcher, follow};
 use crate::watch::traffic::{MINUTE_MS, TrafficRecorder};
 
 const STEP: &str = "count events by their types";
@@ -34,9 +34,9 @@ const REJUDGED_LEN: usize = 100;
 
 /// The accounts of all sources.
 #[derive(Debug, Default)]
-pub struct Accounts {
-    pub(crate) by_source: BTreeMap<String, Account>,
-    pub(crate) dismissed: BTreeMap<String, Dismissed>,
+pub struct AllEventTypeStats {
+    pub(crate) by_source: BTreeMap<String, EventTypeStats>,
+    pub(crate) dismissed: BTreeMap<String, Dismissals>,
     /// False if many events are not counted yet.
     pub(crate) is_complete: bool,
     /// The last `seq` that the stored accounts include.
@@ -44,7 +44,7 @@ pub struct Accounts {
 }
 
 /// An event to count.
-struct NewEvent {
+struct EventToCount {
     seq: i64,
     source: String,
     event_type: String,
@@ -61,7 +61,7 @@ fn parse<T: DeserializeOwned + Default>(json: Option<String>) -> T {
         .unwrap_or_default()
 }
 
-impl Accounts {
+impl AllEventTypeStats {
     /// Reads the accounts. If the database role may not read the stored ones, they have only the newest events.
     ///
     /// Only the sources in `judged` are asked whether their newest events have done something.
@@ -105,7 +105,7 @@ impl Accounts {
     async fn count(
         &mut self,
         conn: &mut Conn<'_>,
-        events: &[NewEvent],
+        events: &[EventToCount],
         judged: &[Arc<Source>],
     ) -> Result<()> {
         for event in events.iter().filter(|event| !event.is_imported) {
@@ -164,7 +164,7 @@ async fn acted_before_pruning(conn: &mut Conn<'_>, source: &str, cursor: i64) ->
 }
 
 /// Returns whether an unfinished or a recent event has done something. Otherwise keeps those that still may.
-async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut Account) -> Result<bool> {
+async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut EventTypeStats) -> Result<bool> {
     let mut seqs = BTreeSet::from_iter(std::mem::take(&mut account.unfinished));
     seqs.extend(account.newest(REJUDGED_LEN).iter().map(|(seq, _)| *seq));
     let mut unfinished = Vec::new();
@@ -187,12 +187,12 @@ async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut Account) -> Result<
     Ok(false)
 }
 
-async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<NewEvent>> {
+async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCount>> {
     const AFTER: &str = "select seq, source, event_type, received_at, processing_status, status_detail, \
         case when length(payload_hash) > 0 and (allowed_effects is null or origin = 'reconciled') then 0 else 1 end as is_imported \
         from webhook_inbox where seq > ? order by seq limit ?";
     conn.query(AFTER, &[after.into(), BATCH_LEN.into()], |row| {
-        Ok(from_row!(row => NewEvent {
+        Ok(from_row!(row => EventToCount {
             seq, source, event_type, received_at,
             status: row.get("processing_status")?,
             has_detail: row.get::<Option<Detail>>("status_detail")?.is_some(),
@@ -209,25 +209,25 @@ struct ReadAccounts {
 }
 
 impl Transaction for ReadAccounts {
-    type Output = Accounts;
+    type Output = AllEventTypeStats;
     const STEP: &'static str = STEP;
 
     fn within(&self) -> Duration {
         Duration::from_secs(10)
     }
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Accounts> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<AllEventTypeStats> {
         const BEFORE_NEWEST: &str =
             "select seq from webhook_inbox where seq > ? order by seq desc limit 1 offset ?";
         let mut accounts = if self.with_stored {
-            Accounts::stored(conn).await?
+            AllEventTypeStats::stored(conn).await?
         } else {
-            Accounts::default()
+            AllEventTypeStats::default()
         };
         let values = [accounts.cursor.into(), BATCH_LEN.into()];
         let skipped: Option<i64> = conn.query_value(BEFORE_NEWEST, &values).await.step(STEP)?;
         let events = events_after(conn, skipped.unwrap_or(accounts.cursor)).await?;
-        let counted = accounts.by_source.values().flat_map(Account::counts);
+        let counted = accounts.by_source.values().flat_map(EventTypeStats::counts);
         let counted_until = counted.map(|(_, count)| count.last_at).max().unwrap_or(0);
         accounts.is_complete = skipped.is_none()
             || events
@@ -250,8 +250,8 @@ impl Watcher for TypeWatcher {
     type Changes = Vec<(String, String)>;
     const STEP: &'static str = STEP;
 
-    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
-        store.read(ReadBatch(self.0.clone())).await
+    async fn observe(&mut self, store: &Store) -> Result<Option<WatchBatch<Self>>> {
+        store.read(ReadEventsToCount(self.0.clone())).await
     }
 
     async fn save(conn: &mut Conn<'_>, changed: &Self::Changes) -> Result<()> {
@@ -259,21 +259,21 @@ impl Watcher for TypeWatcher {
     }
 }
 
-struct ReadBatch(Sources);
+struct ReadEventsToCount(Sources);
 
-impl Transaction for ReadBatch {
-    type Output = Option<Round<TypeWatcher>>;
+impl Transaction for ReadEventsToCount {
+    type Output = Option<WatchBatch<TypeWatcher>>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut accounts = Accounts::stored(conn).await?;
+        let mut accounts = AllEventTypeStats::stored(conn).await?;
         let events = events_after(conn, accounts.cursor).await?;
         if events.is_empty() {
             return Ok(None);
         }
         // An event with a lower `seq` than a young one may not have committed yet. A time far ahead is a wrong clock.
         let now_ms = conn.now_ms().await.step(STEP)?;
-        let is_settled = |event: &&NewEvent| {
+        let is_settled = |event: &&EventToCount| {
             (now_ms - event.received_at).abs() >= millis(TrafficRecorder::SETTLE_TIME)
         };
         let settled = &events[..events.iter().take_while(is_settled).count()];
@@ -292,7 +292,7 @@ impl Transaction for ReadBatch {
             .into_iter()
             .filter(|(source, account)| before.get(source) != Some(account))
             .map(|(source, account)| (source, serde_json::json!(account).to_string()));
-        Ok(Some(Round {
+        Ok(Some(WatchBatch {
             cursor: CURSOR,
             from: accounts.cursor,
             to: last.seq,
@@ -331,7 +331,7 @@ async fn write(
     column: &'static Insert,
     values: &[(String, String)],
 ) -> Result<()> {
-    let mut rows = Rows::with_capacity(5, values.len());
+    let mut rows = ValueRows::with_capacity(5, values.len());
     for (source, json) in values {
         rows.push([
             Value::Text(source),
@@ -351,11 +351,11 @@ async fn write(
 pub struct ReadDismissed;
 
 impl Transaction for ReadDismissed {
-    type Output = BTreeMap<String, Dismissed>;
+    type Output = BTreeMap<String, Dismissals>;
     const STEP: &'static str = "read the dismissed problems";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        Ok(Accounts::stored(conn).await?.dismissed)
+        Ok(AllEventTypeStats::stored(conn).await?.dismissed)
     }
 }
 
@@ -364,7 +364,7 @@ pub struct DismissCauses {
     /// The id of the source.
     pub source: String,
     /// What is accepted from now on.
-    pub causes: Dismissed,
+    pub causes: Dismissals,
 }
 
 impl Transaction for DismissCauses {
@@ -372,7 +372,7 @@ impl Transaction for DismissCauses {
     const STEP: &'static str = "dismiss a problem";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let mut stored = Accounts::stored(conn).await?;
+        let mut stored = AllEventTypeStats::stored(conn).await?;
         let before = stored.dismissed.remove(&self.source).unwrap_or_default();
         let causes = serde_json::json!(&before | &self.causes).to_string();
         write(conn, &DISMISSED, &[(self.source.clone(), causes)]).await

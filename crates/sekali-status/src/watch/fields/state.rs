@@ -1,6 +1,6 @@
 //! Decides from sampled events whether a field has vanished or changed its shape. No I/O.
 
-use sekali_engine::sources::effect::Shape;
+use sekali_engine::sources::effect::ValueShape;
 use serde::{Deserialize, Serialize};
 
 /// A field is steady if this many events in a row agree about it.
@@ -11,19 +11,24 @@ const MIN_DIFFERENT: u32 = 5;
 /// What the sampled events of one type have shown about a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct FieldState {
-    pub(super) presence: Presence,
+    pub(super) presence: FieldPresence,
     /// `None` until an event has had a value.
     pub(super) shape: Option<ShapeState>,
 }
 
 impl FieldState {
     pub(super) const NEW: Self = Self {
-        presence: Presence::Present(0),
+        presence: FieldPresence::Present(0),
         shape: None,
     };
 
     /// Takes one more event into account.
-    pub(super) fn observe(&mut self, is_present: bool, shape: Option<Shape>, received_at: i64) {
+    pub(super) fn observe(
+        &mut self,
+        is_present: bool,
+        shape: Option<ValueShape>,
+        received_at: i64,
+    ) {
         self.presence = self.presence.after(is_present, received_at);
         if let Some(shape) = shape {
             let before = self
@@ -36,7 +41,7 @@ impl FieldState {
     /// Returns when the first event without the field arrived, if it has vanished.
     pub(super) fn vanished_since(&self) -> Option<i64> {
         match self.presence {
-            Presence::Vanished { since } => Some(since),
+            FieldPresence::Vanished { since } => Some(since),
             _ => None,
         }
     }
@@ -52,7 +57,7 @@ impl FieldState {
     /// Accepts that the field is optional, if it has vanished.
     pub(super) fn dismiss_absence(&mut self) {
         if self.vanished_since().is_some() {
-            self.presence = Presence::Irregular;
+            self.presence = FieldPresence::Irregular;
         }
     }
 
@@ -67,7 +72,7 @@ impl FieldState {
 /// Whether events have a field. The serialized names are stored, and older nodes can read no further variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Presence {
+pub(super) enum FieldPresence {
     /// It was present in this many events in a row.
     Present(u32),
     /// It was always there, but the last few events lacked it.
@@ -78,9 +83,9 @@ pub(super) enum Presence {
     Irregular,
 }
 
-impl Presence {
+impl FieldPresence {
     fn after(self, is_present: bool, received_at: i64) -> Self {
-        use Presence::{Absent, Irregular, Present, Vanished};
+        use FieldPresence::{Absent, Irregular, Present, Vanished};
         match (self, is_present) {
             (Present(events), true) => Present(MIN_STEADY.min(events + 1)),
             (Present(MIN_STEADY..), false) => Absent {
@@ -103,7 +108,7 @@ impl Presence {
 #[serde(rename_all = "snake_case")]
 pub(super) enum ShapeState {
     /// It had this shape in this many events in a row.
-    Steady { shape: Shape, events: u32 },
+    Steady { shape: ValueShape, events: u32 },
     /// It was steady, and then had another shape in this many events in a row.
     Differs { change: ShapeChange, events: u32 },
     /// It had several shapes before it was steady.
@@ -113,14 +118,14 @@ pub(super) enum ShapeState {
 /// A field's step from one shape to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShapeChange {
-    pub(crate) from: Shape,
-    pub(crate) to: Shape,
+    pub(crate) from: ValueShape,
+    pub(crate) to: ValueShape,
     /// When the first sampled event with another shape arrived, in milliseconds UTC.
     pub(crate) since: i64,
 }
 
 impl ShapeState {
-    fn after(self, seen: Shape, received_at: i64) -> Self {
+    fn after(self, seen: ValueShape, received_at: i64) -> Self {
         use ShapeState::{Differs, Steady, Varies};
         match self {
             Steady { shape, events } if shape == seen => Steady {
@@ -164,7 +169,7 @@ mod tests {
     use super::*;
 
     /// Observes alternating runs of two kinds of events. Each event's time is its index.
-    fn after(runs: &[usize], kinds: [(bool, Option<Shape>); 2]) -> FieldState {
+    fn after(runs: &[usize], kinds: [(bool, Option<ValueShape>); 2]) -> FieldState {
         let mut state = FieldState::NEW;
         let events = runs
             .iter()
@@ -176,7 +181,7 @@ mod tests {
         state
     }
 
-    const PLAIN: (bool, Option<Shape>) = (true, Some(Shape::Plain));
+    const PLAIN: (bool, Option<ValueShape>) = (true, Some(ValueShape::Plain));
 
     /// Takes runs of events with and without the field.
     fn vanished_since(runs: &[usize]) -> Option<i64> {
@@ -185,7 +190,7 @@ mod tests {
 
     /// Takes runs of plain values and objects.
     fn changed_since(runs: &[usize]) -> Option<i64> {
-        let state = after(runs, [PLAIN, (true, Some(Shape::Object))]);
+        let state = after(runs, [PLAIN, (true, Some(ValueShape::Object))]);
         state.change().map(|change| change.since)
     }
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use sekali_db::error::{DbError, Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow, Transaction, Value};
 use serde::Serialize;
 
-use super::state::{FieldState, Presence, ShapeState};
+use super::state::{FieldPresence, FieldState, ShapeState};
 
 /// A source and an event type.
 pub(super) type TypeKey = (String, String);
@@ -19,12 +19,12 @@ pub(super) type FieldStates = BTreeMap<String, FieldState>;
 ///
 /// Shapes have their own column, because older nodes rewrite `states` with only what they know.
 fn parse(row: &NamedRow<'_>) -> Result<FieldStates, DbError> {
-    let states: BTreeMap<String, Presence> =
+    let states: BTreeMap<String, FieldPresence> =
         serde_json::from_str(&row.get::<String>("states")?).unwrap_or_default();
     let shapes = row.get::<Option<String>>("shapes")?.unwrap_or_default();
     let shapes: BTreeMap<String, Option<ShapeState>> =
         serde_json::from_str(&shapes).unwrap_or_default();
-    let with_shape = |(field, presence): (String, Presence)| {
+    let with_shape = |(field, presence): (String, FieldPresence)| {
         let shape = shapes.get(&field).copied().flatten();
         (field, FieldState { presence, shape })
     };
@@ -173,7 +173,7 @@ pub(super) async fn save(
             )
         })
         .collect();
-    let mut rows = Rows::with_capacity(6, texts.len());
+    let mut rows = ValueRows::with_capacity(6, texts.len());
     for (((source, event_type), fields), (states, shapes)) in changed.iter().zip(&texts) {
         let key = [Value::Text(source), Value::Text(event_type)];
         if fields.is_empty() {

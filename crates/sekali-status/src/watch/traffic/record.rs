@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use sekali_db::error::{Result, StepContext as _};
-use sekali_db::rows::{BulkWrite, Insert, OnConflict, Rows};
+use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind, Store, Transaction, Value};
 
 use super::{AUDIT_TABLES, AuditTable, Bucket, HOUR_MS, MinuteCount, Series, Traffic};
 use crate::reports::{ReadClock, ReadDepth};
-use crate::watch::cursor::{Round, Watcher, follow};
+use crate::watch::cursor::{WatchBatch, Watcher, follow};
 
 const STEP: &str = "sum up the traffic";
 /// The most ids that one statement sums up.
@@ -74,8 +74,8 @@ impl Watcher for TableWatcher {
     type Changes = AddCounts;
     const STEP: &'static str = STEP;
 
-    async fn observe(&mut self, store: &Store) -> Result<Option<Round<Self>>> {
-        let batch = ReadBatch {
+    async fn observe(&mut self, store: &Store) -> Result<Option<WatchBatch<Self>>> {
+        let batch = ReadTrafficBatch {
             table: self.table,
             settled: self.settled,
         };
@@ -90,14 +90,14 @@ impl Watcher for TableWatcher {
     }
 }
 
-struct ReadBatch {
+struct ReadTrafficBatch {
     table: &'static AuditTable,
     settled: i64,
 }
 
-impl Transaction for ReadBatch {
+impl Transaction for ReadTrafficBatch {
     /// The round, and the last id of the table.
-    type Output = (Round<TableWatcher>, i64);
+    type Output = (WatchBatch<TableWatcher>, i64);
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
@@ -111,7 +111,7 @@ impl Transaction for ReadBatch {
         let (after, table_end) = table.unread(conn, old_cursor).await?;
         let new_cursor = self.settled.min(table_end).clamp(after, after + BATCH_LEN);
         let counts = AddCounts(table.count(conn, after, new_cursor).await?);
-        let round = Round {
+        let round = WatchBatch {
             cursor: table.name,
             from: old_cursor,
             to: new_cursor,
@@ -154,7 +154,7 @@ impl Transaction for AddCounts {
             after.add(*series, subject, *bucket);
         }
         let now = conn.now_ms().await.step(STEP)?;
-        let mut rows = Rows::with_capacity(7, self.0.len());
+        let mut rows = ValueRows::with_capacity(7, self.0.len());
         for (key @ (series, subject, span_ms), buckets) in &after.series {
             let stored = before.series.get(key);
             let name = [

@@ -1,7 +1,7 @@
 //! Tells a word that a person wrote, such as `cancel_at_period_end` or `pastDue`, from a generated one.
 //!
 //! There is no dictionary, because a status may be in any language. A word is plain if its parts can be pronounced. Few random tokens are,
-//! and their [`Shape`] gives those away.
+//! and their [`TokenShape`] gives those away.
 
 /// A part of a name that is no longer than this may be an abbreviation, such as `kyc` or `v2`.
 const LONGEST_ABBREVIATION: usize = 3;
@@ -10,14 +10,14 @@ const LONG: usize = 12;
 
 /// What the tokens of one generator have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Shape {
+pub(super) struct TokenShape {
     /// All up to the last separator, such as `inv_`.
     prefix: String,
     len: usize,
     is_hex: bool,
 }
 
-impl Shape {
+impl TokenShape {
     pub(super) fn of(word: &str) -> Self {
         let (prefix, rest) = word.split_at(word.rfind(is_separator).map_or(0, |at| at + 1));
         Self {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use fastrand::Rng;
 use sekali::store::{Cursor, Erase, Prune, Retention};
 use sekali::{Engine, Rebuild, Source, Sources};
-use sekali_repair::rebuild::Scope;
+use sekali_repair::rebuild::RebuildScope;
 
 use super::history::{Event, OLD_QUANTITY, generate};
 use super::names::{Names, RENAMABLE};
@@ -263,7 +263,7 @@ impl Run {
             &sources,
             &table,
             &table,
-            Scope::Order,
+            RebuildScope::Order,
         );
         rebuild.await.unwrap().pass(None, |_| {}).await.unwrap();
         if let Some(other) = self.other.take() {

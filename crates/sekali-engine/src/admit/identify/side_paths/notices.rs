@@ -10,33 +10,33 @@ use sekali_model::order::Position;
 use sekali_model::reason::{Detail, Reason, Status};
 use sha2::{Digest as _, Sha256};
 
-use crate::admit::identify::{Arrival, RawEvent, Refusal, map_event};
-use crate::sources::mapping::{IdGenerator, Lookup};
-use crate::sources::objects::Fetch;
-use crate::sources::source::{Announced, NOTICE_TYPE, Notice, Source};
+use crate::admit::identify::{Arrival, EventBytes, Refusal, map_event};
+use crate::sources::mapping::{FieldReader, IdGenerator};
+use crate::sources::objects::FetchRules;
+use crate::sources::source::{NOTICE_TYPE, Notice, NoticeKind, Source};
 
 /// Maps one event of a delivery, which may be a notice.
 pub(in crate::admit::identify) fn map(
     source: &Source,
-    lookup: Lookup<'_>,
+    lookup: FieldReader<'_>,
     arrival: Arrival<'_>,
-    raw: RawEvent<'_>,
+    raw: EventBytes<'_>,
 ) -> Result<NewEvent, Refusal> {
     match source.announced(&lookup) {
-        Announced::Event => map_event(source, lookup, arrival, raw),
-        Announced::Malformed => Err(Refusal::of(Reason::EntityMissing)),
-        Announced::FullEvent => Ok(NewEvent {
+        NoticeKind::Event => map_event(source, lookup, arrival, raw),
+        NoticeKind::Malformed => Err(Refusal::of(Reason::EntityMissing)),
+        NoticeKind::FullEvent => Ok(NewEvent {
             initial_state: InitialState::Settled(Status::DeadLetter, Reason::FieldInvalid),
             detail: Some(Detail::FullEvent),
             problem: Some(FULL_EVENT.to_owned()),
             ..map_event(source, lookup, arrival, raw)?
         }),
-        Announced::Notice(notice, tenant) => {
+        NoticeKind::Notice(notice, tenant) => {
             let mut event = map_event(
                 source,
                 lookup,
                 arrival,
-                RawEvent {
+                EventBytes {
                     is_notice: true,
                     ..raw
                 },
@@ -60,7 +60,7 @@ fn as_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent {
         event_id: event.event_id.clone(),
         ..notice
     };
-    let digest = if let Some(Fetch::Bare(_)) = source.fetch() {
+    let digest = if let Some(FetchRules::Bare(_)) = source.fetch() {
         // Each needs a read of its own, and anyone may have named its entity.
         event.entity_id.clear();
         event.customer_id = None;
@@ -105,7 +105,7 @@ pub fn announced_event(
     source
         .mapping
         .look(&headers, &body, |lookup| {
-            map_event(source, lookup, arrival, RawEvent::of(&body))
+            map_event(source, lookup, arrival, EventBytes::of(&body))
         })
         .map_err(|refusal| refusal.reason.sentence().to_owned())
 }

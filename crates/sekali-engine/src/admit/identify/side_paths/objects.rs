@@ -5,13 +5,13 @@ use http::HeaderMap;
 use sekali_model::event::{InitialState, NewEvent};
 use sekali_model::facts::{AllowedEffects, EventOrigin};
 
-use crate::admit::identify::{Arrival, RawEvent, map_event};
+use crate::admit::identify::{Arrival, EventBytes, map_event};
 use crate::sources::mapping::MappedFields;
 use crate::sources::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, Source};
 
 /// Why an object becomes an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum ObjectPurpose {
     /// To write rows.
     Import,
     /// To give a thin event the object that it lacks.
@@ -26,7 +26,7 @@ pub struct ObjectEvent {
     /// Where the object came from.
     pub origin: EventOrigin,
     /// What it is for.
-    pub purpose: Purpose,
+    pub purpose: ObjectPurpose,
     /// `None` if the body has the id that its webhook has.
     pub event_id: Option<String>,
     /// Its type.
@@ -54,9 +54,9 @@ impl ObjectEvent {
             url: None,
             now_ms: now_ms.max(self.read_at / 1_000_000),
         };
-        let raw = RawEvent {
+        let raw = EventBytes {
             object: Some(self),
-            ..RawEvent::of(body)
+            ..EventBytes::of(body)
         };
         let mut event = source
             .mapping
@@ -70,9 +70,9 @@ impl ObjectEvent {
                 .unwrap_or_else(|| reason.sentence().to_owned()));
         }
         let (allowed_effects, mark) = match self.purpose {
-            Purpose::Import => (AllowedEffects::Rows, Some(IMPORTED)),
-            Purpose::Thin => (AllowedEffects::All, Some(FETCHED)),
-            Purpose::Fact => (AllowedEffects::All, None),
+            ObjectPurpose::Import => (AllowedEffects::Rows, Some(IMPORTED)),
+            ObjectPurpose::Thin => (AllowedEffects::All, Some(FETCHED)),
+            ObjectPurpose::Fact => (AllowedEffects::All, None),
         };
         if let Some(mark) = mark {
             let separator = if event.headers == "{}" { "" } else { "," };
@@ -80,7 +80,7 @@ impl ObjectEvent {
                 .headers
                 .insert_str(1, &format!(r#""{ORIGIN_HEADER}":"{mark}"{separator}"#));
         }
-        if let (Purpose::Import, Some(at)) = (self.purpose, self.created_at) {
+        if let (ObjectPurpose::Import, Some(at)) = (self.purpose, self.created_at) {
             event
                 .headers
                 .insert_str(1, &format!(r#""{CREATED_HEADER}":"{at}","#));

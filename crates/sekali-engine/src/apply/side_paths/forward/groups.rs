@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sekali_model::in_flight::InFlight;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 
-use crate::apply::prepare::Prepared;
-use crate::queue::group::Group;
+use crate::apply::prepare::MatchedEvent;
+use crate::queue::group::TaskGroup;
 use crate::sources::source::Sources;
 use crate::store::Leases;
 
@@ -28,9 +28,9 @@ pub(crate) struct AllForwardGroups(Arc<HashMap<Arc<str>, ForwardGroups>>);
 
 /// The groups of one source.
 pub(crate) struct ForwardGroups {
-    pub(crate) orders: Group<Arc<Prepared>, ForwardOrder>,
+    pub(crate) orders: TaskGroup<Arc<MatchedEvent>, ForwardOrder>,
     /// Takes an answered event with its request's lease, and yields the group's leases after the commit.
-    pub(crate) commits: Group<(Prepared, Leases), Arc<Leases>>,
+    pub(crate) commits: TaskGroup<(MatchedEvent, Leases), Arc<Leases>>,
     /// Counts the calls of the application.
     pub(crate) calls: InFlight,
 }
@@ -38,8 +38,8 @@ pub(crate) struct ForwardGroups {
 impl Default for ForwardGroups {
     fn default() -> Self {
         Self {
-            orders: Group::new(AT_ONCE),
-            commits: Group::new(AT_ONCE),
+            orders: TaskGroup::new(AT_ONCE),
+            commits: TaskGroup::new(AT_ONCE),
             calls: InFlight::default(),
         }
     }
@@ -78,15 +78,15 @@ pub(crate) struct ForwardOrder {
     /// Whether a newer event of the entity was already applied.
     pub(crate) is_late: bool,
     /// Its place for an application's handlers. A plain forward has none.
-    pub(crate) placed: Placed,
+    pub(crate) placed: HandlerPosition,
     /// The events that it shows to be newer than the handlers were told.
-    pub(crate) raised: Vec<Raised>,
+    pub(crate) raised: Vec<RaisedEvent>,
 }
 
 /// Another event that is sent again with a higher key.
-pub(crate) struct Raised {
-    pub(crate) prepared: Prepared,
-    pub(crate) placed: Placed,
+pub(crate) struct RaisedEvent {
+    pub(crate) prepared: MatchedEvent,
+    pub(crate) placed: HandlerPosition,
     pub(crate) is_in_flight: bool,
 }
 

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use sekali_model::error::{Failure, chain};
 use sekali_model::event::StoredAnswer;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
 
-use super::Forwarded;
-use super::groups::{ForwardOrder, Raised};
-use crate::apply::prepare::Prepared;
+use super::ForwardResult;
+use super::groups::{ForwardOrder, RaisedEvent};
+use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
-use crate::sources::app::{App, AppAnswer, AppRequest, FORWARD};
+use crate::sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 
 impl Worker {
     /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
     pub(super) async fn call_handlers(
         &self,
-        prepared: Arc<Prepared>,
-        app: &App,
+        prepared: Arc<MatchedEvent>,
+        app: &AppProtocol,
         forwarder: &dyn Forwarder,
-    ) -> Result<Forwarded, Failure> {
+    ) -> Result<ForwardResult, Failure> {
         let (source, order) = (&prepared.source, self.order_forward(&prepared).await);
         let ForwardOrder {
             placed: own,
@@ -29,7 +29,7 @@ impl Worker {
             ..
         } = order.map_err(|error| forward_failed(chain(&error)))?;
         let mut answer = self.call_once(&prepared, &own, app, forwarder).await?;
-        for Raised {
+        for RaisedEvent {
             prepared,
             placed,
             is_in_flight,
@@ -65,9 +65,9 @@ impl Worker {
 
     async fn call_once(
         &self,
-        prepared: &Prepared,
-        placed: &Placed,
-        app: &App,
+        prepared: &MatchedEvent,
+        placed: &HandlerPosition,
+        app: &AppProtocol,
         forwarder: &dyn Forwarder,
     ) -> Result<AppAnswer, Failure> {
         let (event, forward_key) = (

@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Status;
-use sekali_order::{EventSummary, Occasion};
+use sekali_order::{DecisionMode, EventSummary};
 
-use super::groups::{ForwardOrder, Raised};
+use super::groups::{ForwardOrder, RaisedEvent};
 use crate::apply::decide::place;
-use crate::apply::load::{Loader, Owners};
-use crate::apply::prepare::{Prepared, prepare_stored};
+use crate::apply::load::{OwnerCache, SnapshotLoader};
+use crate::apply::prepare::{MatchedEvent, prepare_stored};
 use crate::apply::worker::Worker;
 use crate::apply::write::messages::forced_replay;
 use crate::sources::source::Sources;
@@ -22,7 +22,7 @@ use crate::store::{lock_entities, record_positions};
 
 impl Worker {
     /// Compares an event with its entity, and places it if it goes to an application's handlers.
-    pub(super) async fn order_forward(&self, prepared: &Arc<Prepared>) -> Result<ForwardOrder> {
+    pub(super) async fn order_forward(&self, prepared: &Arc<MatchedEvent>) -> Result<ForwardOrder> {
         if let Some(groups) = self.forward_groups.get(&prepared.source.id) {
             let max_len = || ready(self.claims.limits.apply_len);
             let run = |events| async { self.order_all(events).await.unwrap_or_default() };
@@ -35,7 +35,7 @@ impl Worker {
         Ok(alone.pop().unwrap_or_default())
     }
 
-    async fn order_all(&self, events: Vec<Arc<Prepared>>) -> Result<Vec<ForwardOrder>> {
+    async fn order_all(&self, events: Vec<Arc<MatchedEvent>>) -> Result<Vec<ForwardOrder>> {
         let store = &self.claims.store;
         let order = OrderForwards {
             events,
@@ -49,9 +49,13 @@ impl Worker {
     }
 }
 
-impl Raised {
+impl RaisedEvent {
     /// Returns `None` if the event cannot be sent, because its body is gone.
-    fn new(prepared: Prepared, status: Option<Status>, placed: Placed) -> Option<Self> {
+    fn new(
+        prepared: MatchedEvent,
+        status: Option<Status>,
+        placed: HandlerPosition,
+    ) -> Option<Self> {
         let is_in_flight = match status {
             Some(Status::Received) => prepared.event.waited_for.is_none(),
             status => status == Some(Status::Processing),
@@ -66,21 +70,21 @@ impl Raised {
 
 /// Orders events of one source, each as if it came after the one before.
 struct OrderForwards {
-    events: Vec<Arc<Prepared>>,
+    events: Vec<Arc<MatchedEvent>>,
     sources: Sources,
 }
 
 impl OrderForwards {
     /// Returns whether keys depend on other events. Those in flight then have to find each other.
     fn writes(&self) -> bool {
-        let needs_history = |prepared: &Arc<Prepared>| {
+        let needs_history = |prepared: &Arc<MatchedEvent>| {
             is_for_app(prepared) && prepared.source.mapping.orders_by_history()
         };
         self.events.iter().any(needs_history)
     }
 }
 
-fn is_for_app(prepared: &Prepared) -> bool {
+fn is_for_app(prepared: &MatchedEvent) -> bool {
     let forward = prepared.source.forward.as_ref();
     forward.is_some_and(|forward| forward.app().is_some())
 }
@@ -101,7 +105,7 @@ impl Transaction for OrderForwards {
             .collect();
         let entities = keys.iter().flatten().cloned();
         let writes = self.writes();
-        let mut loader = Loader::new(&self.sources, &Owners::default(), 0);
+        let mut loader = SnapshotLoader::new(&self.sources, &OwnerCache::default(), 0);
         loader.snapshot.entities = if writes {
             let now = conn.now_ms().await.step(Self::STEP)?;
             lock_entities(conn, entities, now).await?
@@ -134,14 +138,14 @@ impl Transaction for OrderForwards {
 
 async fn order(
     conn: &mut Conn<'_>,
-    loader: &mut Loader<'_>,
-    prepared: &Prepared,
+    loader: &mut SnapshotLoader<'_>,
+    prepared: &MatchedEvent,
 ) -> Result<ForwardOrder> {
     let (comparison, placement) = place(
         conn,
         loader,
         prepared,
-        Occasion::Forward,
+        DecisionMode::Forward,
         is_for_app(prepared),
         None,
     )
@@ -154,14 +158,14 @@ async fn order(
         });
     };
     let mut raised = Vec::new();
-    for other in &placement.overtakers {
+    for other in &placement.forwarded_earlier {
         raised.extend(raise_overtaker(conn, loader, prepared, other).await?);
     }
     for (other, placed) in placement.raised {
         let stored = prepare_stored(conn, &prepared.source, other.seq, |_| false).await?;
-        raised.extend(stored.and_then(|stored| Raised::new(stored, other.status, placed)));
+        raised.extend(stored.and_then(|stored| RaisedEvent::new(stored, other.status, placed)));
     }
-    let placed = Placed {
+    let placed = HandlerPosition {
         sort_key: placement.sort_key.to_string(),
         replayed_at: forced_replay(conn, &prepared.event, None).await?,
         is_latest_only: false,
@@ -176,22 +180,22 @@ async fn order(
 /// Gives a new key to an event that overtook one without a time, unless it is late.
 async fn raise_overtaker(
     conn: &mut Conn<'_>,
-    loader: &mut Loader<'_>,
-    untimed: &Prepared,
+    loader: &mut SnapshotLoader<'_>,
+    untimed: &MatchedEvent,
     other: &EventSummary,
-) -> Result<Option<Raised>> {
+) -> Result<Option<RaisedEvent>> {
     let Some(prepared) = prepare_stored(conn, &untimed.source, other.seq, |_| false).await? else {
         return Ok(None);
     };
     Ok(
-        match place(conn, loader, &prepared, Occasion::Forward, true, None).await? {
+        match place(conn, loader, &prepared, DecisionMode::Forward, true, None).await? {
             (comparison, Some(placement)) if !comparison.is_late() => {
-                let placed = Placed {
+                let placed = HandlerPosition {
                     sort_key: placement.sort_key.to_string(),
                     replayed_at: None,
                     is_latest_only: true,
                 };
-                Raised::new(prepared, other.status, placed)
+                RaisedEvent::new(prepared, other.status, placed)
             }
             _ => None,
         },

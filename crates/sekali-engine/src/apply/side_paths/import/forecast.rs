@@ -2,10 +2,12 @@
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction as _};
-use sekali_order::{Action, Decision, Facts, IfAbsent, SharedRow, Value, Verdict, Write};
+use sekali_order::{
+    Decision, Disposition, Facts, IfAbsent, PlanAction, PlannedWrite, Replacement, SharedRow,
+};
 
 use super::row::{RowState, Slot, rank_of};
-use crate::apply::load::{Loader, Owners, Planned};
+use crate::apply::load::{EventWithValues, OwnerCache, SnapshotLoader};
 use crate::sources::source::Sources;
 use crate::store::{ReadAppliedEffects, find_event_seq};
 
@@ -13,12 +15,12 @@ use crate::store::{ReadAppliedEffects, find_event_seq};
 pub(super) async fn judge(
     conn: &mut Conn<'_>,
     sources: &Sources,
-    events: &[Planned<'_>],
+    events: &[EventWithValues<'_>],
     slots: &mut [Slot<'_>],
 ) -> Result<()> {
     let mut groups = Vec::from_iter(slots.chunk_by_mut(|one, other| one.event == other.event));
     groups.retain(|group| group.iter().any(|slot| slot.row.state != RowState::Equal));
-    let mut loader = Loader::new(sources, &Owners::default(), 0);
+    let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), 0);
     loader.is_read_only = true;
     let ordered = Vec::from_iter(groups.iter().map(|group| &events[group[0].event].event));
     loader.lock_batch(conn, &ordered).await?;
@@ -28,17 +30,17 @@ pub(super) async fn judge(
             .iter()
             .any(|slot| matches!(slot.row.state, RowState::Orphan(_)));
         let decision = loader
-            .forecast(
+            .predict(
                 conn,
                 planned,
                 Facts::default(),
-                planned.event.received_at,
+                planned.event.received_at_ms,
                 lacks_row,
             )
             .await?;
         for slot in group {
             // Any other verdict is the worker's to give, since it may need the event's stored body.
-            if decision.verdict == Verdict::Apply {
+            if decision.disposition == Disposition::Apply {
                 slot.follow(&decision);
             }
             let snapshot = &loader.snapshot;
@@ -71,17 +73,18 @@ pub(super) async fn judge(
 
 impl Slot<'_> {
     /// A payment attempt that the row does not show may be the one that it has to show next.
-    fn compare_attempt(&mut self, planned: &Planned<'_>, known: &SharedRow) {
-        if let Action::Row(plan) = &planned.event.plans[self.plan].action
-            && let Some(((_, own), shown)) = plan.states.as_ref().zip(known.reports.shown())
+    fn compare_attempt(&mut self, planned: &EventWithValues<'_>, known: &SharedRow) {
+        if let PlanAction::Row(plan) = &planned.event.plans[self.plan].action
+            && let Some(((_, own), shown)) =
+                plan.states.as_ref().zip(known.payments.winning_update())
         {
             self.row.has_attempts = true;
             let is_recorded = known
-                .reports
-                .of(&own.attempt)
+                .payments
+                .of_attempt(&own.attempt)
                 .any(|report| report.state == own.state);
             self.row.is_other_attempt = shown.attempt != own.attempt;
-            let is_late = known.reports.of(&own.attempt).any(|report| {
+            let is_late = known.payments.of_attempt(&own.attempt).any(|report| {
                 report.origin.position.occurred_at > planned.event.position.occurred_at
             });
             match self.row.state {
@@ -102,17 +105,19 @@ impl Slot<'_> {
             .iter()
             .filter(|(plan, _)| *plan == self.plan);
         if self.row.state == RowState::Unlisted {
-            if writes.any(|(_, write)| matches!(write, Write::Leave(_, id) if *id == self.row.id)) {
+            if writes
+                .any(|(_, write)| matches!(write, PlannedWrite::Leave(_, id) if *id == self.row.id))
+            {
                 self.row.state = RowState::Surplus;
             }
             return;
         }
         let write = writes.find_map(|(_, write)| match write {
-            Write::Row(row) if row.element == self.element => Some(row),
+            PlannedWrite::Row(row) if row.element == self.element => Some(row),
             _ => None,
         });
         let is_written = |column: &str| {
-            write.is_some_and(|write| !write.replaced.contains(&(column, Value::Keep)))
+            write.is_some_and(|write| !write.replaced.contains(&(column, Replacement::Keep)))
         };
         let effect = &decision.effects[self.plan];
         let unwritten = if effect.is_paid_elsewhere {
@@ -152,10 +157,10 @@ impl Slot<'_> {
     }
 
     /// Returns the time of the sent event of another entity that gave the row what differs, unless this event has a better state.
-    fn rival(&self, planned: &Planned<'_>, known: &SharedRow) -> Option<i64> {
+    fn rival(&self, planned: &EventWithValues<'_>, known: &SharedRow) -> Option<i64> {
         let shown = known
-            .reports
-            .shown()
+            .payments
+            .winning_update()
             .and_then(|report| report.state.as_ref());
         if shown.is_some_and(|(_, merit)| rank_of(*merit) < self.row.merit) {
             return None;

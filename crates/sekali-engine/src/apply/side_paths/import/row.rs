@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use sekali_db::Cell;
-use sekali_order::{Action, Merit, RowChange, RowId};
+use sekali_order::{PaymentRank, PlanAction, RowChange, RowId};
 use serde::Serialize;
 
-use crate::apply::load::Planned;
-use crate::sources::effect::{Narrowing, ObjectForm, RowEffect};
+use crate::apply::load::EventWithValues;
+use crate::sources::effect::{ImportWriteMask, ObjectForm, RowEffect};
 
 /// A row that an event names.
 #[derive(Clone, Debug)]
@@ -130,7 +130,7 @@ impl ComparedRow {
     }
 }
 
-impl Narrowing {
+impl ImportWriteMask {
     /// Keeps the incidental columns of rows that exist. Otherwise a repair would replace `paid_at` with the time of the read.
     pub fn keep_incidental(&mut self, rows: &[ComparedRow]) {
         let created = rows.iter().filter(|row| row.needs_all_columns());
@@ -149,17 +149,21 @@ impl Narrowing {
     }
 }
 
-pub(super) fn rank_of(merit: Merit) -> i64 {
+pub(super) fn rank_of(merit: PaymentRank) -> i64 {
     match merit {
-        Merit::Failed => 1,
-        Merit::Pending => 2,
-        Merit::Refunded(_) => 3,
-        Merit::Paid(_) => 4,
+        PaymentRank::Failed => 1,
+        PaymentRank::Pending => 2,
+        PaymentRank::Refunded(_) => 3,
+        PaymentRank::Paid(_) => 4,
     }
 }
 
 /// Lists the rows of an event, without what a later one of its own effects replaces.
-pub(super) fn slots<'e>(event: usize, planned: &Planned<'e>, form: &ObjectForm) -> Vec<Slot<'e>> {
+pub(super) fn slots<'e>(
+    event: usize,
+    planned: &EventWithValues<'e>,
+    form: &ObjectForm,
+) -> Vec<Slot<'e>> {
     let mut slots: Vec<Slot<'e>> = Vec::new();
     for (index, plan) in planned.event.plans.iter().enumerate() {
         let of_earlier_plans = slots.len();
@@ -175,7 +179,7 @@ pub(super) fn slots<'e>(event: usize, planned: &Planned<'e>, form: &ObjectForm) 
                 id.clone(),
                 RowState::Equal,
             );
-            if let Action::Row(plan) = &plan.action {
+            if let PlanAction::Row(plan) = &plan.action {
                 row.is_own = id
                     .values
                     .iter()
@@ -212,7 +216,7 @@ pub(super) fn slots<'e>(event: usize, planned: &Planned<'e>, form: &ObjectForm) 
 
 impl Slot<'_> {
     /// Gives a row of a list that list's name and owner.
-    pub(super) fn name_list(&mut self, planned: &Planned<'_>) {
+    pub(super) fn name_list(&mut self, planned: &EventWithValues<'_>) {
         if let Some(list) = planned
             .prepared
             .plan(self.plan)

@@ -9,15 +9,15 @@ use sekali_model::private::HIDDEN;
 use sekali_order::RowChange;
 
 use super::row::{ColumnDifference, ComparedRow, RowState, Slot};
-use crate::apply::load::Planned;
-use crate::apply::load::lookups::{Found, unresolved};
+use crate::apply::load::EventWithValues;
+use crate::apply::load::lookups::{LookupResults, unresolved};
 use crate::sources::effect::NoRow;
 use crate::sources::source::Source;
 
 /// Gives each slot its state, and adds the rows that have left a list.
 pub(super) async fn compare<'e>(
     conn: &mut Conn<'_>,
-    events: &[Planned<'e>],
+    events: &[EventWithValues<'e>],
     slots: &mut Vec<Slot<'e>>,
 ) -> Result<(), DbError> {
     let Some(source) = events.first().map(|planned| &*planned.prepared.source) else {
@@ -72,7 +72,7 @@ async fn look_up(
         .iter()
         .map(|slot| unresolved(&slot.effect.lookups, &slot.cells))
         .collect();
-    let all = Found::of(
+    let all = LookupResults::of(
         conn,
         pending.iter().flatten().collect(),
         source.time_offset(),
@@ -83,7 +83,9 @@ async fn look_up(
         // One refused value must not fail the others.
         let own = match all {
             Ok(_) => None,
-            Err(_) => Some(Found::of(conn, pending.iter().collect(), source.time_offset()).await?),
+            Err(_) => {
+                Some(LookupResults::of(conn, pending.iter().collect(), source.time_offset()).await?)
+            }
         };
         match own.as_ref().unwrap_or(&all) {
             Ok(found) => {
@@ -105,7 +107,7 @@ async fn look_up(
 
 async fn read_rows(
     conn: &mut Conn<'_>,
-    events: &[Planned<'_>],
+    events: &[EventWithValues<'_>],
     group: &mut [Slot<'_>],
 ) -> Result<(), DbError> {
     let source = &events[0].prepared.source;
@@ -316,7 +318,7 @@ fn is_written(source: &Source, table: &str) -> bool {
 /// Lists the rows that the table of a list has for the events' parents, and the events lack.
 async fn left_rows<'e>(
     conn: &mut Conn<'_>,
-    events: &[Planned<'e>],
+    events: &[EventWithValues<'e>],
     effect: usize,
     skipped: &HashSet<usize>,
 ) -> Result<Vec<Slot<'e>>, DbError> {

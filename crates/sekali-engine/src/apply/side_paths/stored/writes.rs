@@ -8,13 +8,14 @@ use sekali_db::{Cell, ChangeKind, Conn, TableChange};
 use sekali_model::order::EffectOrder;
 use sekali_model::private::Private;
 use sekali_order::{
-    self as order, Action, ListId, ListPlan, Origin, Parents, Report, RowChange, Schema,
+    self as order, ListId, ListPlan, OrderSchema, Origin, Parents, PaymentUpdate, PlanAction,
+    RowChange,
 };
 
-use crate::apply::load::{Loader, Planned};
-use crate::apply::prepare::{Exclusion, Prepared, prepare_stored};
+use crate::apply::load::{EventWithValues, SnapshotLoader};
+use crate::apply::prepare::{Exclusion, MatchedEvent, prepare_stored};
 use crate::sources::effect::{
-    Effect, Plan, PlannedList, PlannedStatements, RowEffect, RowId, TableWrite, WrittenTable,
+    Effect, EffectPlan, PlannedList, PlannedStatements, RowEffect, RowId, TableWrite, WrittenTable,
     table_identity,
 };
 use crate::sources::source::Source;
@@ -53,14 +54,14 @@ pub struct ComputedWrite {
     /// The digests of its values in columns that name a parent.
     pub parents: Parents,
     /// What it reports, if its effect has `states`.
-    pub report: Option<Report>,
+    pub report: Option<PaymentUpdate>,
 }
 
 /// A write whose values only the table has.
 #[derive(Clone)]
 pub struct OpaqueWrite {
     /// The rows that it may have written.
-    pub reach: Reach,
+    pub reach: ChangedRows,
     /// What it does to them.
     pub write: TableWrite,
     /// Whether it also runs for a late event.
@@ -71,7 +72,7 @@ pub struct OpaqueWrite {
 
 /// The rows that a write may have changed.
 #[derive(Clone, PartialEq, Eq)]
-pub enum Reach {
+pub enum ChangedRows {
     /// This one.
     Row(RowId),
     /// Those that its entity's other events write, as is assumed of a handler.
@@ -84,7 +85,7 @@ impl TableEvent {
     /// Reads an event, with the type and entity that it would get today. Returns `None` if it or its body is gone.
     pub async fn read(
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         source: &Arc<Source>,
         seq: i64,
         table: &str,
@@ -97,7 +98,7 @@ impl TableEvent {
         ) else {
             return Ok(None);
         };
-        let ordered = Planned::of(conn, loader.sources.tables(), &prepared)
+        let ordered = EventWithValues::of(conn, loader.sources.tables(), &prepared)
             .await?
             .event;
         let mut event = Self {
@@ -130,9 +131,9 @@ impl TableEvent {
     async fn add(
         &mut self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
         (name, table): (&str, &WrittenTable),
-        (effect, plan): (&Effect, &Plan),
+        (effect, plan): (&Effect, &EffectPlan),
         ordered: &order::Plan<'_>,
     ) -> Result<()> {
         let is_of_table = effect
@@ -165,46 +166,53 @@ impl TableEvent {
             None
         };
         match (plan, &ordered.action, id) {
-            (Plan::Row(row), Action::Row(ordered), Some(id)) => {
+            (EffectPlan::Row(row), PlanAction::Row(ordered), Some(id)) => {
                 let write = ComputedWrite {
                     effect: row.effect.clone(),
                     cells: row.cells.clone(),
                     list: None,
                     parents: ordered.parents.clone(),
-                    report: ordered.report(&self.origin.clone().into(), self.is_timed),
+                    report: ordered.payment_update(&self.origin.clone().into(), self.is_timed),
                 };
                 self.rows.entry(id).or_default().push(write);
             }
-            (Plan::List(list), Action::List(ordered), _) if is_of_table => {
+            (EffectPlan::List(list), PlanAction::List(ordered), _) if is_of_table => {
                 self.add_list(list, ordered, loader.snapshot.schema)
             }
-            (Plan::Statements(planned), _, Some(id)) => {
+            (EffectPlan::Statements(planned), _, Some(id)) => {
                 let write = planned.statements.keyed_write();
                 self.opaque
-                    .extend(write.map(|(_, write)| opaque(effect, Reach::Row(id), write)));
+                    .extend(write.map(|(_, write)| opaque(effect, ChangedRows::Row(id), write)));
             }
-            (Plan::Statements(planned), ..) => {
+            (EffectPlan::Statements(planned), ..) => {
                 self.add_statements(conn, (name, table), effect, planned)
                     .await?
             }
-            (Plan::Transition(planned), _, id) => {
+            (EffectPlan::Transition(planned), _, id) => {
                 if let (Some(state), Some(id)) = (&planned.transition.column, id) {
                     let write = TableWrite {
                         change: RowChange::Update,
                         columns: vec![state.column().to_owned()],
                     };
-                    self.opaque.push(opaque(effect, Reach::Row(id), write));
+                    self.opaque
+                        .push(opaque(effect, ChangedRows::Row(id), write));
                 }
                 if let Some(on) = &planned.on {
                     self.add_statements(conn, (name, table), effect, on).await?;
                 }
             }
-            (Plan::Row(_) | Plan::List(_) | Plan::Message(_) | Plan::Handler(_), ..) => {}
+            (
+                EffectPlan::Row(_)
+                | EffectPlan::List(_)
+                | EffectPlan::Message(_)
+                | EffectPlan::Handler(_),
+                ..,
+            ) => {}
         }
         Ok(())
     }
 
-    fn add_list(&mut self, planned: &PlannedList, ordered: &ListPlan<'_>, schema: &Schema) {
+    fn add_list(&mut self, planned: &PlannedList, ordered: &ListPlan<'_>, schema: &OrderSchema) {
         let form = planned.effect.form_with(&ordered.effect.key.shape.columns);
         let (Some(list), Some(form)) = (&ordered.values, form) else {
             return;
@@ -239,7 +247,7 @@ impl TableEvent {
         for sql in planned.statements.all() {
             if sql.changes().is_none() && sql.names(name) {
                 self.opaque
-                    .push(opaque(effect, Reach::Table, TableWrite::ANYTHING));
+                    .push(opaque(effect, ChangedRows::Table, TableWrite::ANYTHING));
             }
             for change in sql
                 .changes()
@@ -260,22 +268,26 @@ impl TableEvent {
                 };
                 let row =
                     pinned_row(conn, table, planned, change, self.source.time_offset()).await?;
-                self.opaque
-                    .push(opaque(effect, row.map_or(Reach::Table, Reach::Row), write));
+                self.opaque.push(opaque(
+                    effect,
+                    row.map_or(ChangedRows::Table, ChangedRows::Row),
+                    write,
+                ));
             }
         }
         Ok(())
     }
 
     /// A handler counts as writing the whole row, unless the event's own upsert or delete says which columns.
-    fn add_handlers(&mut self, prepared: &Prepared) {
+    fn add_handlers(&mut self, prepared: &MatchedEvent) {
         let effects = prepared
             .plans
             .iter()
             .map(|(index, _)| &prepared.source.effects[*index]);
         let handlers = effects.filter(|effect| effect.is_handler() && self.rows.is_empty());
-        self.opaque
-            .extend(handlers.map(|effect| opaque(effect, Reach::Entity, TableWrite::ANYTHING)));
+        self.opaque.extend(
+            handlers.map(|effect| opaque(effect, ChangedRows::Entity, TableWrite::ANYTHING)),
+        );
     }
 }
 
@@ -289,7 +301,7 @@ pub fn may_write(effect: &Effect, table: &str) -> bool {
             .any(|statements| statements.write_to(table).is_some())
 }
 
-fn opaque(effect: &Effect, reach: Reach, write: TableWrite) -> OpaqueWrite {
+fn opaque(effect: &Effect, reach: ChangedRows, write: TableWrite) -> OpaqueWrite {
     OpaqueWrite {
         reach,
         write,

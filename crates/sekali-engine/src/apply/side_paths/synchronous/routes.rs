@@ -11,9 +11,9 @@ use sekali_model::event::StoredAnswer;
 use tokio::sync::oneshot;
 
 use super::{Applier, LeasedEvent, WaitingRequest, claimed, leases_of};
-use crate::apply::prepare::{Prepared, prepare};
+use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::apply::worker::Worker;
-use crate::queue::claims::held;
+use crate::queue::claims::lock_leases;
 use crate::store::Leases;
 
 /// The pause between attempts to store an answer.
@@ -60,10 +60,10 @@ impl Worker {
         result: Result<StoredAnswer, Failure>,
     ) -> Result<()> {
         let began = Instant::now();
-        while began.elapsed() < self.claims.limits.lease && !held(leases).is_empty() {
+        while began.elapsed() < self.claims.limits.lease && !lock_leases(leases).is_empty() {
             let event = claimed(waiting);
             let prepared = match (prepare(&self.sources, event, true), result.clone()) {
-                (Ok(prepared), Ok(answer)) => Ok(Prepared {
+                (Ok(prepared), Ok(answer)) => Ok(MatchedEvent {
                     answer: Some(answer),
                     ..prepared
                 }),
@@ -76,7 +76,7 @@ impl Worker {
                     self.fail(&event, leases, &failure, Duration::ZERO).await;
                 }
             }
-            if !held(leases).take_answered().is_empty() {
+            if !lock_leases(leases).take_answered().is_empty() {
                 return Ok(());
             }
             tokio::time::sleep(STORE_RETRY_DELAY).await;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::SchedulingPolicy;
-use crate::queue::claims::low_water_mark::{LowWaterMark, Observation};
+use crate::queue::claims::low_water_mark::{BoundsObservation, LowWaterMark};
 use crate::store::{QueueBounds, QueueHead};
 
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
@@ -88,7 +88,7 @@ impl SchedulingPolicy {
         } else {
             SLOW_INTERVAL
         };
-        let observation = |max_transaction_age| Observation {
+        let observation = |max_transaction_age| BoundsObservation {
             began,
             open: bounds.open,
             max_transaction_age,

@@ -26,7 +26,7 @@ const STACK_BYTES: usize = 16 << 20;
 /// A helper keeps the memory that it used, so it is not reused after a run that took this long.
 const REUSE_WITHIN: Duration = Duration::from_millis(100);
 
-static POOL: Mutex<Pool> = Mutex::new(Pool {
+static POOL: Mutex<HelperPool> = Mutex::new(HelperPool {
     limits: None,
     idle: Vec::new(),
     busy: 0,
@@ -73,13 +73,13 @@ impl FilterSandbox {
     }
 }
 
-struct Pool {
+struct HelperPool {
     limits: Option<FilterSandbox>,
-    idle: Vec<Helper>,
+    idle: Vec<HelperProcess>,
     busy: usize,
 }
 
-fn pool() -> MutexGuard<'static, Pool> {
+fn pool() -> MutexGuard<'static, HelperPool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -118,16 +118,16 @@ pub(super) fn run(
 
 /// Returns the result, and the helper if it can be used again.
 fn run_in(
-    mut idle: Option<Helper>,
+    mut idle: Option<HelperProcess>,
     limits: FilterSandbox,
     filter: &Filter,
     wanted: FilterOutput,
     body: &[u8],
-) -> (Result<Vec<u8>, FilterError>, Option<Helper>) {
+) -> (Result<Vec<u8>, FilterError>, Option<HelperProcess>) {
     let idle = idle
         .take_if(|helper| helper.limits == limits && matches!(helper.process.try_wait(), Ok(None)));
     let is_new = idle.is_none();
-    let mut helper = match idle.map_or_else(|| Helper::start(limits), Ok) {
+    let mut helper = match idle.map_or_else(|| HelperProcess::start(limits), Ok) {
         Ok(helper) => helper,
         Err(error) => {
             return (
@@ -149,13 +149,13 @@ fn run_in(
     }
 }
 
-struct Helper {
+struct HelperProcess {
     process: Child,
     socket: BufReader<UnixStream>,
     limits: FilterSandbox,
 }
 
-impl Helper {
+impl HelperProcess {
     fn start(limits: FilterSandbox) -> io::Result<Self> {
         // This path leads to the running program even after an upgrade has replaced its file.
         let own = PathBuf::from("/proc/self/exe");
@@ -223,7 +223,7 @@ impl Helper {
     }
 }
 
-impl Drop for Helper {
+impl Drop for HelperProcess {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();

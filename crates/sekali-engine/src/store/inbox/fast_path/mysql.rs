@@ -10,7 +10,7 @@ use sekali_model::reason::{Outcome, Status};
 
 use super::{FastAdmit, lease_ms, receipt};
 use crate::store::inbox::columns::{event_columns, facts, identity};
-use crate::store::inbox::{Admitted, WorkerLease, request_token};
+use crate::store::inbox::{AdmissionResult, WorkerLease, request_token};
 use crate::store::{markers, payloads};
 
 /// The server's time, unless the parameter has that of a test's clock.
@@ -75,7 +75,7 @@ pub(super) async fn admit(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     worker: Option<&WorkerLease>,
-) -> Result<Admitted<Option<Receipt>>> {
+) -> Result<AdmissionResult<Option<Receipt>>> {
     let (event, source) = (&delivery.event, &*delivery.source.id);
     let (fingerprint, headers) = (event.fingerprint.to_bytes(), markers::headers(event));
     let now = Value::from(conn.manual_time());
@@ -144,7 +144,7 @@ pub(super) async fn admit(
         .commit_at_once(&statements)
         .await
         .step(FastAdmit::STEP)?;
-    Ok(Admitted {
+    Ok(AdmissionResult {
         receipts: vec![
             ids.first()
                 .map(|seq| receipt(delivery, Outcome::Accepted, *seq)),

@@ -4,23 +4,23 @@ use anyhow::bail;
 use sekali_access::actor::Actor;
 use sekali_db::Store;
 use sekali_db::error::Error;
-use sekali_engine::apply::side_paths::recall::Unsendable;
+use sekali_engine::apply::side_paths::resend::ResendObstacle;
 use sekali_engine::store::PausedDestinations;
 use sekali_model::text::{counted, shell_word};
 use sekali_node::config::Config;
 use sekali_repair::handler_replay::{
-    EventFailure, FormerNames, HandlerReplay, LeftOut, Plan, Tally,
+    EventFailure, FormerNames, HandlerReplay, LeftOut, ReplayPlan, ReplayTally,
 };
-use sekali_status::handlers::Application;
+use sekali_status::handlers::ConfiguredApplication;
 use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 
-use super::{Replay, check_destination};
+use super::{ReplayArgs, check_destination};
 
 /// The most failed events that are listed.
 const MAX_LISTED: usize = 20;
 
-impl Replay {
+impl ReplayArgs {
     pub(super) async fn run_handler(
         &self,
         config: &Config,
@@ -108,7 +108,11 @@ impl Replay {
     }
 
     /// Returns the applications that `--to` and `--source` name.
-    fn applications(&self, config: &Config, to: &str) -> anyhow::Result<Vec<Application>> {
+    fn applications(
+        &self,
+        config: &Config,
+        to: &str,
+    ) -> anyhow::Result<Vec<ConfiguredApplication>> {
         let mut applications = config.applications();
         applications.retain(|one| one.id.destination == to && !one.sources.is_empty());
         if applications.is_empty() {
@@ -127,7 +131,7 @@ impl Replay {
     }
 }
 
-fn print_plan(plan: &Plan, handler: &str) {
+fn print_plan(plan: &ReplayPlan, handler: &str) {
     output::line(&format!(
         "events that lack {handler}: {}",
         plan.count() - plan.with_pending_calls
@@ -171,24 +175,24 @@ fn explain(why: LeftOut) -> &'static str {
         LeftOut::NotMatched => {
             "a process without the handler has answered; repeat the command after the deploy"
         }
-        LeftOut::Unsendable(Unsendable::NotRouted) => {
+        LeftOut::Unsendable(ResendObstacle::NotRouted) => {
             "the configuration does not send them to this application"
         }
-        LeftOut::Unsendable(Unsendable::NotApplied) => {
+        LeftOut::Unsendable(ResendObstacle::NotApplied) => {
             "they are pending, dead letters or dismissed"
         }
-        LeftOut::Unsendable(Unsendable::BodyGone) => "their bodies were erased or pruned",
-        LeftOut::Unsendable(Unsendable::Damaged) => {
+        LeftOut::Unsendable(ResendObstacle::BodyGone) => "their bodies were erased or pruned",
+        LeftOut::Unsendable(ResendObstacle::Damaged) => {
             "their stored data is damaged; restore it from a backup"
         }
-        LeftOut::Unsendable(Unsendable::Contradicted) => {
+        LeftOut::Unsendable(ResendObstacle::Contradicted) => {
             "they contradict their signatures, and may be forged"
         }
     }
 }
 
 /// Fails if the handler may be one that has run under another name, and would pay everybody again.
-fn check_gone(plan: &Plan, handler: &str) -> Result<(), Error> {
+fn check_gone(plan: &ReplayPlan, handler: &str) -> Result<(), Error> {
     let question = |(name, count): (&String, &usize)| {
         let (events, word) = (counted(count, "event"), shell_word(name));
         format!(
@@ -205,9 +209,9 @@ fn check_gone(plan: &Plan, handler: &str) -> Result<(), Error> {
     })
 }
 
-fn print_tally(tally: &Tally, handler: &str) {
+fn print_tally(tally: &ReplayTally, handler: &str) {
     print_failures(&tally.failures);
-    let Tally {
+    let ReplayTally {
         ran,
         late,
         calls_finished,

@@ -32,8 +32,8 @@ fn event(status: Status, reason: Option<Reason>, text: Option<&str>) -> EventRow
     }
 }
 
-fn to_app(status: Status, reason: Option<Reason>, text: &str) -> Message {
-    Message {
+fn to_app(status: Status, reason: Option<Reason>, text: &str) -> MessageSummary {
+    MessageSummary {
         seq: 1,
         destination: "app".into(),
         effect: "message app".into(),
@@ -47,14 +47,14 @@ fn to_app(status: Status, reason: Option<Reason>, text: &str) -> Message {
     }
 }
 
-fn evidence(attempts: Value, messages: &[Message]) -> Evidence {
-    Evidence {
+fn evidence(attempts: Value, messages: &[MessageSummary]) -> ResultEvidence {
+    ResultEvidence {
         attempts: serde_json::from_value(attempts).unwrap(),
         messages: messages.to_vec(),
     }
 }
 
-fn says(event: &EventRow, evidence: &Evidence) -> String {
+fn says(event: &EventRow, evidence: &ResultEvidence) -> String {
     let result = result(event, evidence);
     format!("{}: {}", result.kind, result.text())
 }
@@ -133,7 +133,7 @@ fn the_part_that_most_needs_attention_decides() {
 
 #[test]
 fn a_running_retry_stays_retrying() {
-    let running = |attempts| Message {
+    let running = |attempts| MessageSummary {
         attempts,
         text: None,
         ..to_app(Status::Processing, None, "")
@@ -163,14 +163,14 @@ fn a_replay_takes_back_nothing_that_was_done() {
 
 #[test]
 fn a_replay_makes_up_for_a_discarded_message() {
-    let sent_again = Message {
+    let sent_again = MessageSummary {
         seq: 2,
         ..to_app(Status::Processed, None, "ran pay")
     };
     let evidence = evidence(
         json!([[{ "effect": "message app", "decision": "applied" }]]),
         &[
-            Message {
+            MessageSummary {
                 is_replaced: true,
                 ..to_app(Status::Discarded, None, "")
             },
@@ -233,7 +233,7 @@ fn a_forward_counts_by_its_answer() {
 #[test]
 fn every_status_has_a_result_after_pruning() {
     for status in Status::ALL {
-        let result = result(&event(*status, None, None), &Evidence::default());
+        let result = result(&event(*status, None, None), &ResultEvidence::default());
         let expected = match status {
             Status::Received | Status::Processing => ResultKind::Waiting,
             Status::Processed => ResultKind::Done,

@@ -1,46 +1,46 @@
 //! Places an event for handlers that follow states, so that `latest` ends at the event that a row would show.
 //!
-//! The event's report is added to those of its order, by the rules of rows. [`Followed`] has the keys that result.
+//! The event's report is added to those of its order, by the rules of rows. [`HandlerStateUpdate`] has the keys that result.
 
 use std::sync::Arc;
 
 use sekali_model::order::{EffectOrder, Position};
 use sekali_model::reason::Status;
 
-use super::effects::rivals::Rivals;
-use super::entity::Entity;
+use super::effects::comparer::OriginComparer;
+use super::entity::EntityBefore;
 use super::entity::tie::PositionedEvent;
-use crate::decision::{Comparison, Decision, Placement, Resend, StatePlacement, Verdict};
-use crate::event::Event;
+use crate::decision::{Comparison, Decision, Disposition, LatestResend, Placement, StatePlacement};
+use crate::event::OrderEvent;
 use crate::ids::EventRef;
-use crate::occasion::Occasion;
+use crate::mode::DecisionMode;
 use crate::rules::compare::moment;
-use crate::rules::followed::{Followed, HighestKey};
-use crate::rules::states::{Merit, Report, Reports};
+use crate::rules::handler_states::{HandlerStateUpdate, HighestKey};
+use crate::rules::states::{PaymentHistory, PaymentRank, PaymentUpdate};
 use crate::snapshot::Snapshot;
-use crate::snapshot::need::{Result, for_all};
+use crate::snapshot::missing::{Result, for_all};
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
 /// Adds a key for each destination that follows states to a decision's placement.
 pub(super) fn place<'s>(
-    event: &Event<'s>,
-    entity: Option<&Entity<'_, 's>>,
-    occasion: Occasion,
+    event: &OrderEvent<'s>,
+    entity: Option<&EntityBefore<'_, 's>>,
+    occasion: DecisionMode,
     snapshot: &Snapshot<'s>,
     decision: &mut Decision<'s>,
 ) -> Result<()> {
     let is_replay = match occasion {
-        Occasion::Apply(_) => false,
-        Occasion::Replay => true,
-        Occasion::Forward | Occasion::Rewrite(_) => return Ok(()),
+        DecisionMode::Apply(_) => false,
+        DecisionMode::Replay => true,
+        DecisionMode::Forward | DecisionMode::Rewrite(_) => return Ok(()),
     };
     let Some(placement) = &mut decision.placement else {
         return Ok(());
     };
     if !snapshot.stores_rows()? {
         let problem = "follow_states needs the table webhook_origins; run this release's grants, then redrive";
-        decision.verdict = Verdict::LacksGrant(problem.to_owned());
+        decision.disposition = Disposition::LacksGrant(problem.to_owned());
         return Ok(());
     }
     let last = entity.and_then(|entity| entity.state.position.as_ref());
@@ -49,8 +49,8 @@ pub(super) fn place<'s>(
         epoch: entity.and_then(|entity| entity.origins.epoch),
         ..event.origin()
     };
-    for followed in &event.followed {
-        let placing = Placing {
+    for followed in &event.handler_states {
+        let placing = StateKeyBuilder {
             event,
             followed,
             own: followed.report(Arc::new(own.clone()), event.is_timed()),
@@ -69,8 +69,8 @@ pub(super) fn place<'s>(
             continue;
         }
         let mut entry = snapshot.row(&followed.entry)?;
-        let was_reported = entry.reports.find(&own).is_some();
-        let resend = match placing.add_report(&mut entry.reports)? {
+        let was_reported = entry.payments.find(&own).is_some();
+        let resend = match placing.add_report(&mut entry.payments)? {
             Some(arrived_by) => placing.show(&mut entry, arrived_by, was_reported)?,
             None => None,
         };
@@ -87,10 +87,10 @@ pub(super) fn place<'s>(
 }
 
 /// One event that is being placed for one destination.
-struct Placing<'a, 's> {
-    event: &'a Event<'s>,
-    followed: &'a Followed,
-    own: Report,
+struct StateKeyBuilder<'a, 's> {
+    event: &'a OrderEvent<'s>,
+    followed: &'a HandlerStateUpdate,
+    own: PaymentUpdate,
     /// The position of the entity's last event.
     last: Option<&'a Position>,
     comparison: Comparison,
@@ -100,7 +100,7 @@ struct Placing<'a, 's> {
     snapshot: &'a Snapshot<'s>,
 }
 
-impl Placing<'_, '_> {
+impl StateKeyBuilder<'_, '_> {
     fn last_event_id(&self) -> Option<&str> {
         Some(&self.last?.event_id)
     }
@@ -131,16 +131,16 @@ impl Placing<'_, '_> {
     }
 
     /// Adds the event's report. Returns the last arrival among the events that were added, or `None` if the event does not count.
-    fn add_report(&self, reports: &mut Reports) -> Result<Option<i64>> {
+    fn add_report(&self, reports: &mut PaymentHistory) -> Result<Option<i64>> {
         let Self { event, own, .. } = self;
         if self.comparison.precedes_reset {
             return Ok(None);
         }
-        let is_of_entity = |report: &Report| own.origin.has_entity_of(&report.origin);
+        let is_of_entity = |report: &PaymentUpdate| own.origin.has_entity_of(&report.origin);
         reports
             .0
             .retain(|report| !is_of_entity(report) || report.origin.epoch >= own.origin.epoch);
-        let mut arrived_by = event.received_at;
+        let mut arrived_by = event.received_at_ms;
         if let Some(last) = self.last_event_id()
             && !reports.0.iter().any(is_of_entity)
         {
@@ -151,15 +151,15 @@ impl Placing<'_, '_> {
             }
             arrived_by = arrived_by.max(self.learn(reports)?);
         }
-        let mut rivals = Rivals::new(
+        let mut rivals = OriginComparer::new(
             event,
             Origin::clone(&own.origin),
-            self.comparison.standing,
+            self.comparison.freshness,
             self.last_event_id(),
             self.snapshot,
         );
         let mut older = Vec::new();
-        for other in reports.of(&own.attempt) {
+        for other in reports.of_attempt(&own.attempt) {
             if other.origin.is(&own.origin) {
                 continue;
             }
@@ -177,7 +177,7 @@ impl Placing<'_, '_> {
     }
 
     /// Adds the reports of the entity's events that were sent before the effect followed states. Returns their last arrival.
-    fn learn(&self, reports: &mut Reports) -> Result<i64> {
+    fn learn(&self, reports: &mut PaymentHistory) -> Result<i64> {
         let recent = self.snapshot.facts.recent(&self.event.entity, None)?;
         let mut sent: Vec<_> = recent
             .iter()
@@ -205,7 +205,7 @@ impl Placing<'_, '_> {
     }
 
     /// Adds the reports of tied events again, if this event shows that they are newer than they seemed.
-    fn revise_ties(&self, reports: &mut Reports) -> Result<()> {
+    fn revise_ties(&self, reports: &mut PaymentHistory) -> Result<()> {
         let own_key = self.placement.sort_key.to_string();
         let raised = self.placement.raised.iter();
         let newer = raised.filter(|(_, placed)| placed.sort_key > own_key);
@@ -219,7 +219,7 @@ impl Placing<'_, '_> {
     }
 
     /// Returns what another event of the entity reports about this order, unless its body is gone.
-    fn stored_report(&self, seq: i64) -> Result<Option<Report>> {
+    fn stored_report(&self, seq: i64) -> Result<Option<PaymentUpdate>> {
         let past = self.snapshot.facts.past(seq)?;
         let report = past.and_then(|past| past.report(&self.followed.entry));
         Ok(report.map(|report| {
@@ -230,7 +230,7 @@ impl Placing<'_, '_> {
         }))
     }
 
-    fn add_stored(&self, reports: &mut Reports, report: &Report, wins_ties: bool) {
+    fn add_stored(&self, reports: &mut PaymentHistory, report: &PaymentUpdate, wins_ties: bool) {
         let is_newer = |one: &Origin, other: &Origin| {
             let is_tied =
                 one.has_entity_of(other) && moment(&one.position) == moment(&other.position);
@@ -248,13 +248,13 @@ impl Placing<'_, '_> {
         entry: &mut SharedRow,
         arrived_by: i64,
         was_reported: bool,
-    ) -> Result<Option<Resend>> {
+    ) -> Result<Option<LatestResend>> {
         let Self { event, own, .. } = self;
-        let shown = entry.reports.shown().unwrap_or(own).clone();
+        let shown = entry.payments.winning_update().unwrap_or(own).clone();
         let before = entry.origins.newest.clone();
         // A replayed event whose report is new was first sent without `follow_states`. That key may be above the highest one.
         let was_unfollowed =
-            self.is_replay && !was_reported && entry.reports.find(&own.origin).is_some();
+            self.is_replay && !was_reported && entry.payments.find(&own.origin).is_some();
         if let Some(key) = entry.highest_key
             && !was_unfollowed
             && before
@@ -264,7 +264,7 @@ impl Placing<'_, '_> {
             // A restored application may have lost the resend. Otherwise it has the receipt.
             if self.is_replay && key.is_resent {
                 let resend = self.resend(&shown.origin, key)?;
-                return Ok(matches!(resend, Resend::Event { .. }).then_some(resend));
+                return Ok(matches!(resend, LatestResend::Event { .. }).then_some(resend));
             }
             return Ok(None);
         }
@@ -274,7 +274,9 @@ impl Placing<'_, '_> {
         let is_unsure = self.is_replay
             && self.followed.spans_entities
             && before.is_none()
-            && shown.state.is_none_or(|(_, merit)| merit <= Merit::Pending);
+            && shown
+                .state
+                .is_none_or(|(_, merit)| merit <= PaymentRank::Pending);
         if !is_unsure {
             // If the application has the event's receipt, its own message runs nothing. After a restore, only its time hints at that.
             let may_be_handled = self.is_replay
@@ -289,15 +291,15 @@ impl Placing<'_, '_> {
             .transpose()
     }
 
-    fn resend(&self, shown: &Origin, key: HighestKey) -> Result<Resend> {
+    fn resend(&self, shown: &Origin, key: HighestKey) -> Result<LatestResend> {
         let past = self.snapshot.facts.past_of(&shown.event())?;
         Ok(
             match past.and_then(|past| past.report(&self.followed.entry)) {
-                Some(report) => Resend::Event {
+                Some(report) => LatestResend::Event {
                     seq: report.origin.seq,
                     sort_key: self.followed.highest(key),
                 },
-                None => Resend::Lost(shown.position.event_id.clone()),
+                None => LatestResend::Lost(shown.position.event_id.clone()),
             },
         )
     }

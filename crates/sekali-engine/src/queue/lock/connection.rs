@@ -25,7 +25,7 @@ const RELEASE: &str =
 pub(super) struct RedisUnavailable;
 
 /// The Redis connection and its counters.
-pub(super) struct Keeper {
+pub(super) struct RedisConnection {
     client: Client,
     pub(super) options: LockOptions,
     state: Mutex<KeeperState>,
@@ -42,7 +42,7 @@ struct KeeperState {
     reported_up: Option<bool>,
 }
 
-impl fmt::Debug for Keeper {
+impl fmt::Debug for RedisConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Keeper")
             .field("options", &self.options)
@@ -50,7 +50,7 @@ impl fmt::Debug for Keeper {
     }
 }
 
-impl Keeper {
+impl RedisConnection {
     pub(super) fn new(client: Client, options: LockOptions) -> Self {
         Self {
             client,

@@ -8,14 +8,14 @@ use crate::api::pages::PageCursor;
 
 /// How much one run may read.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct ReadLimits {
     pub(super) pages: u32,
     pub(super) time: Duration,
 }
 
 /// The part of a window that is still to be compared.
 #[derive(Clone, Serialize, Deserialize)]
-pub(super) struct Rest {
+pub(super) struct ReconcileCheckpoint {
     pub(super) since: i64,
     pub(super) until: i64,
     pub(super) fill: bool,
@@ -29,7 +29,7 @@ pub(super) struct Rest {
     pub(super) missing: usize,
 }
 
-impl Rest {
+impl ReconcileCheckpoint {
     pub(super) fn decode(json: Option<&str>) -> Option<Self> {
         serde_json::from_str(json?).ok()
     }

@@ -10,7 +10,7 @@ use sekali_engine::sources::source::{Source, Sources};
 use sekali_engine::store::origins::find_admission;
 use sekali_engine::store::read_entity;
 use sekali_model::event::EntityKey;
-use sekali_order::{Origin, Schema, SharedList, SharedRow};
+use sekali_order::{OrderSchema, Origin, SharedList, SharedRow};
 
 const STEP: &str = "look for an order under former names";
 /// How many entries of a table are read. Their keys are digests, so the first ones are a random sample that traffic does not push out.
@@ -19,7 +19,7 @@ const ENTRIES: i64 = 50;
 pub(super) const EVENTS: i64 = 15;
 
 /// An event that is stored under a former name.
-pub(super) struct Suspect {
+pub(super) struct RenameCandidate {
     pub(super) origin: Arc<Origin>,
     /// The identity of the table in which a name has changed. `None` if no effect writes that table any more.
     pub(super) table: Option<String>,
@@ -31,10 +31,10 @@ pub(super) struct Suspect {
 pub(super) struct FindSuspects(pub(super) Sources);
 
 impl Transaction for FindSuspects {
-    type Output = Vec<Suspect>;
+    type Output = Vec<RenameCandidate>;
     const STEP: &'static str = STEP;
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<Suspect>> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<RenameCandidate>> {
         const KEYS: &str = "select table_name, key_columns from webhook_row_owners";
         let mut suspects = Vec::new();
         let writers = || {
@@ -69,7 +69,7 @@ impl FindSuspects {
         conn: &mut Conn<'_>,
         table: &str,
         keys: &[String],
-        suspects: &mut Vec<Suspect>,
+        suspects: &mut Vec<RenameCandidate>,
     ) -> Result<()> {
         let written = self.0.tables().get(table);
         // An entry does not show by which key it was written.
@@ -91,7 +91,7 @@ impl FindSuspects {
                 }
                 _ => Vec::from_iter(&row.origins.newest),
             };
-            suspects.extend(origins.into_iter().map(|origin| Suspect {
+            suspects.extend(origins.into_iter().map(|origin| RenameCandidate {
                 origin: origin.clone(),
                 table: written.is_some().then(|| table.to_owned()),
                 may_hide_columns: false,
@@ -125,7 +125,7 @@ pub(super) async fn sample(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Share
 fn under_former_names<'r>(
     row: &'r SharedRow,
     table: &str,
-    schema: &Schema,
+    schema: &OrderSchema,
 ) -> Vec<&'r Arc<Origin>> {
     let is_former = |column: &str| {
         schema.tables[table]
@@ -137,7 +137,7 @@ fn under_former_names<'r>(
     let mut origins: Vec<_> = columns
         .filter_map(|name| row.origins.of_column(name))
         .collect();
-    if row.child.list.is_some() && schema.list_of(table, &row.child).is_none() {
+    if row.list_position.list.is_some() && schema.list_of(table, &row.list_position).is_none() {
         origins.extend(&row.origins.presence);
     }
     origins.dedup();
@@ -148,7 +148,7 @@ fn under_former_names<'r>(
 async fn in_entities(
     conn: &mut Conn<'_>,
     source: &Source,
-    suspects: &mut Vec<Suspect>,
+    suspects: &mut Vec<RenameCandidate>,
 ) -> Result<()> {
     let mut keys = BTreeSet::new();
     for direction in ["asc", "desc"] {
@@ -183,7 +183,7 @@ async fn in_entities(
                     .await?
                     .unwrap_or_default();
                 let origin = Origin::new(&key, position, admission.seq, admission.received_at);
-                suspects.push(Suspect {
+                suspects.push(RenameCandidate {
                     origin: Arc::new(Origin {
                         epoch: origins.epoch,
                         ..origin

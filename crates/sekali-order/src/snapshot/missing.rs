@@ -5,22 +5,22 @@ use std::ops::Range;
 use sekali_model::event::EntityKey;
 
 use crate::ids::{EventRef, ListId, RowId};
-use crate::stored::json::Undecodable;
+use crate::stored::json::DecodeError;
 
 /// Why there is no decision yet.
 #[derive(Debug)]
-pub enum Undecided {
+pub enum NoDecision {
     /// These have to be loaded before the next call. One may be there several times.
-    Missing(Vec<Need>),
+    Missing(Vec<MissingFact>),
     /// The stored order of an entity is damaged.
-    Undecodable(Box<EntityKey>, Undecodable),
+    Undecodable(Box<EntityKey>, DecodeError),
 }
 
-pub(crate) type Result<T, E = Undecided> = std::result::Result<T, E>;
+pub(crate) type Result<T, E = NoDecision> = std::result::Result<T, E>;
 
 /// Something to load. Unless it says otherwise, it takes no lock, and goes into the [`Facts`](crate::Facts) of the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Need {
+pub enum MissingFact {
     /// A shared row, locked, for the snapshot's entries.
     LockRow(RowId),
     /// A list, locked, for the snapshot's entries.
@@ -50,14 +50,14 @@ pub enum Need {
     /// The names of the effects that ran for it.
     Ran(i64),
     /// An answer about the inbox.
-    Answer(Question),
+    Answer(InboxQuery),
     /// Something in a user's table, for the event's plan with this index.
-    Table(usize, TableNeed),
+    Table(usize, MissingTableFact),
 }
 
 /// A question about the inbox.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Question {
+pub enum InboxQuery {
     /// Has an operator redriven or replayed the event with this number?
     WasRequeued(i64),
     /// Is the event of one of these versions unfinished, or still to arrive?
@@ -70,7 +70,7 @@ pub enum Question {
 
 /// Something to read from a user's table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum TableNeed {
+pub enum MissingTableFact {
     /// Whether lookups find these rows.
     Found(Vec<RowId>),
     /// Whether a lookup finds this row now, after it has missed it.
@@ -89,20 +89,20 @@ pub enum TableNeed {
     Children(ListId, Option<RowId>),
 }
 
-impl From<Need> for Undecided {
-    fn from(need: Need) -> Self {
+impl From<MissingFact> for NoDecision {
+    fn from(need: MissingFact) -> Self {
         Self::Missing(vec![need])
     }
 }
 
 /// An error that may only mean that something is missing.
-pub(crate) trait MayLack: From<Undecided> {
+pub(crate) trait MayLackFacts: From<NoDecision> {
     /// Returns what is missing, or else the error.
-    fn into_needs(self) -> Result<Vec<Need>, Self>;
+    fn into_needs(self) -> Result<Vec<MissingFact>, Self>;
 }
 
-impl MayLack for Undecided {
-    fn into_needs(self) -> Result<Vec<Need>> {
+impl MayLackFacts for NoDecision {
+    fn into_needs(self) -> Result<Vec<MissingFact>> {
         match self {
             Self::Missing(needs) => Ok(needs),
             undecodable @ Self::Undecodable(..) => Err(undecodable),
@@ -113,7 +113,7 @@ impl MayLack for Undecided {
 /// Maps items, and goes on if something is missing, so that the needs of all are loaded together.
 ///
 /// Otherwise a list of n rows could be decided n times. Once an item lacks something, later ones only add their needs.
-pub(crate) fn for_all<I, T, E: MayLack>(
+pub(crate) fn for_all<I, T, E: MayLackFacts>(
     items: impl IntoIterator<Item = I>,
     mut map: impl FnMut(I) -> Result<T, E>,
 ) -> Result<Vec<T>, E> {
@@ -130,6 +130,6 @@ pub(crate) fn for_all<I, T, E: MayLack>(
     if missing.is_empty() {
         Ok(mapped)
     } else {
-        Err(Undecided::Missing(missing).into())
+        Err(NoDecision::Missing(missing).into())
     }
 }

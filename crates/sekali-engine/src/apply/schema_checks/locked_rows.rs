@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use sekali_model::event::EntityKey;
 
-use crate::apply::prepare::Prepared;
+use crate::apply::prepare::MatchedEvent;
 
 /// How long a wait counts for other events.
 const PAUSE: Duration = Duration::from_secs(5);
@@ -22,45 +22,47 @@ const MANY_ENTITIES: usize = 3;
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
 /// A source, and the indexes of the effects that an event runs.
-type Effects = (Arc<str>, Vec<usize>);
+type EffectSet = (Arc<str>, Vec<usize>);
 
 /// What an event is about. One without an entity stands for itself.
 #[derive(PartialEq, Eq, Hash)]
-enum Subject {
+enum LockSubject {
     Entity(EntityKey),
     Event(i64),
 }
 
 /// The recent waits of events with the same effects.
-struct Waits {
+struct RecentLockWaits {
     /// When the last one ended, and for which lock.
     last: (Instant, String),
     /// When each subject last waited.
-    subjects: HashMap<Subject, Instant>,
+    subjects: HashMap<LockSubject, Instant>,
     /// How many subjects were added since such an event was applied.
     in_a_row: usize,
 }
 
 /// The recent waits of an engine's events.
 #[derive(Default)]
-pub(crate) struct LockedRows(Mutex<HashMap<Effects, Waits>>);
+pub(crate) struct LockedRows(Mutex<HashMap<EffectSet, RecentLockWaits>>);
 
 impl LockedRows {
     /// Records that an event has waited for the lock that `cause` describes.
-    pub(crate) fn note_wait(&self, prepared: &Prepared, cause: &str, now: Instant) {
+    pub(crate) fn note_wait(&self, prepared: &MatchedEvent, cause: &str, now: Instant) {
         let mut all = self.recent(now);
-        let waits = all.entry(effects(prepared)).or_insert_with(|| Waits {
-            last: (now, String::new()),
-            subjects: HashMap::new(),
-            in_a_row: 0,
-        });
+        let waits = all
+            .entry(effects(prepared))
+            .or_insert_with(|| RecentLockWaits {
+                last: (now, String::new()),
+                subjects: HashMap::new(),
+                in_a_row: 0,
+            });
         waits.last = (now, cause.to_owned());
         waits.subjects.retain(|_, at| now - *at < FORGOTTEN_AFTER);
         waits.in_a_row += usize::from(waits.subjects.insert(subject(prepared), now).is_none());
     }
 
     /// Records that these events did not wait.
-    pub(crate) fn note_applied(&self, events: &[Prepared]) {
+    pub(crate) fn note_applied(&self, events: &[MatchedEvent]) {
         let mut all = self.recent(Instant::now());
         if all.is_empty() {
             return;
@@ -75,7 +77,7 @@ impl LockedRows {
     }
 
     /// Describes the lock that an event would probably wait for.
-    pub(crate) fn likely_lock(&self, prepared: &Prepared, now: Instant) -> Option<String> {
+    pub(crate) fn likely_lock(&self, prepared: &MatchedEvent, now: Instant) -> Option<String> {
         let all = self.recent(now);
         if all.is_empty() {
             return None;
@@ -95,21 +97,21 @@ impl LockedRows {
         !self.recent(Instant::now()).is_empty()
     }
 
-    fn recent(&self, now: Instant) -> MutexGuard<'_, HashMap<Effects, Waits>> {
+    fn recent(&self, now: Instant) -> MutexGuard<'_, HashMap<EffectSet, RecentLockWaits>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|_, waits| now - waits.last.0 < FORGOTTEN_AFTER);
         all
     }
 }
 
-fn effects(prepared: &Prepared) -> Effects {
+fn effects(prepared: &MatchedEvent) -> EffectSet {
     let indexes = prepared.plans.iter().map(|(index, _)| *index);
     (prepared.source.id.clone(), indexes.collect())
 }
 
-fn subject(prepared: &Prepared) -> Subject {
+fn subject(prepared: &MatchedEvent) -> LockSubject {
     let event = &prepared.event;
     event
         .entity()
-        .map_or(Subject::Event(event.seq), Subject::Entity)
+        .map_or(LockSubject::Event(event.seq), LockSubject::Entity)
 }

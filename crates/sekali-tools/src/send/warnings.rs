@@ -8,7 +8,7 @@ use sekali_terminal::output;
 use serde::de::IgnoredAny;
 
 /// Gives each kind of warning once.
-pub(super) struct Doubts {
+pub(super) struct SendWarnings {
     /// The receiving source, if it is known.
     source: Option<Arc<Source>>,
     has_other_encoding: bool,
@@ -16,7 +16,7 @@ pub(super) struct Doubts {
     has_excluded: bool,
 }
 
-impl Doubts {
+impl SendWarnings {
     pub(super) fn new(source: Option<Arc<Source>>) -> Self {
         Self {
             source,

@@ -9,26 +9,30 @@ use std::collections::BTreeSet;
 use sekali_model::reason::Status;
 
 use crate::decide::entity::tie::PositionedEvent;
-use crate::event::Event;
+use crate::event::OrderEvent;
 use crate::ids::{ListId, RowId};
-use crate::rules::row::{RowOrigins, WriteExtent};
+use crate::rules::row::{AllowedChanges, RowOrigins};
 use crate::schema::OrderedTable;
 use crate::snapshot::facts::{EventSummary, Facts, RECENT_EVENTS, known};
-use crate::snapshot::need::{Need, Result, for_all};
+use crate::snapshot::missing::{MissingFact, Result, for_all};
 use crate::snapshot::past::PastEvent;
-use crate::stored::origins::Origins;
+use crate::stored::origins::EntityOrigins;
 
 /// The recent events of an entity that are applied, and newer than the present one.
-pub(super) struct Overtakers<'a, 's> {
+pub(super) struct NewerEvents<'a, 's> {
     facts: &'a Facts<'s>,
     events: Vec<&'a PastEvent<'s>>,
     /// Whether no other may exist: none is pruned or erased, and the entity's history is short.
     pub(super) are_all: bool,
 }
 
-impl<'a, 's> Overtakers<'a, 's> {
+impl<'a, 's> NewerEvents<'a, 's> {
     /// Finds them. `origins` are those of the entity before the event.
-    pub(super) fn of(event: &Event<'_>, origins: &Origins, facts: &'a Facts<'s>) -> Result<Self> {
+    pub(super) fn of(
+        event: &OrderEvent<'_>,
+        origins: &EntityOrigins,
+        facts: &'a Facts<'s>,
+    ) -> Result<Self> {
         let recent = facts.recent(&event.entity, None)?;
         let counts = |other: &&EventSummary| {
             other.status == Some(Status::Processed)
@@ -66,7 +70,7 @@ impl<'a, 's> Overtakers<'a, 's> {
         &self,
         table: &OrderedTable,
         id: Option<&RowId>,
-        extent: &mut WriteExtent<'s>,
+        extent: &mut AllowedChanges<'s>,
     ) -> Result<()> {
         for past in &self.events {
             for write in past.writes_to(table, id) {
@@ -74,11 +78,11 @@ impl<'a, 's> Overtakers<'a, 's> {
                 written.record(
                     &(),
                     |()| true,
-                    &written.extent(|()| true, write.change, &write.columns),
+                    &written.allowed_changes(|()| true, write.change, &write.columns),
                 );
                 let mut limited = extent.clone();
                 limited.limit_to(
-                    &written.extent(|()| false, extent.change, &extent.columns),
+                    &written.allowed_changes(|()| false, extent.change, &extent.columns),
                     &table.columns,
                 );
                 if limited != *extent && self.has_run(past, write.effect)? {
@@ -104,7 +108,7 @@ impl<'a, 's> Overtakers<'a, 's> {
     /// Returns whether an effect ran for an event, perhaps under another name. One that was added later did not.
     fn has_run(&self, past: &PastEvent<'_>, effect: &str) -> Result<bool> {
         let seq = past.origin.seq;
-        let ran = known(&self.facts.ran, &seq, || Need::Ran(seq))?;
+        let ran = known(&self.facts.ran, &seq, || MissingFact::Ran(seq))?;
         Ok(ran
             .as_ref()
             .is_none_or(|names| names.iter().any(|name| name == effect)))

@@ -18,8 +18,8 @@ use sekali_model::placed::SharedOrder;
 use serde::{Deserialize, Serialize};
 
 use super::sort_key::{SortKey, TiePlace, time_key};
-use super::states::{Report, States};
-use crate::event::{Event, PlannedState};
+use super::states::{PaymentUpdate, States};
+use crate::event::{OrderEvent, PlannedState};
 use crate::ids::{KeyShape, RowId};
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
@@ -38,7 +38,7 @@ const LOW: &str = "0";
 
 /// What an event reports to the handlers of one destination, which follow states.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Followed {
+pub struct HandlerStateUpdate {
     /// The destination.
     pub destination: Arc<str>,
     /// The entry that has the reports of the event's order.
@@ -49,7 +49,7 @@ pub struct Followed {
     state: PlannedState,
 }
 
-impl Followed {
+impl HandlerStateUpdate {
     /// Describes a report. `order` has the kind of object and the id of its order, unless the entity is the order.
     ///
     /// Returns `None` if the event has neither.
@@ -90,7 +90,7 @@ impl Followed {
         &self.entry
     }
 
-    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool) -> Report {
+    pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool) -> PaymentUpdate {
         self.state.report(origin, is_timed, &[])
     }
 
@@ -98,7 +98,7 @@ impl Followed {
     ///
     /// Returns `None` if no event of the order has followed states yet.
     pub fn key(&self, entry: &SharedRow, own: &Origin, usual: &SortKey) -> Option<String> {
-        let (highest, shown) = entry.highest_key.zip(entry.reports.shown())?;
+        let (highest, shown) = entry.highest_key.zip(entry.payments.winning_update())?;
         if shown.origin.is(own) {
             return Some(self.highest(highest));
         }
@@ -138,7 +138,7 @@ impl Followed {
 /// and a later event passes it if the effect no longer does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighestKey {
-    moment: Moment,
+    moment: KeyPrefix,
     /// Orders the keys of one moment. It is a time in milliseconds UTC, because a restore would turn a counter back.
     issued_at: i64,
     /// Whether its event was sent again with it, for `latest` only.
@@ -147,7 +147,7 @@ pub struct HighestKey {
 
 /// The leading fields of a [`SortKey`], in their precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Moment {
+struct KeyPrefix {
     epoch: Option<i64>,
     outranks_versions: bool,
     version: Option<i64>,
@@ -159,15 +159,15 @@ impl HighestKey {
     /// Returns a key above the entry's last, and above the usual keys of its reports, of the entity's `last` event, and of `event`,
     /// which has the key `usual`. All of those events had arrived by `arrived_by`, in milliseconds UTC.
     pub(crate) fn next(
-        followed: &Followed,
+        followed: &HandlerStateUpdate,
         entry: &SharedRow,
-        event: &Event<'_>,
+        event: &OrderEvent<'_>,
         usual: &SortKey,
         last: Option<&Position>,
         arrived_by: i64,
     ) -> Self {
         let leading = usual.after.as_deref().unwrap_or(usual);
-        let in_entity = |epoch, position: &Position| Moment {
+        let in_entity = |epoch, position: &Position| KeyPrefix {
             epoch,
             outranks_versions: leading.outranks_versions,
             version: position.version,
@@ -180,19 +180,19 @@ impl HighestKey {
                 None => 0,
             },
         };
-        let origins = entry.reports.0.iter().map(|report| &report.origin);
+        let origins = entry.payments.0.iter().map(|report| &report.origin);
         let moment = if followed.spans_entities {
             // The versions and resets of different entities cannot be compared.
-            Moment {
+            KeyPrefix {
                 time: origins.map(|origin| origin.time).max(),
                 rank: i64::MAX,
-                ..Moment::default()
+                ..KeyPrefix::default()
             }
         } else {
             origins
                 .map(|origin| in_entity(origin.epoch, &origin.position))
                 .chain(last.map(|last| in_entity(leading.epoch, last)))
-                .fold(in_entity(leading.epoch, &leading.position), Moment::max)
+                .fold(in_entity(leading.epoch, &leading.position), KeyPrefix::max)
         };
         let before = entry.highest_key.unwrap_or_default();
         Self {

@@ -5,11 +5,11 @@ use sekali_model::facts::EventOrigin;
 use sekali_model::headers;
 use sekali_verify::{EventIds, Request, View};
 
-use crate::admit::identify::{Arrival, Notices, ParsedDelivery, RawEvent, Refusal};
+use crate::admit::identify::{Arrival, EventBytes, NoticeHandling, ParsedDelivery, Refusal};
 use crate::sources::source::Source;
 
 /// What a stored body is under the current configuration.
-pub(crate) enum Reread {
+pub(crate) enum RereadResult {
     /// One event. What was read from the URL or from beside it in its batch is unchanged.
     One(Box<NewEvent>),
     /// A batch, which was stored as one event.
@@ -22,7 +22,7 @@ pub(crate) fn reread(
     stored: &ClaimedEvent,
     origin: EventOrigin,
     now_ms: i64,
-) -> Result<Reread, String> {
+) -> Result<RereadResult, String> {
     let body = stored
         .body
         .clone()
@@ -40,7 +40,7 @@ pub(crate) fn reread(
     }
     let delivery = ParsedDelivery {
         source,
-        notices: Notices::Ignored,
+        notices: NoticeHandling::Ignored,
         arrival: Arrival {
             headers: &headers,
             url: None,
@@ -69,10 +69,10 @@ pub(crate) fn reread(
             .map(|element| delivery.read_element(document, element).map(keep_facts));
         return events
             .collect::<Result<_, _>>()
-            .map(Reread::Several)
+            .map(RereadResult::Several)
             .map_err(sentence);
     }
-    let raw = RawEvent {
+    let raw = EventBytes {
         stored: Some(stored),
         ..delivery.raw_single(None)
     };
@@ -95,5 +95,5 @@ pub(crate) fn reread(
         event.event_id.clone_from(former);
         event.position.event_id.clone_from(former);
     }
-    Ok(Reread::One(Box::new(event)))
+    Ok(RereadResult::One(Box::new(event)))
 }

@@ -13,30 +13,30 @@ use foldhash::HashMap;
 use sekali_model::order::EffectOrder;
 
 use crate::decide::entity::tie::PositionedEvent;
-use crate::event::Event;
-use crate::rules::compare::Standing;
-use crate::snapshot::need::Result;
+use crate::event::OrderEvent;
+use crate::rules::compare::Freshness;
+use crate::snapshot::missing::Result;
 use crate::snapshot::{Snapshot, origins_of};
 use crate::stored::origin::Origin;
 
 /// One event, and what it has found out about others.
-pub(crate) struct Rivals<'a, 's> {
-    event: &'a Event<'s>,
+pub(crate) struct OriginComparer<'a, 's> {
+    event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
     /// The event as an origin.
     pub(super) own: Arc<Origin>,
     /// How it compares with its entity's last event.
-    standing: Standing,
+    standing: Freshness,
     entity_last_event_id: Option<&'a str>,
     /// The results that took work. The rows of a list mostly have the same origins.
     known: HashMap<Origin, bool>,
 }
 
-impl<'a, 's> Rivals<'a, 's> {
+impl<'a, 's> OriginComparer<'a, 's> {
     pub(crate) fn new(
-        event: &'a Event<'s>,
+        event: &'a OrderEvent<'s>,
         own: Origin,
-        standing: Standing,
+        standing: Freshness,
         entity_last_event_id: Option<&'a str>,
         snapshot: &'a Snapshot<'s>,
     ) -> Self {
@@ -57,7 +57,7 @@ impl<'a, 's> Rivals<'a, 's> {
             return Ok(self.own.seq >= other.seq || facts.was_requeued(self.own.seq)?);
         }
         let is_same_entity = self.own.has_entity_of(other);
-        if is_same_entity && (self.standing == Standing::Newer || self.own.epoch > other.epoch) {
+        if is_same_entity && (self.standing == Freshness::Newer || self.own.epoch > other.epoch) {
             return Ok(true);
         } else if is_same_entity && self.entity_last_event_id == Some(&other.position.event_id) {
             return Ok(false);

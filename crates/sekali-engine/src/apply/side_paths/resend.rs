@@ -5,21 +5,21 @@
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
 use sekali_model::headers;
-use sekali_model::placed::Placed;
+use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::Reason;
-use sekali_order::{Occasion, SortKey, TiePlace};
+use sekali_order::{DecisionMode, SortKey, TiePlace};
 
 use crate::apply::decide::place;
-use crate::apply::load::{Loader, Owners};
-use crate::apply::prepare::{Exclusion, Prepared, prepare};
+use crate::apply::load::{OwnerCache, SnapshotLoader};
+use crate::apply::prepare::{Exclusion, MatchedEvent, prepare};
 use crate::apply::write::messages::planned;
 use crate::sources::app::{AppEvent, FORWARD};
 use crate::sources::outbox::Destination;
 use crate::sources::source::{ORIGIN_HEADER, Sources};
-use crate::store::{PastEvent, read_attempts, read_placements};
+use crate::store::{UnleasedEvent, read_attempts, read_placements};
 
 /// A stored event, ready to be sent.
-pub struct Recalled {
+pub struct ResendableEvent {
     /// The event, with the key of its first receipt.
     pub event: AppEvent,
     /// The time of each forced replay that is still known. Each has a receipt of its own.
@@ -30,7 +30,7 @@ pub struct Recalled {
 
 /// Why a stored event is not sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Unsendable {
+pub enum ResendObstacle {
     /// No effect sends it to the destination, or its source ignores its environment.
     NotRouted,
     /// It is pending, a dead letter, or dismissed.
@@ -44,7 +44,7 @@ pub enum Unsendable {
 }
 
 /// Returns whether an event's object was read from the API, and must not reach a handler that runs for each event.
-fn is_for_latest_only(prepared: &Prepared, to: Option<&Destination>) -> bool {
+fn is_for_latest_only(prepared: &MatchedEvent, to: Option<&Destination>) -> bool {
     let event = &prepared.event;
     let mut accepting = prepared.source.accepting_fetched(&event.event_type);
     headers::read(&event.headers).contains_key(ORIGIN_HEADER)
@@ -53,7 +53,7 @@ fn is_for_latest_only(prepared: &Prepared, to: Option<&Destination>) -> bool {
 
 /// Recalls one event. As a transaction, it reads the keys that the event was sent with.
 pub struct Recall {
-    prepared: Prepared,
+    prepared: MatchedEvent,
     sources: Sources,
     to: String,
     body: bytes::Bytes,
@@ -62,31 +62,31 @@ pub struct Recall {
 impl Recall {
     /// Prepares an event for a destination, or without one for the forward of its source.
     pub fn new(
-        past: PastEvent,
+        past: UnleasedEvent,
         sources: &Sources,
         to: Option<&Destination>,
-    ) -> Result<Self, Unsendable> {
+    ) -> Result<Self, ResendObstacle> {
         if past.damage.is_some() {
-            return Err(Unsendable::Damaged);
+            return Err(ResendObstacle::Damaged);
         }
         let prepared =
             prepare(sources, past.event, true).map_err(|failed| match failed.1.reason {
-                Reason::PayloadUnseen => Unsendable::BodyGone,
-                Reason::SourceRetired => Unsendable::NotRouted,
-                _ => Unsendable::NotApplied,
+                Reason::PayloadUnseen => ResendObstacle::BodyGone,
+                Reason::SourceRetired => ResendObstacle::NotRouted,
+                _ => ResendObstacle::NotApplied,
             })?;
         let is_routed = match to {
             Some(to) => planned(&prepared).any(|message| message.planned.to == to.id),
             None => prepared.payload.is_some(),
         };
         if matches!(prepared.excluded, Some(Exclusion::Contradiction(_))) {
-            return Err(Unsendable::Contradicted);
+            return Err(ResendObstacle::Contradicted);
         }
         if !is_routed || is_for_latest_only(&prepared, to) {
-            return Err(Unsendable::NotRouted);
+            return Err(ResendObstacle::NotRouted);
         }
         if !past.status.is_applied() {
-            return Err(Unsendable::NotApplied);
+            return Err(ResendObstacle::NotApplied);
         }
         let body = prepared.body.clone();
         Ok(Self {
@@ -104,9 +104,16 @@ impl Recall {
     ///
     /// A replay gives all events of a tie new, higher keys. Here only the last of them gets one, and the others go below
     /// it. Say b follows a, and the application has stored b's first key. With a new key, a would pass that one.
-    async fn place(&self, conn: &mut Conn<'_>, loader: &mut Loader<'_>) -> Result<SortKey> {
-        let (_, placement) =
-            place(conn, loader, &self.prepared, Occasion::Replay, true, None).await?;
+    async fn place(&self, conn: &mut Conn<'_>, loader: &mut SnapshotLoader<'_>) -> Result<SortKey> {
+        let (_, placement) = place(
+            conn,
+            loader,
+            &self.prepared,
+            DecisionMode::Replay,
+            true,
+            None,
+        )
+        .await?;
         let mut key = placement.ok_or(DbError::Gone).step(Self::STEP)?.sort_key;
         if let TiePlace::Revised(generation, index) = key.tie
             && index + 1 < generation.tied
@@ -120,7 +127,7 @@ impl Recall {
     async fn key_by_states(
         &self,
         conn: &mut Conn<'_>,
-        loader: &mut Loader<'_>,
+        loader: &mut SnapshotLoader<'_>,
     ) -> Result<Option<String>> {
         let Some(followed) = self.prepared.followed_by(&self.to) else {
             return Ok(None);
@@ -132,10 +139,10 @@ impl Recall {
 }
 
 impl Transaction for Recall {
-    type Output = Recalled;
+    type Output = ResendableEvent;
     const STEP: &'static str = "read how an event was sent";
 
-    async fn run(&self, conn: &mut Conn<'_>) -> Result<Recalled> {
+    async fn run(&self, conn: &mut Conn<'_>) -> Result<ResendableEvent> {
         let seq = self.prepared.event.seq;
         let sent = read_placements(conn, seq, &self.to).await?;
         // A forward has no messages, and messages and attempts are pruned at different times.
@@ -147,19 +154,19 @@ impl Transaction for Recall {
             .collect();
         forced_at.sort_unstable();
         forced_at.dedup();
-        let mut loader = Loader::new(&self.sources, &Owners::default(), 0);
+        let mut loader = SnapshotLoader::new(&self.sources, &OwnerCache::default(), 0);
         let highest = sent.into_iter().map(|placed| placed.sort_key).max();
         let sort_key = match self.key_by_states(conn, &mut loader).await?.or(highest) {
             Some(key) => key,
             None => self.place(conn, &mut loader).await?.to_string(),
         };
-        let placed = Placed {
+        let placed = HandlerPosition {
             sort_key,
-            ..Placed::default()
+            ..HandlerPosition::default()
         };
         let mut event = self.prepared.for_app(placed, self.body.clone());
         event.message.attempt = 1;
-        Ok(Recalled {
+        Ok(ResendableEvent {
             event,
             forced_at,
             is_history_pruned: attempts.first().is_none_or(|first| first.is_replay),

@@ -17,15 +17,15 @@ use sekali_db::{
 };
 use sekali_model::error::chain;
 use sekali_model::reason::Reason;
-use sekali_model::warning::{Command, Warning, WarningCode};
+use sekali_model::warning::{Warning, WarningCode, WarningCommand};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
-use super::prepare::Prepared;
-use crate::queue::wake::Wake;
+use super::prepare::MatchedEvent;
+use crate::queue::wake::WakeSignal;
 use crate::sources::effect::Effect;
 use crate::sources::source::{Source, Sources};
-use crate::store::{Fitted, ReadFitted, RecordFitted, wake_held};
+use crate::store::{CheckedEffect, ReadFitted, RecordFitted, wake_held};
 
 mod locked_rows;
 
@@ -43,7 +43,7 @@ const FLAWS: [WarningCode; 3] = [
 
 /// How an effect suits its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-enum Fit {
+enum SchemaStatus {
     #[default]
     Fits,
     /// It has a flaw that it once did not have. Its events are tried, and held if they fail.
@@ -58,12 +58,12 @@ enum Fit {
 type TableLocks = [(UsedTable, ForeignLock)];
 
 /// The warnings of an effect, or the lock that has prevented its check.
-type Checked = Result<Vec<Warning>, ForeignLock>;
+type SchemaCheckResult = Result<Vec<Warning>, ForeignLock>;
 
 /// The last check of an effect.
 #[derive(Clone, Default)]
-struct Review {
-    fit: Fit,
+struct LastSchemaCheck {
+    fit: SchemaStatus,
     /// When it began, and the [revision](TableWatch::revision) of the tables at that time.
     began: Option<(Instant, u64)>,
 }
@@ -81,7 +81,7 @@ struct EffectFit {
     was_flawless: AtomicBool,
     /// Whether events were held for it since they were last woken.
     has_held: AtomicBool,
-    review: Mutex<Review>,
+    review: Mutex<LastSchemaCheck>,
 }
 
 impl EffectFit {
@@ -108,7 +108,7 @@ impl EffectFit {
     }
 
     /// Checks it, unless it would wait for a lock. Fails with [`Error::Config`] if the database refuses a statement.
-    async fn check(&self, store: &Store, locks: &TableLocks) -> Result<Checked> {
+    async fn check(&self, store: &Store, locks: &TableLocks) -> Result<SchemaCheckResult> {
         if self.checks.is_empty() {
             return Ok(Ok(Vec::new()));
         }
@@ -121,48 +121,50 @@ impl EffectFit {
     }
 
     /// Turns the result of a check into a fit. Other errors than a refused statement are passed on.
-    fn judge(&self, checked: Result<Checked>) -> Result<Fit> {
+    fn judge(&self, checked: Result<SchemaCheckResult>) -> Result<SchemaStatus> {
         let explain = |problem: &str| {
             let cause = problem.lines().next().unwrap_or_default();
             format!("{} no longer fits its table: {cause}", self.name)
         };
         match checked {
-            Ok(Err(lock)) => Ok(Fit::Locked(lock)),
+            Ok(Err(lock)) => Ok(SchemaStatus::Locked(lock)),
             Ok(Ok(warnings)) => Ok(flaw(&warnings)
                 .filter(|_| self.was_flawless.load(Ordering::Relaxed))
-                .map_or(Fit::Fits, |flaw| Fit::Flawed(explain(&flaw.to_string())))),
-            Err(Error::Config { problem, .. }) => Ok(Fit::Refused(explain(&problem))),
+                .map_or(SchemaStatus::Fits, |flaw| {
+                    SchemaStatus::Flawed(explain(&flaw.to_string()))
+                })),
+            Err(Error::Config { problem, .. }) => Ok(SchemaStatus::Refused(explain(&problem))),
             Err(error) => Err(error),
         }
     }
 
-    fn review(&self) -> MutexGuard<'_, Review> {
+    fn review(&self) -> MutexGuard<'_, LastSchemaCheck> {
         self.review.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the result of a check, and logs it if it is new.
-    fn record(&self, review: Review) {
+    fn record(&self, review: LastSchemaCheck) {
         let former = std::mem::replace(&mut *self.review(), review.clone());
         let (source, effect) = (&*self.source, &*self.name);
         match review.fit {
             fit if fit == former.fit => {}
-            Fit::Fits => tracing::info!(
+            SchemaStatus::Fits => tracing::info!(
                 target: "sekali::worker::fit", event = "effect.fits_again", source, effect,
                 "the effect can write its table again"
             ),
-            Fit::Flawed(error) | Fit::Refused(error) => tracing::error!(
+            SchemaStatus::Flawed(error) | SchemaStatus::Refused(error) => tracing::error!(
                 target: "sekali::worker::fit", event = "effect.misfit", source, effect, error,
                 "events of this effect wait until the table or the configuration is changed"
             ),
-            Fit::Locked(lock) => tracing::warn!(
+            SchemaStatus::Locked(lock) => tracing::warn!(
                 target: "sekali::worker::fit", event = "effect.locked", source, effect, error = lock.to_string(),
                 "events of this effect wait until the lock is released"
             ),
         }
     }
 
-    fn fitted(&self, is_flawless: bool) -> Fitted {
-        Fitted {
+    fn fitted(&self, is_flawless: bool) -> CheckedEffect {
+        CheckedEffect {
             digest: self.digest.clone(),
             is_flawless,
         }
@@ -171,7 +173,10 @@ impl EffectFit {
     /// Returns whether the task has to check it.
     fn is_watched(&self) -> bool {
         self.has_held.load(Ordering::Relaxed)
-            || matches!(self.review().fit, Fit::Refused(_) | Fit::Locked(_))
+            || matches!(
+                self.review().fit,
+                SchemaStatus::Refused(_) | SchemaStatus::Locked(_)
+            )
     }
 }
 
@@ -203,7 +208,7 @@ fn flaw(warnings: &[Warning]) -> Option<&Warning> {
 
 /// The fit of all effects of an engine. The default has none, so it never holds an event.
 #[derive(Default)]
-pub(crate) struct Fits {
+pub(crate) struct SchemaChecks {
     /// Each source's effects, in their order.
     effects: HashMap<Arc<str>, Vec<EffectFit>>,
     pub(crate) tables: TableWatch,
@@ -212,7 +217,7 @@ pub(crate) struct Fits {
     has_work: Notify,
 }
 
-impl Fits {
+impl SchemaChecks {
     /// Checks all effects. Fails if one does not fit, unless it has fitted before: a typo must stop a rollout, and a
     /// migration must not. An effect whose table is locked is checked once the lock is released.
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
@@ -227,7 +232,7 @@ impl Fits {
             match &checked {
                 Ok(Err(_)) => {}
                 Ok(Ok(warnings)) => {
-                    for warning in Command::Serve.select(warnings) {
+                    for warning in WarningCommand::Serve.select(warnings) {
                         tracing::warn!(target: "sekali::engine", event = "effect.warning", "{warning}");
                     }
                     let is_flawless = flaw(warnings).is_none();
@@ -238,7 +243,7 @@ impl Fits {
                 Err(_) => return checked.map(|_| Self::default()),
             }
             let fit = effect.judge(checked)?;
-            effect.record(Review { fit, began: None });
+            effect.record(LastSchemaCheck { fit, began: None });
             effects
                 .entry(effect.source.clone())
                 .or_default()
@@ -276,7 +281,7 @@ impl Fits {
         Ok(())
     }
 
-    fn of<'f>(&'f self, prepared: &'f Prepared) -> impl Iterator<Item = &'f EffectFit> + Send {
+    fn of<'f>(&'f self, prepared: &'f MatchedEvent) -> impl Iterator<Item = &'f EffectFit> + Send {
         let effects = self.effects.get(&prepared.source.id);
         prepared
             .plans
@@ -285,7 +290,7 @@ impl Fits {
     }
 
     /// Lists the tables whose types these events use.
-    pub(crate) fn tables_of<'f>(&'f self, events: &'f [Prepared]) -> BTreeSet<&'f str> {
+    pub(crate) fn tables_of<'f>(&'f self, events: &'f [MatchedEvent]) -> BTreeSet<&'f str> {
         let mut tables = BTreeSet::new();
         for effect in events.iter().flat_map(|prepared| self.of(prepared)) {
             tables.extend(effect.tables.iter().map(String::as_str));
@@ -294,7 +299,7 @@ impl Fits {
     }
 
     /// Returns why an event must be held without a try, if it must.
-    pub(crate) fn refusal(&self, prepared: &Prepared) -> Option<Hold<'_>> {
+    pub(crate) fn refusal(&self, prepared: &MatchedEvent) -> Option<HoldDecision<'_>> {
         self.hold(prepared, false).or_else(|| {
             let cause = self.rows.likely_lock(prepared, Instant::now())?;
             Some(self.hold_for_row(cause))
@@ -305,7 +310,7 @@ impl Fits {
     pub(crate) async fn after_lock(
         &self,
         store: &Store,
-        events: &[Prepared],
+        events: &[MatchedEvent],
         lock: &ForeignLock,
     ) -> Result<()> {
         if lock.scope != LockScope::Table {
@@ -321,7 +326,11 @@ impl Fits {
     }
 
     /// Notes that an event has waited alone for a lock that no check of its effects shows, and returns its hold.
-    pub(crate) fn locked_out(&self, prepared: &Prepared, mut lock: ForeignLock) -> Hold<'_> {
+    pub(crate) fn locked_out(
+        &self,
+        prepared: &MatchedEvent,
+        mut lock: ForeignLock,
+    ) -> HoldDecision<'_> {
         let used = self.of(prepared).flat_map(|effect| &effect.used);
         let written = Vec::from_iter(BTreeSet::from_iter(used.filter_map(UsedTable::written)));
         if lock.scope == LockScope::Row && lock.table.is_none() && !written.is_empty() {
@@ -332,10 +341,10 @@ impl Fits {
         self.hold_for_row(cause)
     }
 
-    fn hold_for_row(&self, cause: String) -> Hold<'_> {
-        Hold {
+    fn hold_for_row(&self, cause: String) -> HoldDecision<'_> {
+        HoldDecision {
             cause,
-            obstacle: Obstacle::RowLock,
+            obstacle: HoldCause::RowLock,
             effect: None,
             fits: self,
         }
@@ -345,9 +354,9 @@ impl Fits {
     pub(crate) async fn after_failure(
         &self,
         store: &Store,
-        prepared: &Prepared,
+        prepared: &MatchedEvent,
         reason: Reason,
-    ) -> Result<Option<Hold<'_>>> {
+    ) -> Result<Option<HoldDecision<'_>>> {
         use Reason::{Constraint, EffectFailed, ValueOutOfRange, WaitingForRow};
         if !matches!(
             reason,
@@ -369,17 +378,17 @@ impl Fits {
         Ok(self.hold(prepared, true))
     }
 
-    fn hold(&self, prepared: &Prepared, has_failed: bool) -> Option<Hold<'_>> {
+    fn hold(&self, prepared: &MatchedEvent, has_failed: bool) -> Option<HoldDecision<'_>> {
         let effects = self.effects.get(&prepared.source.id)?;
         prepared.plans.iter().find_map(|(index, _)| {
             let effect = effects.get(*index)?;
             let (obstacle, cause) = match &effect.review().fit {
-                Fit::Refused(cause) => (Obstacle::Misfit, cause.clone()),
-                Fit::Flawed(cause) if has_failed => (Obstacle::Misfit, cause.clone()),
-                Fit::Locked(lock) => (Obstacle::TableLock, lock.to_string()),
-                Fit::Flawed(_) | Fit::Fits => return None,
+                SchemaStatus::Refused(cause) => (HoldCause::Misfit, cause.clone()),
+                SchemaStatus::Flawed(cause) if has_failed => (HoldCause::Misfit, cause.clone()),
+                SchemaStatus::Locked(lock) => (HoldCause::TableLock, lock.to_string()),
+                SchemaStatus::Flawed(_) | SchemaStatus::Fits => return None,
             };
-            Some(Hold {
+            Some(HoldDecision {
                 cause,
                 obstacle,
                 effect: Some(effect),
@@ -398,7 +407,7 @@ impl Fits {
         let locks = read_locks(store, effects).await?;
         for effect in effects {
             let fit = effect.judge(effect.check(store, &locks).await)?;
-            effect.record(Review { fit, began });
+            effect.record(LastSchemaCheck { fit, began });
             if effect.is_watched() {
                 self.has_work.notify_one();
             }
@@ -407,7 +416,7 @@ impl Fits {
     }
 
     /// Wakes the events that an earlier configuration held, and then those whose effects fit again. Never returns.
-    pub(crate) async fn watch(&self, store: &Store, wake: &Wake) {
+    pub(crate) async fn watch(&self, store: &Store, wake: &WakeSignal) {
         let mut to_wake: BTreeSet<&Arc<str>> = self.effects.keys().collect();
         loop {
             if let Err(error) = self.recover(store, wake, &mut to_wake).await {
@@ -426,7 +435,7 @@ impl Fits {
     async fn recover<'f>(
         &'f self,
         store: &Store,
-        wake: &Wake,
+        wake: &WakeSignal,
         to_wake: &mut BTreeSet<&'f Arc<str>>,
     ) -> Result<()> {
         let watched = self.effects.values().flatten();
@@ -434,7 +443,7 @@ impl Fits {
         self.review(store, &watched).await?;
         for effect in watched {
             // Another node may have held its events.
-            if effect.review().fit == Fit::Fits {
+            if effect.review().fit == SchemaStatus::Fits {
                 effect.has_held.store(false, Ordering::Relaxed);
                 to_wake.insert(&effect.source);
             }
@@ -473,7 +482,7 @@ fn all_effects(store: &Store, sources: &Sources) -> impl Iterator<Item = EffectF
 
 /// What a held event waits for.
 #[derive(Clone, Copy)]
-pub(crate) enum Obstacle {
+pub(crate) enum HoldCause {
     /// An effect no longer fits its table.
     Misfit,
     /// An effect's table is locked.
@@ -483,16 +492,16 @@ pub(crate) enum Obstacle {
 }
 
 /// The decision to hold an event.
-pub(crate) struct Hold<'f> {
+pub(crate) struct HoldDecision<'f> {
     /// What does not fit, or what is locked. It contains no data from a sender.
     pub(crate) cause: String,
-    pub(crate) obstacle: Obstacle,
+    pub(crate) obstacle: HoldCause,
     /// The effect whose recovery wakes the event.
     effect: Option<&'f EffectFit>,
-    fits: &'f Fits,
+    fits: &'f SchemaChecks,
 }
 
-impl Hold<'_> {
+impl HoldDecision<'_> {
     /// Notes that the event is stored as held. Before that, waking the source would miss it.
     pub(crate) fn done(self) {
         if let Some(effect) = self.effect {
@@ -504,7 +513,7 @@ impl Hold<'_> {
 
 /// Looks for changes in the tables of some events, after their transaction has failed.
 pub(crate) struct RefreshTables {
-    pub(crate) fits: Arc<Fits>,
+    pub(crate) fits: Arc<SchemaChecks>,
     pub(crate) tables: Vec<String>,
 }
 
