@@ -3,6 +3,7 @@
 pub(crate) mod compare;
 pub(crate) mod guard;
 pub(crate) mod handler_states;
+pub(crate) mod payment_case;
 pub(crate) mod row;
 pub(crate) mod sort_key;
 pub(crate) mod states;

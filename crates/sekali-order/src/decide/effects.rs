@@ -25,6 +25,7 @@ mod guards;
 mod lists;
 mod newer_events;
 mod order;
+mod payment_history;
 mod refill;
 mod rows;
 mod statements;

@@ -1,20 +1,29 @@
-//! The rule of a row that shows a payment, an invoice or a message.
+//! The rules for a row that shows the state of a payment, an invoice or a message.
 //!
-//! Within one payment attempt the newest event wins, and states order the events whose times do not. The row shows the payment
-//! attempt whose current state is best: paid, then refunded, then pending, then failed.
+//! A buyer may try several times to pay one order, and the provider reports on each *payment attempt* separately. The order's row
+//! can show only one of them. Two rules choose it:
+//!
+//! 1. Within one attempt, the newest event gives the state. If times cannot order two events, their states do.
+//! 2. Among the attempts, the one with the best current state *wins*: paid, then refunded, then pending, then failed.
+//!
+//! The newest event alone would not do. A buyer who abandons a bank transfer and pays by card gets the transfer's "expired" a day
+//! after the card's "paid".
 //!
 //! # Example
 //!
 //! An order has the payment attempts `a` and `b`. Its events arrive in this order:
 //!
-//! | event | reports        | the row shows | because                               |
-//! | ----- | -------------- | ------------- | ------------------------------------- |
-//! | `e1`  | `a` is paid    | `e1`          |                                       |
-//! | `e2`  | `a` is pending | `e1`          | both have one time, and paid follows pending |
-//! | `e3`  | `b` is paid    | `e3`          | both are paid, and `b` is newer       |
-//! | `e4`  | `b` is refunded | `e1`         | `a` is still paid                     |
+//! | event | says            | the row shows | because                                           |
+//! | ----- | --------------- | ------------- | ------------------------------------------------- |
+//! | `e1`  | `a` is paid     | `e1`          | there is no other event                           |
+//! | `e2`  | `a` is pending  | `e1`          | both have the same time, and paid follows pending |
+//! | `e3`  | `b` is paid     | `e3`          | both attempts are paid, and `b` is newer          |
+//! | `e4`  | `b` is refunded | `e1`          | `a` is still paid                                 |
 //!
-//! So an older event may have to be written again. Only its origin is kept here. Its values are read from its payload.
+//! As the last line shows, an older event may have to be written again. The history stores only which event that is. Its values
+//! are read from its payload.
+//!
+//! This module keeps the history and finds the winner. [`payment_case`](super::payment_case) decides what that means for the row.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -31,23 +40,23 @@ pub struct States {
     pub order: Vec<String>,
     /// The states in which the money has arrived, best first.
     pub paid: Vec<String>,
-    /// The states in which it was returned, best first.
+    /// The states in which the money was returned, best first.
     pub refunded: Vec<String>,
-    /// The states in which it will not arrive.
+    /// The states in which the money will not arrive.
     pub failed: Vec<String>,
 }
 
-/// How good the state of a payment attempt is. The greater is the better.
+/// How good the state of a payment attempt is. The variants are sorted from worst to best, and the best attempt wins the row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PaymentRank {
     /// The money will not arrive.
     Failed,
-    /// It may still arrive.
+    /// The money may still arrive.
     Pending,
-    /// It was returned. The number is the state's place in its list.
+    /// The money was returned. The number is the state's index in [`States::refunded`], where the first is the best.
     Refunded(Reverse<usize>),
-    /// It has arrived.
+    /// The money has arrived. The number is the state's index in [`States::paid`], where the first is the best.
     Paid(Reverse<usize>),
 }
 
@@ -59,62 +68,79 @@ impl PaymentRank {
 }
 
 impl States {
-    /// Returns the merit of a state. One that no list has is pending.
+    /// Returns the rank of a state. A state that is in no list counts as pending.
     pub fn rank_of(&self, state: &str) -> PaymentRank {
-        let paid = || find(&self.paid, state).map(|place| PaymentRank::Paid(Reverse(place)));
-        let refunded =
-            || find(&self.refunded, state).map(|place| PaymentRank::Refunded(Reverse(place)));
-        let failed = || find(&self.failed, state).map(|_| PaymentRank::Failed);
-        paid()
-            .or_else(refunded)
-            .or_else(failed)
-            .unwrap_or(PaymentRank::Pending)
+        if let Some(index) = find(&self.paid, state) {
+            PaymentRank::Paid(Reverse(index))
+        } else if let Some(index) = find(&self.refunded, state) {
+            PaymentRank::Refunded(Reverse(index))
+        } else if find(&self.failed, state).is_some() {
+            PaymentRank::Failed
+        } else {
+            PaymentRank::Pending
+        }
     }
 
-    /// Returns whether `one` follows `other` in their payment attempt. Returns `None` if their times or the source's usual
-    /// tie-breakers decide that.
+    /// Returns whether the update `one` comes after `other` in their payment attempt, if it is up to their states to say.
+    ///
+    /// Returns `None` if the usual order of events decides, by time, version or tie-breaker.
+    ///
+    /// Example: a provider stamps "pending" and "capture" with the same second, and "pending" arrives last. By arrival, the row
+    /// would go back to pending. [`States::order`] lists "capture" after "pending", so the row stays paid.
     pub fn follows(
         &self,
         one: &PaymentUpdate,
         other: &PaymentUpdate,
-        own: ConfiguredTieBreakers,
+        tie_breakers: ConfiguredTieBreakers,
     ) -> Option<bool> {
-        let [this, that] = [one, other].map(|report| &report.origin.position);
-        let is_one_entity = one.origin.has_entity_of(&other.origin);
-        let times_differ =
-            this.occurred_at != that.occurred_at || (is_one_entity && this.version != that.version);
-        if (one.is_timed && other.is_timed && times_differ)
-            || (is_one_entity && one.origin.epoch != other.origin.epoch)
-        {
-            return None;
-        } else if own.has_rank && this.rank != that.rank {
-            return Some(this.rank > that.rank);
-        } else if own.has_tie {
+        let position = &one.origin.position;
+        let other_position = &other.origin.position;
+
+        // What the sender says about the order is better evidence than our list of states. Versions and resets belong to one
+        // entity, so they cannot be compared across entities.
+        let is_same_entity = one.origin.has_entity_of(&other.origin);
+        let times_differ = position.occurred_at != other_position.occurred_at;
+        let versions_differ = is_same_entity && position.version != other_position.version;
+        let sender_orders_them =
+            one.is_timed && other.is_timed && (times_differ || versions_differ);
+        let reset_is_between = is_same_entity && one.origin.epoch != other.origin.epoch;
+        if sender_orders_them || reset_is_between {
             return None;
         }
-        let stage = |report: &PaymentUpdate| Some(find(&self.order, &report.state.as_ref()?.0));
-        let (this, that) = stage(one).zip(stage(other))?;
-        (this != that).then_some(this > that)
+
+        // A tie-breaker that the user has configured is more specific than the states.
+        if tie_breakers.has_rank && position.rank != other_position.rank {
+            return Some(position.rank > other_position.rank);
+        }
+        if tie_breakers.has_tie {
+            return None;
+        }
+
+        // A state that is not listed has the stage `None`, which comes before all others.
+        let stage = find(&self.order, one.state_name()?);
+        let other_stage = find(&self.order, other.state_name()?);
+        if stage == other_stage {
+            return None;
+        }
+        Some(stage > other_stage)
     }
 }
 
-/// Finds a state in a list. Its own name wins over a pattern.
+/// Returns the index of a state in a list. An exact name wins over a pattern.
 fn find(list: &[String], state: &str) -> Option<usize> {
-    let by_pattern = || {
+    let by_name = list.iter().position(|name| name == state);
+    by_name.or_else(|| {
         list.iter()
             .position(|pattern| matches_pattern(pattern, state))
-    };
-    list.iter()
-        .position(|name| name == state)
-        .or_else(by_pattern)
+    })
 }
 
-/// The tie-breakers that a source's configuration names itself. They win over states.
+/// Which tie-breakers the user has configured for a source. They take precedence over states.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConfiguredTieBreakers {
-    /// Whether it has `rank`.
+    /// Whether the source sets `rank`.
     pub has_rank: bool,
-    /// Whether it has `tie`.
+    /// Whether the source sets `tie`.
     pub has_tie: bool,
 }
 
@@ -123,31 +149,44 @@ pub struct ConfiguredTieBreakers {
 pub struct PaymentUpdate<O = Arc<Origin>> {
     /// The event.
     pub origin: O,
-    /// A digest of the payment attempt's id. It is empty if the row has only one.
+    /// A digest of the payment attempt's id. It is empty if the row has only one attempt.
     pub attempt: String,
-    /// The state, if the event has one.
+    /// The name and the rank of the state, if the event has one.
     pub state: Option<(String, PaymentRank)>,
     /// Whether the event has a time or version of its own.
     pub is_timed: bool,
-    /// Whether it replaces a report of its payment attempt that had money, and has none itself.
+    /// Whether its attempt was paid before, although no remaining update shows that. A void is recognised by it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_payment: bool,
-    /// The columns to which it gives a value.
+    /// The columns to which the event gives a value.
     pub columns: Vec<String>,
 }
 
 impl<O> PaymentUpdate<O> {
+    fn state_name(&self) -> Option<&str> {
+        let (name, _) = self.state.as_ref()?;
+        Some(name)
+    }
+
+    fn rank(&self) -> Option<PaymentRank> {
+        let (_, rank) = self.state.as_ref()?;
+        Some(*rank)
+    }
+
+    /// Returns whether its state is paid or refunded.
     pub(crate) fn has_money(&self) -> bool {
-        self.state
-            .as_ref()
-            .is_some_and(|(_, merit)| merit.has_money())
+        self.rank().is_some_and(PaymentRank::has_money)
     }
 
     pub(crate) fn is_refund(&self) -> bool {
-        matches!(self.state, Some((_, PaymentRank::Refunded(_))))
+        matches!(self.rank(), Some(PaymentRank::Refunded(_)))
     }
 
-    /// Identifies the event in another way.
+    fn gives_value(&self, column: &str) -> bool {
+        self.columns.iter().any(|name| name == column)
+    }
+
+    /// Returns a copy that identifies the event in another way.
     pub(crate) fn with_origin<P>(&self, origin: P) -> PaymentUpdate<P> {
         PaymentUpdate {
             origin,
@@ -160,159 +199,203 @@ impl<O> PaymentUpdate<O> {
     }
 }
 
-/// The reports of one row that still matter. Those of each payment attempt are in order, oldest first.
+/// The updates of one row that still matter. Those of each payment attempt are in order, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PaymentHistory(pub Vec<PaymentUpdate>);
 
 impl PaymentHistory {
-    /// Lists the reports of a payment attempt, oldest first.
+    /// Lists the updates of a payment attempt, oldest first.
     pub fn of_attempt<'r>(
         &'r self,
         attempt: &'r str,
     ) -> impl DoubleEndedIterator<Item = &'r PaymentUpdate> {
         self.0
             .iter()
-            .filter(move |report| report.attempt == attempt)
+            .filter(move |update| update.attempt == attempt)
     }
 
-    /// Returns the place of an event's report.
+    /// Returns the index of an event's update.
     pub fn index_of(&self, origin: &Origin) -> Option<usize> {
-        self.0.iter().position(|report| report.origin.is(origin))
+        self.0.iter().position(|update| update.origin.is(origin))
     }
 
-    /// Adds a report, or replaces that of the same event. `follows` returns whether it is newer than another of its payment attempt.
-    pub fn insert(&mut self, report: PaymentUpdate, follows: impl Fn(&PaymentUpdate) -> bool) {
-        let attempt = report.attempt.clone();
-        let was_paid = report.has_money() || self.was_paid(&attempt);
-        self.0.retain(|other| !other.origin.is(&report.origin));
-        let before = |other: &PaymentUpdate| other.attempt == report.attempt && follows(other);
-        let place = self.0.iter().rposition(before).map_or(0, |place| place + 1);
-        self.0.insert(place, report);
-        // A report that gives neither the current state nor any value can never count again.
-        for place in (0..self.0.len()).rev() {
-            let (own, later) = (&self.0[place], &self.0[place + 1..]);
-            let later = || later.iter().filter(|other| other.attempt == own.attempt);
-            let is_replaced = |column| later().any(|other| other.columns.contains(column));
-            if later().any(|other| other.state.is_some() || own.state.is_none())
-                && own.columns.iter().all(is_replaced)
-            {
-                self.0.remove(place);
+    /// Returns an event's update.
+    pub(crate) fn find(&self, origin: &Origin) -> Option<&PaymentUpdate> {
+        self.0.iter().find(|update| update.origin.is(origin))
+    }
+
+    /// Adds an update, or replaces that of the same event. `follows` returns whether it is newer than another update of its attempt.
+    pub fn insert(&mut self, update: PaymentUpdate, follows: impl Fn(&PaymentUpdate) -> bool) {
+        let attempt = update.attempt.clone();
+        let was_paid = update.has_money() || self.was_paid(&attempt);
+
+        self.0.retain(|other| !other.origin.is(&update.origin));
+        let last_older = self
+            .0
+            .iter()
+            .rposition(|other| other.attempt == attempt && follows(other));
+        let index = last_older.map_or(0, |index| index + 1);
+        self.0.insert(index, update);
+
+        // The history is stored with every write of the row, so it must not grow with each event.
+        for index in (0..self.0.len()).rev() {
+            if self.is_obsolete(index) {
+                self.0.remove(index);
             }
         }
-        if was_paid
-            && !self.was_paid(&attempt)
-            && let Some(newest) = self.0.iter_mut().rfind(|report| report.attempt == attempt)
+
+        // That may have removed the only sign that the attempt was ever paid.
+        //
+        // Example: an attempt is captured and then cancelled. "cancel" replaces "capture", and now looks like an attempt that the
+        // buyer abandoned. But this one is a void, which takes money back, so it has to remember the payment.
+        let payment_is_forgotten = was_paid && !self.was_paid(&attempt);
+        if payment_is_forgotten
+            && let Some(newest) = self.0.iter_mut().rfind(|update| update.attempt == attempt)
         {
             newest.follows_payment = true;
         }
     }
 
-    /// Returns the report of an event.
-    pub(crate) fn find(&self, origin: &Origin) -> Option<&PaymentUpdate> {
-        self.0.iter().find(|report| report.origin.is(origin))
+    /// Returns whether later updates of the same attempt replace both the state and every value of the update at `index`.
+    fn is_obsolete(&self, index: usize) -> bool {
+        let update = &self.0[index];
+        let later_updates = || {
+            self.0[index + 1..]
+                .iter()
+                .filter(|later| later.attempt == update.attempt)
+        };
+
+        // The newest update of an attempt always stays, even if it has no state and no value.
+        let state_is_replaced =
+            later_updates().any(|later| later.state.is_some() || update.state.is_none());
+        let value_is_replaced =
+            |column: &String| later_updates().any(|later| later.gives_value(column));
+        state_is_replaced && update.columns.iter().all(value_is_replaced)
     }
 
-    /// Returns whether the attempt that the row shows is paid.
-    pub(crate) fn is_winner_paid(&self) -> bool {
-        let state = self
-            .winning_update()
-            .and_then(|shown| self.state_of(&shown.attempt));
-        matches!(state, Some((_, PaymentRank::Paid(_))))
+    /// Adds the update of a stored event. If states do not order it and another update, `is_newer` compares their events.
+    pub fn add(
+        &mut self,
+        update: &PaymentUpdate,
+        states: &States,
+        tie_breakers: ConfiguredTieBreakers,
+        is_newer: impl Fn(&Origin, &Origin) -> bool,
+    ) {
+        self.insert(update.clone(), |other| {
+            let by_state = states.follows(update, other, tie_breakers);
+            by_state.unwrap_or_else(|| is_newer(&update.origin, &other.origin))
+        });
     }
 
-    /// Returns whether a payment attempt was ever seen paid.
-    pub(crate) fn was_paid(&self, attempt: &str) -> bool {
-        self.of_attempt(attempt)
-            .any(|report| report.has_money() || report.follows_payment)
+    /// Returns the newest update of the payment attempt that wins the row.
+    ///
+    /// The attempt with the best current state wins. Among equally good attempts, the one with the latest event wins. If that is a
+    /// tie too, the attempts' digests decide, so that the order of arrival never does.
+    pub fn winning_update(&self) -> Option<&PaymentUpdate> {
+        let newest_of_each_attempt = self
+            .0
+            .iter()
+            .filter_map(|update| self.of_attempt(&update.attempt).next_back());
+
+        newest_of_each_attempt.max_by_key(|update| {
+            let rank = self
+                .rank_of(&update.attempt)
+                .unwrap_or(PaymentRank::Pending);
+            let occurred_at_ns = if update.is_timed {
+                update.origin.position.occurred_at
+            } else {
+                None
+            };
+            (rank, occurred_at_ns, &update.attempt)
+        })
     }
 
-    /// Returns the current state of a payment attempt.
+    /// Returns the newest event of a payment attempt that gives a column a value.
+    pub fn origin_of<'r>(&'r self, attempt: &'r str, column: &str) -> Option<&'r Arc<Origin>> {
+        let update = self
+            .of_attempt(attempt)
+            .rfind(|update| update.gives_value(column))?;
+        Some(&update.origin)
+    }
+
+    /// Returns the current state of a payment attempt, which is that of its newest update with a state.
     fn state_of<'r>(&'r self, attempt: &'r str) -> Option<&'r (String, PaymentRank)> {
         self.of_attempt(attempt)
             .rev()
-            .find_map(|report| report.state.as_ref())
+            .find_map(|update| update.state.as_ref())
     }
 
-    /// Returns whether a payment attempt has another state than `before`, or is seen paid for the first time.
+    /// Returns the rank of a payment attempt's current state.
+    fn rank_of(&self, attempt: &str) -> Option<PaymentRank> {
+        let (_, rank) = self.state_of(attempt)?;
+        Some(*rank)
+    }
+
+    /// Returns whether the winning attempt is paid.
+    pub(crate) fn is_winner_paid(&self) -> bool {
+        let rank = self
+            .winning_update()
+            .and_then(|winner| self.rank_of(&winner.attempt));
+        matches!(rank, Some(PaymentRank::Paid(_)))
+    }
+
+    /// Returns whether a payment attempt is paid or refunded now.
+    pub(crate) fn has_money(&self, attempt: &str) -> bool {
+        self.rank_of(attempt).is_some_and(PaymentRank::has_money)
+    }
+
+    /// Returns whether a payment attempt was ever seen paid or refunded, whatever its state is now.
+    pub(crate) fn was_paid(&self, attempt: &str) -> bool {
+        self.of_attempt(attempt)
+            .any(|update| update.has_money() || update.follows_payment)
+    }
+
+    /// Returns whether a payment attempt has another state than in the history `before`, or is seen paid for the first time.
+    ///
+    /// Example: "cancel" arrives before the older "capture". The late capture does not change the state. But it reveals that the
+    /// cancellation was a void of a real payment, so it counts as a change.
     pub(crate) fn has_changed(&self, attempt: &str, before: &Self) -> bool {
         self.state_of(attempt) != before.state_of(attempt)
             || self.was_paid(attempt) != before.was_paid(attempt)
     }
 
-    /// Returns whether a payment attempt is paid or refunded now.
-    pub(crate) fn has_money(&self, attempt: &str) -> bool {
-        self.state_of(attempt)
-            .is_some_and(|(_, merit)| merit.has_money())
+    /// Returns whether a payment attempt has ended in a full refund, a chargeback or a void, and no other attempt still has money.
+    ///
+    /// A void is a failed state of an attempt that was paid.
+    ///
+    /// Example: a buyer pays twice, with `a` and `b`, and the shop refunds `b`. That reverses nothing, because the order is still
+    /// paid. If the shop then refunds `a` too, the order is reversed.
+    pub(crate) fn is_reversed(&self, attempt: &str) -> bool {
+        let has_ended = matches!(
+            self.rank_of(attempt),
+            Some(PaymentRank::Refunded(_) | PaymentRank::Failed)
+        );
+        let shop_has_money = self
+            .0
+            .iter()
+            .any(|update| self.keeps_money(&update.attempt));
+
+        has_ended && self.was_paid(attempt) && !shop_has_money
     }
 
-    /// Returns whether a payment attempt has ended in a full refund, a chargeback or a void, and no other still has money.
-    ///
-    /// A refunded state is partial if its name has `part` in it. A void is a failed state of an attempt that was paid.
-    pub(crate) fn is_reversed(&self, attempt: &str) -> bool {
-        let keeps_money = |report: &PaymentUpdate| match self.state_of(&report.attempt) {
+    /// Returns whether the shop still has money from a payment attempt. A refund is partial if its state's name has `part` in it.
+    fn keeps_money(&self, attempt: &str) -> bool {
+        match self.state_of(attempt) {
             Some((_, PaymentRank::Paid(_))) => true,
             Some((name, PaymentRank::Refunded(_))) => name.to_ascii_lowercase().contains("part"),
             Some((_, PaymentRank::Pending | PaymentRank::Failed)) | None => false,
-        };
-        matches!(
-            self.state_of(attempt),
-            Some((_, PaymentRank::Refunded(_) | PaymentRank::Failed))
-        ) && self.was_paid(attempt)
-            && !self.0.iter().any(keeps_money)
-    }
-
-    /// Adds the report of a stored event. If states do not order it and another, `is_newer` compares their events.
-    pub fn add(
-        &mut self,
-        report: &PaymentUpdate,
-        states: &States,
-        own: ConfiguredTieBreakers,
-        is_newer: impl Fn(&Origin, &Origin) -> bool,
-    ) {
-        self.insert(report.clone(), |other| {
-            let by_state = states.follows(report, other, own);
-            by_state.unwrap_or_else(|| is_newer(&report.origin, &other.origin))
-        });
-    }
-
-    /// Returns the newest report of the payment attempt that the row shows. Among equally good ones, that is the one with the latest event.
-    pub fn winning_update(&self) -> Option<&PaymentUpdate> {
-        let newest = self
-            .0
-            .iter()
-            .filter_map(|report| self.of_attempt(&report.attempt).next_back());
-        newest.max_by_key(|report| {
-            let state = self.state_of(&report.attempt);
-            let time = if report.is_timed {
-                report.origin.position.occurred_at
-            } else {
-                None
-            };
-            (
-                state.map_or(PaymentRank::Pending, |(_, merit)| *merit),
-                time,
-                &report.attempt,
-            )
-        })
-    }
-
-    /// Returns the event that gives a column its value in a payment attempt.
-    pub fn origin_of<'r>(&'r self, attempt: &'r str, column: &str) -> Option<&'r Arc<Origin>> {
-        let gives = |report: &&PaymentUpdate| report.columns.iter().any(|own| own == column);
-        self.of_attempt(attempt)
-            .rfind(gives)
-            .map(|report| &report.origin)
+        }
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use sekali_model::event::EntityKey;
     use sekali_model::order::Position;
 
     use super::*;
 
-    fn states() -> States {
+    pub(in crate::rules) fn states() -> States {
         let list = |text: &str| text.split(' ').map(str::to_owned).collect();
         States {
             order: list("pending capture expire part* refund"),
@@ -322,7 +405,7 @@ mod tests {
         }
     }
 
-    fn report(attempt: &str, state: &str, time: Option<i64>) -> PaymentUpdate {
+    pub(in crate::rules) fn update(attempt: &str, state: &str, time: Option<i64>) -> PaymentUpdate {
         let entity = EntityKey {
             source: "shop".into(),
             scope: String::new(),
@@ -350,8 +433,8 @@ mod tests {
         }
     }
 
-    /// Returns the event that the row shows, which must be the same in every rotation and reversal.
-    fn shown(events: &[(&str, &str, Option<i64>)]) -> String {
+    /// Returns the event that wins the row, which must be the same in every rotation and reversal.
+    fn winner(events: &[(&str, &str, Option<i64>)]) -> String {
         let mut results = Vec::new();
         for turn in 0..events.len() * 2 {
             let mut order = events.to_vec();
@@ -359,19 +442,19 @@ mod tests {
             if turn % 2 == 1 {
                 order.reverse();
             }
-            let mut reports = PaymentHistory::default();
+            let mut history = PaymentHistory::default();
             for (attempt, state, time) in order {
-                let own = report(attempt, state, time);
-                reports.add(
+                let own = update(attempt, state, time);
+                history.add(
                     &own,
                     &states(),
                     ConfiguredTieBreakers::default(),
                     Origin::is_newer,
                 );
             }
-            assert!(reports.0.len() <= 2, "{reports:?}");
+            assert!(history.0.len() <= 2, "{history:?}");
             results.push(
-                reports
+                history
                     .winning_update()
                     .unwrap()
                     .origin
@@ -388,31 +471,31 @@ mod tests {
     fn the_row_shows_the_best_current_state_in_every_order() {
         let (paid, expired) = (("a", "capture", Some(1)), ("b", "expire", Some(9)));
         assert_eq!(
-            shown(&[("a", "pending", Some(1)), paid, expired]),
+            winner(&[("a", "pending", Some(1)), paid, expired]),
             "a capture"
         );
         assert_eq!(
-            shown(&[paid, ("a", "refund", Some(2)), expired]),
+            winner(&[paid, ("a", "refund", Some(2)), expired]),
             "a refund"
         );
         assert_eq!(
-            shown(&[paid, ("b", "capture", Some(2)), ("b", "refund", Some(3))]),
+            winner(&[paid, ("b", "capture", Some(2)), ("b", "refund", Some(3))]),
             "a capture"
         );
         assert_eq!(
-            shown(&[("a", "partial", Some(1)), ("b", "refund", Some(3))]),
+            winner(&[("a", "partial", Some(1)), ("b", "refund", Some(3))]),
             "a partial"
         );
         assert_eq!(
-            shown(&[paid, ("a", "expire", Some(2)), ("b", "unheard of", Some(0))]),
+            winner(&[paid, ("a", "expire", Some(2)), ("b", "unheard of", Some(0))]),
             "b unheard of"
         );
         assert_eq!(
-            shown(&[("a", "capture", None), ("a", "pending", None)]),
+            winner(&[("a", "capture", None), ("a", "pending", None)]),
             "a capture"
         );
         assert_eq!(
-            shown(&[("a", "expire", Some(1)), ("a", "capture", Some(2))]),
+            winner(&[("a", "expire", Some(1)), ("a", "capture", Some(2))]),
             "a capture"
         );
     }
@@ -425,8 +508,8 @@ mod tests {
         };
         assert_eq!(
             states().follows(
-                &report("a", "capture", None),
-                &report("a", "pending", None),
+                &update("a", "capture", None),
+                &update("a", "pending", None),
                 own
             ),
             None

@@ -1,98 +1,124 @@
-//! Compares a write with the values that its row really has in [guarded](Guard) columns.
+//! Reads the values that a row really has in its [guarded](Guard) columns, which the application may have written.
 
 use super::order::WritePermission;
-use super::{EffectDecider, Result};
+use super::{EarlyExit, EffectDecider, Result};
 use crate::decision::EffectDecision;
 use crate::ids::RowId;
 use crate::rules::guard::Guard;
+use crate::rules::payment_case::StateColumns;
 use crate::rules::row::RowChange;
 use crate::rules::states::PaymentUpdate;
 use crate::snapshot::facts::known;
 use crate::snapshot::missing::MissingTableFact;
+use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
-impl<'a, 's> EffectDecider<'a, 's> {
-    /// Returns the value that the present plan's row has in the column of its guard with this index.
-    fn guarded_value(&self, place: usize) -> Result<Option<&'a str>> {
-        let need = || self.need(MissingTableFact::Guarded);
-        let row = known(&self.facts.guarded, &self.index, need)?;
-        Ok(row.as_ref().and_then(|values| values[place].as_deref()))
-    }
+/// The user's row of the plan that is being decided, before the event.
+pub(super) struct GuardedRow<'r, 'a, 's> {
+    pub(super) decider: &'r EffectDecider<'a, 's>,
+    pub(super) guards: &'r [&'s Guard],
+    pub(super) id: &'r RowId,
+    /// What Sekali has recorded about the row.
+    pub(super) order: &'r SharedRow,
+}
 
-    /// Finds a column which shows that a row was paid, although Sekali did not write that. `row` is its order before the event.
-    pub(super) fn paid_elsewhere(
-        &self,
-        guards: &[&'s Guard],
-        id: &RowId,
-        row: &SharedRow,
-    ) -> Result<Option<&'s str>> {
-        for (place, guard) in guards.iter().enumerate() {
-            let origin = row.origins.of_column(&guard.column);
-            let report = origin.and_then(|origin| row.payments.find(origin));
-            if guard.paid.is_empty() || report.is_some_and(PaymentUpdate::has_money) {
+impl<'s> StateColumns<'s> for GuardedRow<'_, '_, 's> {
+    type Error = EarlyExit;
+
+    fn paid_elsewhere(&self) -> Result<Option<&'s str>> {
+        for (index, guard) in self.guards.iter().enumerate() {
+            // If the column's last event was a payment, the history explains the value, and the row need not be read.
+            let origin = self.order.origins.of_column(&guard.column);
+            let update = origin.and_then(|origin| self.order.payments.find(origin));
+            if guard.paid.is_empty() || update.is_some_and(PaymentUpdate::has_money) {
                 continue;
             }
-            let value = self.guarded_value(place)?;
-            let Some(value) = value.filter(|value| guard.stops_unpaid(value)) else {
+
+            let Some(value) = self.decider.guarded_value(index)? else {
                 continue;
             };
-            // An effect without `states` may have written it, or a state that is made of more than this value.
-            let past = match origin {
-                Some(origin) => self.facts.past_of(&origin.event())?,
-                None => None,
+            if !guard.stops_unpaid(value) {
+                continue;
+            }
+
+            // The value looks like a payment, but may still be Sekali's own. An effect without `states` may have written it. Or the
+            // state is made of several fields, as in `complete:unpaid`, and the column has only `complete`.
+            let is_from_event = match origin {
+                Some(origin) => self.has_written(origin, &guard.column, value)?,
+                None => false,
             };
-            let write = past.and_then(|past| past.write_of(id, &guard.column));
-            let written = write.and_then(|write| write.values.guarded_text(&guard.column));
-            if written != Some(value) {
+            if !is_from_event {
                 return Ok(Some(&guard.column));
             }
         }
         Ok(None)
     }
 
-    /// Lists the columns that have a paid state or one of the application's own values.
-    pub(super) fn showing_payment(&self, guards: &[&'s Guard]) -> Result<Vec<&'s str>> {
+    fn showing_payment(&self) -> Result<Vec<&'s str>> {
         let mut columns = Vec::new();
-        for (place, guard) in guards.iter().enumerate() {
-            if self
-                .guarded_value(place)?
-                .is_some_and(|value| guard.is_paid(value) || guard.keeps(value))
+        for (index, guard) in self.guards.iter().enumerate() {
+            if let Some(value) = self.decider.guarded_value(index)?
+                && (guard.is_paid(value) || guard.keeps(value))
             {
                 columns.push(&*guard.column);
             }
         }
         Ok(columns)
     }
+}
 
-    /// Takes the columns that have one of the application's own values out of a write.
-    pub(super) fn keep(
-        &self,
-        guards: &[&'s Guard],
-        mut permit: WritePermission<'s>,
-        decision: &mut EffectDecision<'s>,
-    ) -> Result<WritePermission<'s>> {
-        let extent = &permit.allowed;
-        if extent.change != RowChange::Delete || !extent.decides_presence {
-            permit.kept = self.kept_among(guards, &extent.columns, decision)?;
-        }
-        Ok(permit)
+impl GuardedRow<'_, '_, '_> {
+    /// Returns whether a stored event gives a column of the row this value.
+    fn has_written(&self, event: &Origin, column: &str, value: &str) -> Result<bool> {
+        let past = self.decider.facts.past_of(&event.event())?;
+        let write = past.and_then(|past| past.write_of(self.id, column));
+        Ok(write.is_some_and(|write| write.values.guarded_text(column) == Some(value)))
+    }
+}
+
+impl<'a, 's> EffectDecider<'a, 's> {
+    /// Returns the value that the present plan's row has in the column of the guard with this index.
+    fn guarded_value(&self, index: usize) -> Result<Option<&'a str>> {
+        let need = || self.need(MissingTableFact::Guarded);
+        let row = known(&self.facts.guarded, &self.index, need)?;
+        Ok(row.as_ref().and_then(|values| values[index].as_deref()))
     }
 
-    /// Lists those of the columns that have one of the application's own values, and says so in the decision.
-    pub(super) fn kept_among(
+    /// Takes the columns that have one of the application's own values out of a write. A delete still removes the whole row.
+    ///
+    /// Example: `states.keep` has SHIPPED, and so does the row's status. A second "paid" event with a corrected fee writes the fee,
+    /// and leaves the status alone.
+    pub(super) fn keep_application_values(
+        &self,
+        guards: &[&'s Guard],
+        mut permission: WritePermission<'s>,
+        decision: &mut EffectDecision<'s>,
+    ) -> Result<WritePermission<'s>> {
+        let allowed = &permission.allowed;
+        let deletes_row = allowed.change == RowChange::Delete && allowed.decides_presence;
+        if !deletes_row {
+            permission.kept =
+                self.columns_with_application_values(guards, &allowed.columns, decision)?;
+        }
+        Ok(permission)
+    }
+
+    /// Lists those of `columns` that have a value of `states.keep`, and notes that in the decision.
+    pub(super) fn columns_with_application_values(
         &self,
         guards: &[&'s Guard],
         columns: &[&str],
         decision: &mut EffectDecision<'s>,
     ) -> Result<Vec<&'s str>> {
         let mut kept = Vec::new();
-        for (place, guard) in guards.iter().enumerate() {
+        for (index, guard) in guards.iter().enumerate() {
             let column = &*guard.column;
-            if !guard.keep.is_empty()
-                && columns.contains(&column)
-                && self
-                    .guarded_value(place)?
-                    .is_some_and(|value| guard.keeps(value))
+            if guard.keep.is_empty() || !columns.contains(&column) {
+                continue;
+            }
+
+            if let Some(value) = self.guarded_value(index)?
+                && guard.keeps(value)
             {
                 decision.note(format!("{column} has a value of states.keep, which stays"));
                 kept.push(column);

@@ -1,38 +1,32 @@
-//! Decides a write whose effect has `states`.
+//! Decides a write whose effect has `states`, in three steps:
 //!
-//! The event's report is added to its row's. That gives each column the origin that it should have:
-//!
-//! | the columns that differ from that | the event                                      |
-//! | --------------------------------- | ---------------------------------------------- |
-//! | all get the event's own values    | is written like any other                      |
-//! | none, and it is not shown         | is only recorded                               |
-//! | some get other events' values     | writes the payment attempt that is now the best |
+//! 1. [`payment_history`](super::payment_history) adds the event to the row's history of payment attempts.
+//! 2. [`classify`] decides what the event does. All rules about money are there, with examples.
+//! 3. This module turns that [`PaymentCase`] into a write, and records it in the row's origins.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use sekali_model::order::EffectOrder;
-use sekali_model::reason::{Reason, Status};
+use sekali_model::reason::Reason;
 
 use super::deleted::LookupStatus;
 use super::draft::{DraftWrite, TargetRow};
+use super::guards::GuardedRow;
 use super::order::{WritePermission, WriteRequest};
+use super::payment_history::UpdatedHistory;
 use super::{EffectDecider, Result};
 use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, Replacement};
 use crate::event::RowPlan;
 use crate::ids::RowId;
 use crate::rules::guard::Guard;
+use crate::rules::payment_case::{OriginChange, PaymentCase, PaymentFacts, classify};
 use crate::rules::row::RowChange;
-use crate::rules::states::{PaymentHistory, PaymentUpdate, States};
-use crate::snapshot::missing::for_all;
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
-/// A column, and the event whose value it should get. Without one it is reset, because only another payment attempt had a value.
-type OriginChange<'s> = (&'s str, Option<Arc<Origin>>);
-
 impl<'a, 's> EffectDecider<'a, 's> {
-    /// Decides a write by its row's reports, or as usual if its effect has no `states`. Returns `None` if nothing is left to do.
+    /// Decides a write by the row's payment attempts, or as usual if the effect has no `states`.
+    ///
+    /// Returns what the event may write of its own values. Returns `None` if it writes none of them. The decision is then complete.
     pub(super) fn permit_by_states(
         &mut self,
         plan: &RowPlan<'s>,
@@ -41,302 +35,240 @@ impl<'a, 's> EffectDecider<'a, 's> {
         decision: &mut EffectDecision<'s>,
     ) -> Result<Option<WritePermission<'s>>> {
         let (Some(id), Some((states, planned))) = (row.id(), &plan.states) else {
-            let permit = self.order.permit(row.id(), request)?;
-            return self.keep(&plan.guards, permit, decision).map(Some);
+            let permission = self.order.permit(row.id(), request)?;
+            return self
+                .keep_application_values(&plan.guards, permission, decision)
+                .map(Some);
         };
         self.require_grants(
             "states needs the table webhook_origins; run this release's grants, then redrive",
         )?;
-        let own = planned.report(
+
+        let event = planned.report(
             self.order.own(),
             self.event.is_timed(),
             &plan.values.columns,
         );
-        let mut shared = self.order.row(id)?;
-        let mut known: Vec<_> = shared
-            .payments
-            .0
-            .iter()
-            .map(|report| report.origin.clone())
-            .collect();
-        if known.is_empty() {
-            known = self.learn_reports(id, states, &mut shared)?;
-        }
-        self.follow_renames(id, &row.table.columns, &mut shared)?;
-        let was_reset =
-            |other: &Origin| own.origin.has_entity_of(other) && other.epoch < own.origin.epoch;
-        shared
-            .payments
-            .0
-            .retain(|report| !was_reset(&report.origin));
-        let newer = self.newer_reports(states, &own, &shared.payments, decision)?;
-        let is_newer = |origin: &Origin| newer.iter().any(|newer| newer.is(origin));
-        let is_known = |origin: &Origin| known.iter().any(|known| known.is(origin));
-        let before = shared.clone();
-        shared
-            .payments
-            .insert(own.clone(), |other| !is_newer(&other.origin));
-
-        let shown = shared.payments.winning_update().unwrap_or(&own).clone();
-        let mut changes = changes(&shared, &shown, &row.table.columns, is_known);
-        // What the application writes after a reversal stays against the other events of that attempt.
-        let is_news = shared.payments.has_changed(&own.attempt, &before.payments);
-        let reverses = (is_news || own.is_refund()) && shared.payments.is_reversed(&own.attempt);
-        // Another attempt's refund was written already, but the application may have overwritten it since.
-        if reverses
-            && is_news
-            && own.is_refund()
-            && shown.attempt != own.attempt
-            && changes.is_empty()
-        {
-            for column in self.showing_payment(&plan.guards)? {
-                let origin = shared.payments.origin_of(&shown.attempt, column);
-                changes.extend(origin.map(|origin| (column, Some(origin.clone()))));
-            }
-        }
-        let is_own = |(_, origin): &OriginChange<'_>| {
-            origin.as_ref().is_some_and(|origin| origin.is(&own.origin))
+        let updated = self.add_to_history(id, &row.table.columns, states, &event, decision)?;
+        let UpdatedHistory {
+            row_before,
+            history,
+            ..
+        } = &updated;
+        let facts = PaymentFacts {
+            event: &event,
+            history_before: &row_before.payments,
+            history,
+            origins: &row_before.origins,
+            payment_events: &updated.payment_events,
+            columns: &row.table.columns,
         };
-        let is_usual = shown.attempt == own.attempt && changes.iter().all(is_own);
-        let keep = if reverses { &[] } else { &plan.guards[..] };
-        let is_about_money = shared.payments.has_money(&own.attempt)
-            || (is_news && shared.payments.was_paid(&own.attempt));
-        let writes_again = before.origins.events().any(|origin| origin.is(&own.origin));
-        if (writes_again || !changes.is_empty())
-            && !is_about_money
-            && let Some(column) = self.paid_elsewhere(&plan.guards, id, &before)?
-        {
-            decision.count_rows(0);
-            decision.note(format!(
-                "{column} shows a payment that no event has reported, so the row stays as it is"
-            ));
-            decision.is_paid_elsewhere = true;
-            forget_unreported(&mut shared, &changes, is_known);
-        } else if is_usual {
-            self.order.set_row(id.clone(), shared);
-            let overwrites = |origin: &Origin| is_known(origin).then(|| !is_newer(origin));
-            let permit = self.order.permit_by_row(id, request, overwrites)?;
-            let permit = permit.recorded_like(self.order.permit_by_entity(request));
-            return self.keep(keep, permit, decision).map(Some);
-        } else if changes.is_empty() {
-            decision.count_rows(0);
-            decision.note(format!(
-                "the row shows a better payment attempt, that of the event {}",
-                shown.origin.position.event_id
-            ));
-        } else if self.show(row, id, &shown, &changes, keep, decision)? {
-            let origins = &mut shared.origins;
-            for (column, origin) in changes {
-                origins.set_column(column, origin);
+        let guarded_row = GuardedRow {
+            decider: self,
+            guards: &plan.guards,
+            id,
+            order: row_before,
+        };
+        let case = classify(&facts, &guarded_row)?;
+
+        let mut row_after = row_before.clone();
+        row_after.payments = history.clone();
+        match case {
+            PaymentCase::WriteOwnValues { takes_money_back } => {
+                self.order.set_row(id.clone(), row_after);
+                let permission = self.permit_own_values(id, request, &facts, &updated)?;
+                let guards = guards_to_respect(plan, takes_money_back);
+                return self
+                    .keep_application_values(guards, permission, decision)
+                    .map(Some);
             }
-            for origin in [&mut origins.newest, &mut origins.presence] {
-                if origin.as_deref().is_none_or(is_known) {
-                    *origin = Some(shown.origin.clone());
+            PaymentCase::RecordOnly { winner } => {
+                decision.count_rows(0);
+                decision.note(format!(
+                    "the row shows a better payment attempt, that of the event {}",
+                    winner.origin.position.event_id
+                ));
+            }
+            PaymentCase::WriteWinner {
+                winner,
+                changes,
+                takes_money_back,
+            } => {
+                let guards = guards_to_respect(plan, takes_money_back);
+                let is_written =
+                    self.write_winner(row, id, &winner.origin, &changes, guards, decision)?;
+                if is_written {
+                    record_winner(&mut row_after, &winner.origin, changes, &facts);
                 }
             }
+            PaymentCase::PaidElsewhere { column, unwritten } => {
+                decision.count_rows(0);
+                decision.note(format!(
+                    "{column} shows a payment that no event has reported, so the row stays as it is"
+                ));
+                decision.is_paid_elsewhere = true;
+                forget_obsolete_origins(&mut row_after, &unwritten, &facts);
+            }
         }
-        shared.waiting.remove(&own.origin.seq);
-        self.order.set_row(id.clone(), shared);
+
+        row_after.waiting.remove(&event.origin.seq);
+        self.order.set_row(id.clone(), row_after);
         Ok(None)
     }
 
-    /// Lists the events of the same payment attempt that are newer than this one.
-    fn newer_reports(
+    /// Decides how much of the row an event of the winning attempt may write.
+    ///
+    /// Among payment events, times do not decide that. The event overwrites those of other attempts, however new they are. In its
+    /// own attempt, it overwrites those that come before it in the history.
+    fn permit_own_values(
         &mut self,
-        states: &States,
-        own: &PaymentUpdate,
-        reports: &PaymentHistory,
-        decision: &mut EffectDecision<'s>,
-    ) -> Result<Vec<Arc<Origin>>> {
-        let mut newer = Vec::new();
-        for other in reports
-            .of_attempt(&own.attempt)
-            .filter(|other| !other.origin.is(&own.origin))
-        {
-            let follows = match states.follows(own, other, self.event.source.own_order) {
-                Some(true) => true,
-                Some(false) => {
-                    decision.precedes_by_state(&other.origin);
-                    false
-                }
-                None => self
-                    .order
-                    .overwrites(EffectOrder::LatestWins, &other.origin)?,
-            };
-            if !follows {
-                newer.push(other.origin.clone());
-            }
-        }
-        Ok(newer)
-    }
-
-    /// Gives today's columns to the reports that name one which the table no longer has. Otherwise a late event would be the
-    /// only one with a value for a renamed column.
-    fn follow_renames(&self, id: &RowId, columns: &[String], row: &mut SharedRow) -> Result<()> {
-        let mut has_changed = false;
-        for report in &mut row.payments.0 {
-            if report.columns.iter().any(|name| !columns.contains(name))
-                && let Some(past) = self.facts.past_of(&report.origin.event())?
-                && let Some(today) = past.report(id)
-            {
-                report.columns.clone_from(&today.columns);
-                has_changed = true;
-            }
-        }
-        if has_changed && let Some(shown) = row.payments.winning_update() {
-            for column in columns {
-                if row.origins.of_column(column).is_none() {
-                    let origin = row.payments.origin_of(&shown.attempt, column);
-                    row.origins.set_column(column, origin.cloned());
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Adds the reports of the events that were applied before the effect had `states`, and returns those events.
-    fn learn_reports(
-        &self,
         id: &RowId,
-        states: &States,
-        row: &mut SharedRow,
-    ) -> Result<Vec<Arc<Origin>>> {
-        let seq_of =
-            |origin: &Arc<Origin>| self.facts.seq_of(&origin.entity, &origin.position.event_id);
-        let mut seqs: BTreeSet<i64> = for_all(row.origins.events(), seq_of)?
-            .into_iter()
-            .flatten()
-            .collect();
-        if self
-            .order
-            .state()
-            .is_some_and(|state| state.position.is_some())
-        {
-            let recent = self.facts.recent(&self.event.entity, None)?.iter();
-            let applied = recent.filter(|event| {
-                matches!(
-                    event.status,
-                    Some(Status::Processed | Status::IgnoredOutOfOrder)
-                )
-            });
-            seqs.extend(applied.map(|event| event.seq));
-        }
-        seqs.remove(&self.event.seq);
-        let mut learned = Vec::new();
-        for past in for_all(seqs, |seq| self.facts.past(seq))? {
-            if let Some(report) = past.and_then(|past| past.report(id)) {
-                learned.push(report.origin.clone());
-                row.payments.add(
-                    report,
-                    states,
-                    self.event.source.own_order,
-                    Origin::is_newer,
-                );
+        request: &WriteRequest<'_, 's>,
+        facts: &PaymentFacts<'_, 's>,
+        updated: &UpdatedHistory,
+    ) -> Result<WritePermission<'s>> {
+        let overwrites = |origin: &Origin| {
+            if facts.is_payment_event(origin) {
+                Some(!updated.is_newer_in_attempt(origin))
+            } else {
+                None
             }
-        }
-        Ok(learned)
+        };
+
+        let by_row = self.order.permit_by_row(id, request, overwrites)?;
+        Ok(by_row.recorded_like(self.order.permit_by_entity(request)))
     }
 
-    /// Adds the write that shows another payment attempt than the row has. Returns `false` if it leaves the row as it is.
-    fn show(
+    /// Adds the write that gives the row the values of the winning attempt. Returns `false` if the row has to stay as it is.
+    fn write_winner(
         &mut self,
         row: TargetRow<'a, 's>,
         id: &RowId,
-        shown: &PaymentUpdate,
+        winner: &Origin,
         changes: &[OriginChange<'s>],
-        keep: &[&'s Guard],
+        guards: &[&'s Guard],
         decision: &mut EffectDecision<'s>,
     ) -> Result<bool> {
+        let winner_id = &winner.position.event_id;
+        let changed_columns: Vec<&str> = changes.iter().map(|change| change.column).collect();
+
+        // The write covers the columns of all effects on the table, since the winner may have run another effect than this event.
         let mut draft = DraftWrite::new(row);
         draft.write.is_widened = true;
         draft.write.if_absent = match row.effect.change {
             RowChange::Update if row.effect.waits_for_row => Some(IfAbsent::Wait),
             RowChange::Update => Some(IfAbsent::Skip),
-            _ => None,
+            RowChange::Upsert | RowChange::Delete | RowChange::Replace => None,
         };
         for column in row.ordered_columns() {
-            let is_changed = changes.iter().any(|(changed, _)| *changed == column);
-            draft.set(
-                column,
-                if is_changed {
-                    Replacement::Default
-                } else {
-                    Replacement::Keep
-                },
-            );
+            if changed_columns.contains(&column) {
+                draft.set(column, Replacement::Default);
+            } else {
+                draft.set(column, Replacement::Keep);
+            }
         }
-        let event_id = &shown.origin.position.event_id;
-        for (column, origin) in changes {
-            let Some(origin) = origin else { continue };
+
+        // A column whose event is pruned stays reset. Only the winner's newest event is essential, because it has the state.
+        for change in changes {
+            let Some(origin) = &change.origin else {
+                continue;
+            };
             let past = self.facts.past_of(&origin.event())?;
-            if let Some(write) = past.and_then(|past| past.write_of(id, column)) {
-                draft.take(column, write);
-            } else if origin.is(&shown.origin) {
-                if !self.facts.was_requeued(self.event.seq)? {
-                    let problem = format!(
-                        "the row should now show the payment attempt of the event {event_id}, whose payload is no longer stored; correct \
-                         the row by hand, then redrive this event, which will leave the row as it is"
-                    );
-                    return Err(self.refuse(Reason::PayloadMissing, &problem));
-                }
-                decision.count_rows(0);
-                decision.note(format!("the row was left as it is, because the payload of {event_id} is no longer stored"));
+            if let Some(write) = past.and_then(|past| past.write_of(id, change.column)) {
+                draft.take(change.column, write);
+            } else if origin.is(winner) {
+                self.give_up_on_winner(winner_id, decision)?;
                 return Ok(false);
             }
         }
+
         if let LookupStatus::InVain(table) = self.drop_deleted(row, &mut draft)? {
             decision.lacks_deleted_row(table);
             return Ok(false);
         }
+
         decision.count_rows(1);
         decision.note(format!(
-            "the row now shows the payment attempt of the event {event_id}"
+            "the row now shows the payment attempt of the event {winner_id}"
         ));
-        let changed: Vec<_> = changes.iter().map(|(column, _)| *column).collect();
-        for column in self.kept_among(keep, &changed, decision)? {
+        for column in self.columns_with_application_values(guards, &changed_columns, decision)? {
             draft.set(column, Replacement::Keep);
         }
+
         self.push(PlannedWrite::Row(draft.write));
         if row.effect.change == RowChange::Upsert {
             self.touch(id, true);
         }
         Ok(true)
     }
+
+    /// Handles a winner whose payload is pruned or erased, so that the row cannot get its values.
+    ///
+    /// The row would silently show the wrong attempt, so the event becomes a dead letter. An operator who redrives it has
+    /// seen that message, so the event then finishes without a write.
+    fn give_up_on_winner(&self, winner_id: &str, decision: &mut EffectDecision<'s>) -> Result<()> {
+        if !self.facts.was_requeued(self.event.seq)? {
+            let problem = format!(
+                "the row should now show the payment attempt of the event {winner_id}, whose payload is no longer stored; correct \
+                 the row by hand, then redrive this event, which will leave the row as it is"
+            );
+            return Err(self.refuse(Reason::PayloadMissing, &problem));
+        }
+
+        decision.count_rows(0);
+        decision.note(format!(
+            "the row was left as it is, because the payload of {winner_id} is no longer stored"
+        ));
+        Ok(())
+    }
 }
 
-/// Removes the origins of unwritten changes whose reports are gone. They would count as another effect's, and hold back the
-/// payment attempt that is paid next.
-fn forget_unreported(
+/// Returns the guards that protect the application's own values from this write.
+fn guards_to_respect<'p, 's>(plan: &'p RowPlan<'s>, takes_money_back: bool) -> &'p [&'s Guard] {
+    if takes_money_back { &[] } else { &plan.guards }
+}
+
+/// Records in a row's origins that it now shows the winning attempt.
+fn record_winner(
     row: &mut SharedRow,
-    changes: &[OriginChange<'_>],
-    is_known: impl Fn(&Origin) -> bool,
+    winner: &Arc<Origin>,
+    changes: Vec<OriginChange<'_>>,
+    facts: &PaymentFacts<'_, '_>,
 ) {
-    for (column, _) in changes {
-        let origin = row.origins.of_column(column);
-        if origin.is_some_and(|origin| is_known(origin) && row.payments.index_of(origin).is_none())
+    for change in changes {
+        row.origins.set_column(change.column, change.origin);
+    }
+
+    // The winner takes the place of other payment events. An event of an effect without `states` keeps its place.
+    for origin in [&mut row.origins.newest, &mut row.origins.presence] {
+        if origin
+            .as_deref()
+            .is_none_or(|origin| facts.is_payment_event(origin))
         {
-            row.origins.set_column(column, None);
+            *origin = Some(winner.clone());
         }
     }
 }
 
-/// Lists the columns whose origins differ from those of the payment attempt that the row should show.
+/// Forgets the origins of unwritten columns whose events have left the history.
 ///
-/// `is_known` returns whether an event has reported a state. What any other event wrote is only replaced by a newer one.
-fn changes<'s>(
-    row: &SharedRow,
-    shown: &PaymentUpdate,
-    columns: &'s [String],
-    is_known: impl Fn(&Origin) -> bool,
-) -> Vec<OriginChange<'s>> {
-    let change = |column: &'s String| {
-        let wanted = row.payments.origin_of(&shown.attempt, column);
-        let differs = match (wanted, row.origins.of_column(column)) {
-            (Some(wanted), Some(own)) => !wanted.is(own) && (is_known(own) || wanted.is_newer(own)),
-            (None, Some(own)) => is_known(own),
-            (wanted, None) => wanted.is_some(),
+/// Such an origin would look like an event of an effect without `states`, which only a newer event may replace.
+///
+/// Example: "`a` is pending" wrote the status, and the shop then wrote PAID. "`a` has expired" is not written, but it replaces the
+/// pending event in the history. If an older "`b` is paid" arrives now, the pending event must not stop it.
+fn forget_obsolete_origins(
+    row: &mut SharedRow,
+    unwritten: &[OriginChange<'_>],
+    facts: &PaymentFacts<'_, '_>,
+) {
+    for change in unwritten {
+        let Some(origin) = row.origins.of_column(change.column) else {
+            continue;
         };
-        differs.then(|| (&**column, wanted.cloned()))
-    };
-    columns.iter().filter_map(change).collect()
+        let has_left_history =
+            facts.is_payment_event(origin) && row.payments.find(origin).is_none();
+        if has_left_history {
+            row.origins.set_column(change.column, None);
+        }
+    }
 }
