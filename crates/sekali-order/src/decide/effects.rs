@@ -1,7 +1,19 @@
-//! Turns each of an event's plans into writes, before any of them runs. So a value that is refused rolls nothing back.
+//! Turns each of an event's plans into writes, before any of them runs. So if a value is refused, nothing has to be rolled back.
 //!
-//! Unless the caller [checks rows first](crate::ApplyOptions::checks_rows_first), every row that is looked up, and every row that a
-//! partial event updates, is taken to exist.
+//! Unless the caller [checks rows first](crate::ApplyOptions::checks_rows_first), the decision assumes that the rows it needs exist:
+//! every row that is looked up, and every row that a partial event updates. If one does not, the caller decides again with checks.
+//!
+//! | module         | decides                                                             |
+//! | -------------- | ------------------------------------------------------------------- |
+//! | `rows`         | an upsert, update or delete of one row                              |
+//! | `lists`        | an upsert with `each`, and which rows have left a list              |
+//! | `statements`   | whether the user's SQL runs                                         |
+//! | `transitions`  | a step of a state machine                                           |
+//! | `states`       | a write whose effect has `states`                                   |
+//! | `order`        | how much of a row the event may write, for all of the above         |
+//! | `refill`       | which values a new row gets from other events                       |
+//! | `deleted`      | what happens to a write that looks up a row that Sekali has deleted |
+//! | `unknown_rows` | which rows `delete_unknown` deletes                                 |
 
 use foldhash::{HashMap, HashSet};
 use sekali_model::error::Failure;
@@ -10,7 +22,7 @@ use sekali_model::reason::Reason;
 
 use super::entity::EntityBefore;
 use crate::decision::{Comparison, Disposition, EffectDecision, PlannedWrite};
-use crate::event::{OrderEvent, Plan, PlanAction, TableWrite};
+use crate::event::{OrderEvent, Plan, PlanAction, StatementsPlan, TableWrite};
 use crate::ids::{ListId, RowId};
 use crate::mode::DecisionMode;
 use crate::rules::row::RowChange;
@@ -35,47 +47,52 @@ mod unknown_rows;
 
 use order::{EventOrder, WriteRequest};
 
-/// Why an event's effects are not decided to the end.
+/// Why deciding an event's effects stops before the last one.
 pub(super) enum EarlyExit {
-    Undecided(NoDecision),
-    /// The event waits or fails.
-    Verdict(Disposition),
+    /// A fact has to be loaded first, or the stored order is damaged.
+    NoDecision(NoDecision),
+    /// The whole event waits or fails.
+    NotApplied(Disposition),
 }
 
 type Result<T, E = EarlyExit> = std::result::Result<T, E>;
 
 impl From<NoDecision> for EarlyExit {
-    fn from(undecided: NoDecision) -> Self {
-        Self::Undecided(undecided)
+    fn from(no_decision: NoDecision) -> Self {
+        Self::NoDecision(no_decision)
     }
 }
 
 impl MayLackFacts for EarlyExit {
     fn into_needs(self) -> Result<Vec<MissingFact>> {
         match self {
-            Self::Undecided(undecided) => Ok(undecided.into_needs()?),
-            verdict @ Self::Verdict(_) => Err(verdict),
+            Self::NoDecision(no_decision) => Ok(no_decision.into_needs()?),
+            not_applied @ Self::NotApplied(_) => Err(not_applied),
         }
     }
 }
 
-/// Decides the effects of one event.
+/// Decides the effects of one event, one plan after the other. Each plan sees what the earlier ones have decided.
 pub(super) struct EffectDecider<'a, 's> {
     event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
     facts: &'a Facts<'s>,
+    /// The gate's result.
     comparison: Comparison,
-    now: i64,
+    /// The present time. Only transitions use it. It is 0 in a rewrite, which has no transitions.
+    now_ms: i64,
     checks_rows_first: bool,
     order: EventOrder<'a, 's>,
-    /// The index of the plan that is being decided.
+    /// The index of the present plan, which is the one that is being decided.
     index: usize,
-    /// The rows that the event's earlier effects create (`true`) or delete. It is only kept if rows are checked first.
-    touched: HashMap<RowId, bool>,
-    /// Whether a row that is looked up is gone, for those that were asked about.
-    is_gone: HashMap<RowId, bool>,
-    /// The lists of which the event has become the newest.
-    taken_lists: HashSet<ListId>,
+    /// The rows that the event's earlier effects create (`true`) or delete (`false`). Those writes have not run yet, so the
+    /// database cannot show them. The map stays empty unless rows are checked first.
+    touched_rows: HashMap<RowId, bool>,
+    /// For each looked-up row that has been checked, whether it is gone.
+    lookup_is_gone: HashMap<RowId, bool>,
+    /// The lists whose newest event this event has become.
+    replaced_lists: HashSet<ListId>,
+    /// The writes so far, each with the index of its plan.
     writes: Vec<(usize, PlannedWrite<'s>)>,
 }
 
@@ -84,42 +101,46 @@ impl<'a, 's> EffectDecider<'a, 's> {
         event: &'a OrderEvent<'s>,
         entity: Option<&'a EntityBefore<'a, 's>>,
         comparison: Comparison,
-        occasion: DecisionMode,
+        mode: DecisionMode,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Self, NoDecision> {
-        let options = match occasion {
+        let options = match mode {
             DecisionMode::Apply(options) => Some(options),
             DecisionMode::Rewrite(_) | DecisionMode::Forward | DecisionMode::Replay => None,
         };
+
         Ok(Self {
             event,
             snapshot,
             facts: &snapshot.facts,
             comparison,
-            now: options.map_or(0, |options| options.now_ms),
+            now_ms: options.map_or(0, |options| options.now_ms),
             checks_rows_first: options.is_none_or(|options| options.checks_rows_first),
             order: EventOrder::new(event, entity, comparison, snapshot)?,
             index: 0,
-            touched: HashMap::default(),
-            is_gone: HashMap::default(),
-            taken_lists: HashSet::default(),
+            touched_rows: HashMap::default(),
+            lookup_is_gone: HashMap::default(),
+            replaced_lists: HashSet::default(),
             writes: Vec::with_capacity(event.plans.len()),
         })
     }
 
-    /// Decides each effect.
+    /// Decides each effect, in the configured order.
     pub(super) fn decide_all(&mut self) -> Result<Vec<EffectDecision<'s>>> {
         let mut decisions = Vec::with_capacity(self.event.plans.len());
         for (index, plan) in self.event.plans.iter().enumerate() {
             self.index = index;
+
+            // The decision starts as the gate's: a `latest_wins` effect of a stale event is skipped, and any other effect runs.
             let mut decision = EffectDecision::new(plan, &self.comparison);
             if self.comparison.precedes_reset && plan.order == EffectOrder::LatestWins {
                 decision.note("the event is from before its entity was reset");
             } else {
-                self.decide(plan, &mut decision)?;
+                self.decide_plan(plan, &mut decision)?;
             }
             decisions.push(decision);
         }
+
         self.check_transitions(&mut decisions)?;
         Ok(decisions)
     }
@@ -129,31 +150,40 @@ impl<'a, 's> EffectDecider<'a, 's> {
         std::mem::take(&mut self.writes)
     }
 
-    /// Returns what the event changes in the order. One that is not applied and wrote nothing leaves its entity where it is.
+    /// Returns what the event changes in the stored order. If it is not applied and wrote nothing, its entity stays unchanged.
     pub(super) fn finish(self, is_applied: bool) -> OrderChanges {
         self.order.finish(is_applied)
     }
 
-    fn decide(&mut self, plan: &'a Plan<'s>, decision: &mut EffectDecision<'s>) -> Result<()> {
+    fn decide_plan(&mut self, plan: &'a Plan<'s>, decision: &mut EffectDecision<'s>) -> Result<()> {
+        // A plan whose values cannot be read makes a dead letter of the event, unless it could not have written anything anyway.
+        //
+        // Example: `e2` has written a whole row. The older `e1` arrives and lacks a field. It is ignored as late, and does not fail.
         if let Some(failure) = &plan.failure {
-            if decision.runs() || self.may_write(plan)? {
-                return Err(EarlyExit::Verdict(Disposition::Refuse(failure.clone())));
+            if decision.runs() || self.could_have_written(plan)? {
+                return Err(EarlyExit::NotApplied(Disposition::Refuse(failure.clone())));
             }
             decision.skip();
             return Ok(());
         }
+
         match &plan.action {
-            // The origins of their rows may let these write, although the entity has a newer event.
-            PlanAction::Row(row) => self.row(row, decision)?,
-            PlanAction::List(list) => self.list(list, decision)?,
-            PlanAction::Statements(statements) => self.statements(statements, decision)?,
+            // The origins of their rows may let these write, even if the entity has a newer event.
+            PlanAction::Row(row) => self.decide_row(row, decision)?,
+            PlanAction::List(list) => self.decide_list(list, decision)?,
+            PlanAction::Statements(statements) => self.decide_statements(statements, decision)?,
+
+            // For the other kinds, the gate's decision to skip them is final.
             PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler
                 if !decision.runs() => {}
-            PlanAction::Transition(transition) => self.transition(transition, decision)?,
+            PlanAction::Transition(transition) => self.add_transition(transition, decision)?,
             PlanAction::Message => self.push(PlannedWrite::Run),
             PlanAction::Handler => {
+                // A handler may write anything, so it counts as writing the entity's whole row in each ordered table.
+                //
+                // Example: `e2` runs a handler. An upsert of the older `e1` then writes nothing.
                 for table in self.event.source.tables {
-                    self.record_unnamed(table, &TableWrite::ANYTHING);
+                    self.record_table_write(table, &TableWrite::ANYTHING);
                 }
                 self.push(PlannedWrite::Run);
             }
@@ -161,29 +191,26 @@ impl<'a, 's> EffectDecider<'a, 's> {
         Ok(())
     }
 
-    /// Returns whether a late effect whose values cannot be read might have written something. Its row is unknown, so only the
-    /// entity's order can say no.
-    fn may_write(&mut self, plan: &Plan<'s>) -> Result<bool> {
-        let (effect, columns) = match &plan.action {
+    /// Returns whether a stale event's plan, whose values cannot be read, might have written something.
+    ///
+    /// The plan's row is unknown, so only the entity's origins can rule that out.
+    fn could_have_written(&mut self, plan: &Plan<'s>) -> Result<bool> {
+        let (effect, mapped_columns) = match &plan.action {
             PlanAction::Row(row) => (&row.effect, &row.values.columns),
             PlanAction::List(list) => (&list.effect, &list.columns),
-            PlanAction::Statements(statements) => {
-                let written = statements.row.as_ref().filter(|row| row.write.is_some());
-                return Ok(written.is_some_and(|row| {
-                    self.order.is_newer_than_entity_only_writes(row.key.table)
-                }) || (statements.compares_columns
-                    && self.allows_unnamed(statements)?));
-            }
+            PlanAction::Statements(statements) => return self.could_have_run(statements),
             PlanAction::Transition(_) | PlanAction::Message | PlanAction::Handler => {
                 return Ok(false);
             }
         };
-        let all = self.snapshot.schema.tables.get(&effect.key.shape.table);
-        let columns = match all {
+
+        // A late delete may reset any ordered column of the table.
+        let table = self.snapshot.schema.tables.get(&effect.key.shape.table);
+        let columns = match table {
             Some(table) if effect.change == RowChange::Delete => {
                 table.columns.iter().map(String::as_str).collect()
             }
-            _ => columns.clone(),
+            _ => mapped_columns.clone(),
         };
         let request = WriteRequest {
             table: effect.key.table,
@@ -191,12 +218,24 @@ impl<'a, 's> EffectDecider<'a, 's> {
             change: effect.change,
             columns: &columns,
         };
-        Ok(self.order.is_newer_than_entity_only_writes(request.table)
-            || !self
-                .order
-                .permit_by_entity(&request)
-                .allowed
-                .is_superseded())
+
+        // If all newer writes to the table are recorded with shared rows, they may have gone to other rows than this plan's.
+        if self.order.is_newer_than_entity_only_writes(request.table) {
+            return Ok(true);
+        }
+        let permission = self.order.permit_by_entity(&request);
+        Ok(!permission.allowed.is_superseded())
+    }
+
+    /// Returns whether a stale event's statements, whose parameters cannot be read, might have run.
+    fn could_have_run(&mut self, plan: &StatementsPlan<'s>) -> Result<bool> {
+        if let Some(row) = &plan.row
+            && row.write.is_some()
+            && self.order.is_newer_than_entity_only_writes(row.key.table)
+        {
+            return Ok(true);
+        }
+        Ok(plan.compares_columns && self.allows_table_writes(plan)?)
     }
 
     /// Returns the plan that is being decided.
@@ -204,25 +243,36 @@ impl<'a, 's> EffectDecider<'a, 's> {
         &self.event.plans[self.index]
     }
 
+    /// Adds a write of the present plan.
     fn push(&mut self, write: PlannedWrite<'s>) {
         self.writes.push((self.index, write));
     }
 
-    /// Notes that the event creates or deletes a row, for its later effects.
+    /// Notes for the event's later effects whether a row exists after the present one.
     fn touch(&mut self, id: &RowId, exists: bool) {
         if self.checks_rows_first {
-            self.touched.insert(id.clone(), exists);
+            self.touched_rows.insert(id.clone(), exists);
         }
     }
 
-    /// Returns the need for something in the tables of the present plan.
-    fn need(&self, need: MissingTableFact) -> MissingFact {
-        MissingFact::Table(self.index, need)
+    /// Returns whether the event's effects so far create a row. Always `false` unless rows are checked first.
+    fn event_creates(&self, id: &RowId) -> bool {
+        self.touched_rows.get(id) == Some(&true)
     }
 
-    /// Makes a dead letter of the event, and blames the present plan.
+    /// Returns whether the event's effects so far delete a row. Always `false` unless rows are checked first.
+    fn event_deletes(&self, id: &RowId) -> bool {
+        self.touched_rows.get(id) == Some(&false)
+    }
+
+    /// Names a fact that the caller has to read from the user's tables for the present plan.
+    fn need(&self, fact: MissingTableFact) -> MissingFact {
+        MissingFact::Table(self.index, fact)
+    }
+
+    /// Returns the exit that makes a dead letter of the event. Its message names the present plan's effect.
     fn refuse(&self, reason: Reason, problem: &str) -> EarlyExit {
-        EarlyExit::Verdict(Disposition::Refuse(Failure {
+        EarlyExit::NotApplied(Disposition::Refuse(Failure {
             reason,
             message: format!("{}: {problem}", self.plan().name),
             is_permanent: true,
@@ -230,15 +280,12 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }))
     }
 
-    /// Stops unless the role may store the order of rows. `problem` says what needs that.
+    /// Makes a dead letter of the event unless the database role may store the order of rows. `problem` says what needs that.
     fn require_grants(&self, problem: &str) -> Result<()> {
         if self.snapshot.stores_rows()? {
-            Ok(())
-        } else {
-            Err(EarlyExit::Verdict(Disposition::LacksGrant(format!(
-                "{}: {problem}",
-                self.plan().name
-            ))))
+            return Ok(());
         }
+        let message = format!("{}: {problem}", self.plan().name);
+        Err(EarlyExit::NotApplied(Disposition::LacksGrant(message)))
     }
 }

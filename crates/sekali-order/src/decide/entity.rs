@@ -1,4 +1,14 @@
-//! The gate: compares an event with its entity's last one, and decides whether it waits for earlier versions.
+//! The gate: compares an event with the last event of its entity, and decides whether it waits for earlier versions.
+//!
+//! The entity's "last" event is the newest one that was applied, which need not be the last one that arrived. Usually the two
+//! positions settle the comparison. The submodules handle the cases in which they do not:
+//!
+//! | module    | case                                                                        |
+//! | --------- | --------------------------------------------------------------------------- |
+//! | `tie`     | Both events have the same version, time and rank.                           |
+//! | `chain`   | Tied events report the values that they replace, which shows their order.   |
+//! | `untimed` | One of the events has neither a version nor a time.                         |
+//! | `inherit` | A new preset revision has given the entity another key than its events had. |
 
 use std::borrow::Cow;
 
@@ -22,15 +32,16 @@ pub(super) mod untimed;
 
 use tie::PositionedEvent;
 
-/// How often an event whose gap timed out checks whether lower waiting versions are done.
+/// How often an event whose gap has timed out checks whether the waiting events with lower versions are done.
 const RECHECK_MS: i64 = 1000;
 
 /// An event's entity, before the event is applied.
 pub(super) struct EntityBefore<'a, 's> {
     event: &'a OrderEvent<'s>,
     facts: &'a Facts<'s>,
-    /// It is owned if the entity has inherited some of it.
+    /// Borrowed from the snapshot, or owned if [`inherit`] has upgraded it to the source's preset revision.
     pub(super) state: Cow<'a, EntityState>,
+    /// The origins in `state`, decoded.
     pub(super) origins: EntityOrigins,
 }
 
@@ -38,27 +49,29 @@ pub(super) struct EntityBefore<'a, 's> {
 pub(super) enum VersionGap {
     /// No earlier version is missing.
     Closed,
-    /// The event waits for earlier versions until this time.
-    WaitsUntil(i64),
-    /// The earlier versions did not arrive in time.
+    /// The event waits for earlier versions.
+    WaitsUntil { until_ms: i64 },
+    /// The earlier versions did not arrive in time, so the event is applied without them.
     TimedOut,
 }
 
 impl<'a, 's> EntityBefore<'a, 's> {
-    /// Returns `None` if the event has no entity.
+    /// Reads an event's entity from the snapshot. Returns `None` if the event has no entity.
     pub(super) fn of(
         event: &'a OrderEvent<'s>,
-        occasion: DecisionMode,
+        mode: DecisionMode,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Option<Self>> {
         let Some(key) = event.key() else {
             return Ok(None);
         };
+
+        // In a rewrite, the event that caused the rewrite has already upgraded the state.
         let mut state = Cow::Borrowed(snapshot.entity(key)?);
-        // The event that caused a rewrite has done that.
-        if !matches!(occasion, DecisionMode::Rewrite(_)) {
+        if !matches!(mode, DecisionMode::Rewrite(_)) {
             inherit::inherit(event, &mut state, snapshot)?;
         }
+
         Ok(Some(Self {
             event,
             facts: &snapshot.facts,
@@ -67,158 +80,214 @@ impl<'a, 's> EntityBefore<'a, 's> {
         }))
     }
 
-    /// Returns the position of the last event that counts for this one. An imported object counts only for rows and for other objects.
-    pub(super) fn last(&self) -> Option<&Position> {
-        match &self.state.position {
-            Some(last) if last.is_import() && !self.event.position.is_import() => {
-                self.origins.last_sent.as_ref()
-            }
-            last => last.as_ref(),
+    /// Returns the position that the event is compared with, or `None` if there is no earlier event that counts.
+    ///
+    /// That is the entity's position, with one exception. An imported object runs only row effects, so it must not make a webhook
+    /// stale for the other effects. If the entity's last event is an import, a webhook is compared with the newest webhook.
+    pub(super) fn last_position(&self) -> Option<&Position> {
+        let last = self.state.position.as_ref()?;
+        if last.is_import() && !self.event.position.is_import() {
+            self.origins.last_sent.as_ref()
+        } else {
+            Some(last)
         }
     }
 
-    /// Compares the event with the entity's last one.
-    pub(super) fn compare(&self, occasion: DecisionMode) -> Result<Comparison> {
-        let newest = self.state.position.as_ref();
-        let mut comparison = self.compare_with(self.last(), occasion)?;
-        comparison.row_freshness = if self.last() == newest {
+    /// Compares the event with the entity's last event: once for rows, where imports count, and once for everything else.
+    ///
+    /// Example: a webhook of 10:00 is applied, and then an object of 10:05 is imported. Now a webhook of 10:03 arrives. Its
+    /// `freshness` is newer, so its messages are not marked as stale. Its `row_freshness` is stale, so the imported values stay.
+    pub(super) fn compare(&self, mode: DecisionMode) -> Result<Comparison> {
+        let last = self.last_position();
+        let last_with_imports = self.state.position.as_ref();
+
+        let mut comparison = self.compare_with(last, mode)?;
+        comparison.row_freshness = if last == last_with_imports {
             comparison.freshness
         } else {
-            self.compare_with(newest, occasion)?.freshness
+            self.compare_with(last_with_imports, mode)?.freshness
         };
         Ok(comparison)
     }
 
-    fn compare_with(&self, last: Option<&Position>, occasion: DecisionMode) -> Result<Comparison> {
+    /// Compares the event with one position, and then applies the exceptions for untimed events, repeats and resets.
+    fn compare_with(&self, last: Option<&Position>, mode: DecisionMode) -> Result<Comparison> {
         let event = self.event;
         let (by_position, tie) = PositionedEvent::of(event).compare(last, self.facts)?;
+        let freshness = untimed::correct_freshness(by_position, event, &self.state, self.facts)?;
         let mut comparison = Comparison {
             tie,
             is_version_regressed: last.is_some_and(|last| is_regressed(&event.position, last)),
-            ..Comparison::new(untimed::correct(
-                by_position,
-                event,
-                &self.state,
-                self.facts,
-            )?)
+            ..Comparison::new(freshness)
         };
-        if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
-            // An event that changed no row has nothing to repeat, and its row may be there by now.
-            let attempts = self.facts.attempts(event.seq)?;
-            let last_applied = attempts.iter().rfind(|attempt| attempt.was_newest);
-            if last_applied.is_some_and(|attempt| attempt.reason == Some(Reason::Unchanged)) {
+
+        if freshness == Freshness::Stale(Reason::AlreadyApplied) {
+            // An event is applied only once. But if it changed no row, there is nothing that a second run could duplicate.
+            //
+            // Example: an update with `no_row = "skip"` finds no row. The application then creates the row, and an operator replays
+            // the event. The event counts as newer, and updates the row.
+            if self.last_run_changed_nothing()? {
                 comparison.freshness = Freshness::Newer;
             }
-        } else if let Some(reset) = self.later_reset()
-            && self.is_discarded_by(reset)?
+        } else if let Some(reset_ms) = self.reset_after_arrival_ms()
+            && self.is_discarded_by_reset(reset_ms)?
         {
             comparison.freshness = Freshness::Stale(Reason::OlderTime);
             comparison.precedes_reset = true;
         }
-        match (occasion, self.later_reset()) {
-            (DecisionMode::Apply(options), _) => {
-                comparison.has_version_conflict = options.has_version_conflict
+
+        match mode {
+            DecisionMode::Apply(options) => {
+                comparison.has_version_conflict = options.has_version_conflict;
             }
-            // An event that is only delivered again belongs to the time before a reset, unless it was applied since.
-            (DecisionMode::Replay, Some(reset)) => {
-                let mut attempts = self.facts.attempts(event.seq)?.iter();
-                comparison.precedes_reset |= !attempts.any(|attempt| {
-                    attempt.was_newest && !attempt.is_replay && attempt.started_at > reset
-                });
+            // This mode only sends the event to a destination again. So the event still belongs to the time before the reset,
+            // unless it has been applied since.
+            DecisionMode::Replay => {
+                if let Some(reset_ms) = self.reset_after_arrival_ms()
+                    && !self.was_applied_after(reset_ms)?
+                {
+                    comparison.precedes_reset = true;
+                }
             }
-            _ => {}
+            DecisionMode::Forward | DecisionMode::Rewrite(_) => {}
         }
         Ok(comparison)
     }
 
-    /// Returns the time of the entity's last reset, if the event had arrived by then.
-    fn later_reset(&self) -> Option<i64> {
-        self.origins
-            .epoch
-            .filter(|reset| self.event.received_at_ms <= *reset)
+    /// Returns whether the event changed no row when it was last applied as its entity's newest event.
+    fn last_run_changed_nothing(&self) -> Result<bool> {
+        let attempts = self.facts.attempts(self.event.seq)?;
+        let last_run = attempts.iter().rfind(|attempt| attempt.was_newest);
+        Ok(last_run.is_some_and(|attempt| attempt.reason == Some(Reason::Unchanged)))
     }
 
-    /// Returns whether the event belongs to what a reset has discarded.
+    /// Returns the time of the entity's last reset, if the event had already arrived by then.
+    fn reset_after_arrival_ms(&self) -> Option<i64> {
+        self.origins
+            .epoch
+            .filter(|reset_ms| self.event.received_at_ms <= *reset_ms)
+    }
+
+    /// Returns whether the event, which arrived before a reset, is one of those that the reset was meant to discard.
     ///
-    /// Say a sender is restored after version 9, and its new version 1 is ignored. After the reset, a replay must apply version 1, and
-    /// not version 9. If the events have times, those show which came before the restore. Otherwise version 9 is discarded only
-    /// after version 1 has been applied.
-    fn is_discarded_by(&self, reset_ms: i64) -> Result<bool> {
+    /// An operator resets an entity if the sender's versions have started over, and then replays the events that were ignored.
+    /// Both the old and the new versions arrived before the reset, so the arrival cannot tell them apart.
+    ///
+    /// Example: version 9 is applied. The sender is restored from a backup, and its new version 1 is ignored as late. After the
+    /// reset, a replay must apply version 1, and must not apply version 9.
+    fn is_discarded_by_reset(&self, reset_ms: i64) -> Result<bool> {
         let key = &self.event.entity;
-        let restored_after = last_before_restore(self.facts.history(key)?);
-        if let (Some(restored_after), Some(own)) = (restored_after, self.event.position.occurred_at)
-            && own <= restored_after
+
+        // If the events have times, those show the restore: version 1 is dated after version 9. Everything that is dated up to
+        // version 9 is discarded.
+        let history = self.facts.history(key)?;
+        if let Some(last_before_restore_ns) = last_time_before_restore_ns(history)
+            && let Some(occurred_at_ns) = self.event.position.occurred_at
+            && occurred_at_ns <= last_before_restore_ns
         {
             return Ok(true);
         }
+
+        // Otherwise version 9 is discarded only once version 1 has been applied. That is, this event was applied before the reset,
+        // and the entity's last event was not.
         let Some(last) = &self.state.position else {
             return Ok(false);
         };
         if !self.was_applied_by(self.event.seq, reset_ms)? {
             return Ok(false);
         }
-        Ok(match self.facts.seq_of(key, &last.event_id)? {
-            Some(seq) => !self.was_applied_by(seq, reset_ms)?,
-            None => true,
-        })
+        let Some(last_seq) = self.facts.seq_of(key, &last.event_id)? else {
+            // The last event is pruned, and counts as one that was not applied before the reset.
+            return Ok(true);
+        };
+        Ok(!self.was_applied_by(last_seq, reset_ms)?)
     }
 
-    /// Returns whether an event had been its entity's newest by a time. If its earlier attempts are pruned, a replay is its first
-    /// record, and the answer is yes.
+    /// Returns whether the event `seq` had been applied as its entity's newest event by `time_ms`.
+    ///
+    /// If the event's first record is a replay, its earlier attempts are pruned. It is then assumed to have been applied.
     fn was_applied_by(&self, seq: i64, time_ms: i64) -> Result<bool> {
         let attempts = self.facts.attempts(seq)?;
-        Ok(attempts.first().is_some_and(|first| first.is_replay)
+        let earlier_attempts_are_pruned = attempts.first().is_some_and(|first| first.is_replay);
+        Ok(earlier_attempts_are_pruned
             || attempts
                 .iter()
                 .any(|attempt| attempt.was_newest && attempt.started_at <= time_ms))
     }
 
-    /// Decides whether the event, which is newer than the entity's last, waits for earlier versions.
-    pub(super) fn gap(&self, now_ms: i64) -> Result<VersionGap> {
+    /// Returns whether an attempt after `time_ms` has applied this event as its entity's newest event.
+    fn was_applied_after(&self, time_ms: i64) -> Result<bool> {
+        let attempts = self.facts.attempts(self.event.seq)?;
+        Ok(attempts.iter().any(|attempt| {
+            attempt.was_newest && !attempt.is_replay && attempt.started_at > time_ms
+        }))
+    }
+
+    /// Decides whether the event waits for earlier versions. The event must be newer than the entity's last event.
+    ///
+    /// Example: the entity is at version 2, and version 4 arrives. It waits. If version 3 arrives in time, 3 and then 4 are applied.
+    /// Otherwise version 4 is applied after the source's `gap_wait`, with the reason `gap_timed_out`.
+    pub(super) fn version_gap(&self, now_ms: i64) -> Result<VersionGap> {
         let event = self.event;
-        let (Some(gaps), Some(version)) = (event.source.gaps, event.position.version) else {
+        let Some(rules) = event.source.gaps else {
+            return Ok(VersionGap::Closed);
+        };
+        let Some(version) = event.position.version else {
             return Ok(VersionGap::Closed);
         };
         if event.position.is_import() {
             return Ok(VersionGap::Closed);
         }
-        let current = self.state.position.as_ref().and_then(|last| last.version);
-        let expected = current
-            .map(|version| version.saturating_add(1))
-            .or(gaps.first_version);
-        // If the first version is unknown, the entity starts with the lowest one that arrives before the timeout.
-        if let Some(expected) = expected
+
+        // The versions in between may have finished without moving the entity, for example because they matched no effect. So the
+        // inbox is asked whether one is really missing.
+        //
+        // If the first version is not configured, a new entity expects nothing in particular. Its events wait for the timeout, and
+        // the entity starts with the lowest version that has arrived by then.
+        let last_version = self.state.position.as_ref().and_then(|last| last.version);
+        let expected_version = match last_version {
+            Some(last_version) => Some(last_version.saturating_add(1)),
+            None => rules.first_version,
+        };
+        if let Some(expected) = expected_version
             && (version <= expected || !self.facts.has_gap(&event.entity, expected..version)?)
         {
             return Ok(VersionGap::Closed);
         }
+
         // The timeout starts when the first version after the gap arrives, so that it ends for all of them together.
-        let since = self.facts.waiting_since(&event.entity, version)?;
-        let until = since
+        let waiting_since_ms = self.facts.waiting_since(&event.entity, version)?;
+        let until_ms = waiting_since_ms
             .unwrap_or(event.received_at_ms)
-            .saturating_add(gaps.wait_ms);
-        if now_ms < until {
-            return Ok(VersionGap::WaitsUntil(until));
+            .saturating_add(rules.wait_ms);
+        if now_ms < until_ms {
+            return Ok(VersionGap::WaitsUntil { until_ms });
         }
-        // Events after a gap are still applied in order. The lower version wakes this one.
-        if self
-            .facts
-            .is_any_waiting(&event.entity, expected.unwrap_or(0)..version)?
-        {
-            return Ok(VersionGap::WaitsUntil(now_ms.saturating_add(RECHECK_MS)));
+
+        // The events after a gap are still applied in order.
+        //
+        // Example: versions 4 and 5 have waited for version 3, which never came. Version 5 goes on waiting until 4 wakes it.
+        let lower_versions = expected_version.unwrap_or(0)..version;
+        if self.facts.is_any_waiting(&event.entity, lower_versions)? {
+            return Ok(VersionGap::WaitsUntil {
+                until_ms: now_ms.saturating_add(RECHECK_MS),
+            });
         }
         Ok(VersionGap::TimedOut)
     }
 }
 
-/// Returns the time of the highest version before the sender started over, if it has. `events` is in arrival order.
-fn last_before_restore(events: &[EventSummary]) -> Option<i64> {
-    let mut highest = &events.first()?.position;
-    for EventSummary { position, .. } in events {
-        if is_regressed(position, highest) {
+/// Returns the time of the highest version before the sender first started over, or `None` if it never did.
+///
+/// A lower version with a later time shows that the sender has started over. `history` is in the order of arrival.
+fn last_time_before_restore_ns(history: &[EventSummary]) -> Option<i64> {
+    let mut highest = &history.first()?.position;
+    for event in history {
+        if is_regressed(&event.position, highest) {
             return highest.occurred_at;
-        } else if position.version > highest.version {
-            highest = position;
+        }
+        if event.position.version > highest.version {
+            highest = &event.position;
         }
     }
     None

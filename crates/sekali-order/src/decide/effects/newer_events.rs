@@ -1,8 +1,12 @@
-//! Compares a late event with the newer events of its entity themselves, as today's configuration reads them.
+//! Compares a late event with the newer events of its entity directly, as the present configuration reads their bodies.
 //!
-//! Origins know only what the configuration of their time ordered, under the names of that time. After a rename, or a change
-//! of `order` or of the edition, they would let a late event win. So a late event that may still write something looks at the
-//! events that overtook it. With an unchanged configuration, that finds nothing new.
+//! Stored origins know only what the configuration of their time ordered, under the names of that time. After a rename, or a
+//! change of `order` or of the edition, they would let a late event win. So a late event that may still write something is also
+//! checked against the newer events themselves. With an unchanged configuration, that finds nothing new.
+//!
+//! Example: `e2` writes a shared row of the table `people`, which the user then renames to `customers`. The older `e1` arrives, and
+//! finds no origins under the new name. But with the present effects, `e2` writes the same columns of that row. So `e1` writes
+//! nothing.
 
 use std::collections::BTreeSet;
 
@@ -15,85 +19,88 @@ use crate::rules::row::{AllowedChanges, RowOrigins};
 use crate::schema::OrderedTable;
 use crate::snapshot::facts::{EventSummary, Facts, RECENT_EVENTS, known};
 use crate::snapshot::missing::{MissingFact, Result, for_all};
-use crate::snapshot::past::PastEvent;
+use crate::snapshot::past::{PastEvent, WriteSummary};
 use crate::stored::origins::EntityOrigins;
 
-/// The recent events of an entity that are applied, and newer than the present one.
+/// The recent events of an entity that are applied, and are newer than the event that is being decided.
 pub(super) struct NewerEvents<'a, 's> {
     facts: &'a Facts<'s>,
     events: Vec<&'a PastEvent<'s>>,
-    /// Whether no other may exist: none is pruned or erased, and the entity's history is short.
-    pub(super) are_all: bool,
+    /// Whether these are certainly all newer events: none is pruned or erased, and the entity has fewer than [`RECENT_EVENTS`].
+    pub(super) is_complete: bool,
 }
 
 impl<'a, 's> NewerEvents<'a, 's> {
-    /// Finds them. `origins` are those of the entity before the event.
+    /// Finds the events that are newer than `event`. `origins` are those of its entity before the event.
     pub(super) fn of(
         event: &OrderEvent<'_>,
         origins: &EntityOrigins,
         facts: &'a Facts<'s>,
     ) -> Result<Self> {
         let recent = facts.recent(&event.entity, None)?;
-        let counts = |other: &&EventSummary| {
+        let is_applied_since_reset = |other: &&EventSummary| {
             other.status == Some(Status::Processed)
-                && origins.epoch.is_none_or(|reset| other.received_at > reset)
+                && origins
+                    .epoch
+                    .is_none_or(|reset_ms| other.received_at > reset_ms)
         };
-        let stored = recent
+
+        // The inbox does not show yet what the present transaction has applied, but the origins do. They lack the events' numbers.
+        let from_inbox = recent
             .iter()
-            .filter(counts)
+            .filter(is_applied_since_reset)
             .map(|other| (&other.position, Some(other.seq)));
-        // The events of the present transaction are origins, but not in the history yet.
-        let others = stored.chain(origins.events().iter().map(|position| (position, None)));
+        let from_origins = origins.events().iter().map(|position| (position, None));
+        let candidates = from_inbox.chain(from_origins);
+
         let positioned = PositionedEvent::of(event);
-        let newer = for_all(others, |(position, seq)| -> Result<_> {
-            if position.event_id == event.position.event_id
-                || positioned.is_newer(position, facts)?
-            {
-                return Ok(None);
+        let mut newer_seqs = BTreeSet::new();
+        let mut is_any_pruned = false;
+        for_all(candidates, |(position, known_seq)| -> Result<()> {
+            let is_this_event = position.event_id == event.position.event_id;
+            if is_this_event || positioned.is_newer(position, facts)? {
+                return Ok(());
             }
-            match seq {
-                Some(seq) => Ok(Some(Some(seq))),
-                None => facts.seq_of(&event.entity, &position.event_id).map(Some),
+
+            if let Some(seq) = known_seq {
+                newer_seqs.insert(seq);
+            } else if let Some(seq) = facts.seq_of(&event.entity, &position.event_id)? {
+                newer_seqs.insert(seq);
+            } else {
+                is_any_pruned = true;
             }
+            Ok(())
         })?;
-        let seqs: BTreeSet<Option<i64>> = newer.into_iter().flatten().collect();
-        let events = for_all(seqs, |seq| seq.map_or(Ok(None), |seq| facts.past(seq)))?;
+
+        let events = for_all(newer_seqs, |seq| facts.past(seq))?;
+        let have_all_bodies = !is_any_pruned && events.iter().all(Option::is_some);
         Ok(Self {
             facts,
-            are_all: recent.len() < RECENT_EVENTS && events.iter().all(Option::is_some),
+            is_complete: recent.len() < RECENT_EVENTS && have_all_bodies,
             events: events.into_iter().flatten().collect(),
         })
     }
 
-    /// Takes from a write what they have written. Without an `id`, every row of the table counts.
+    /// Removes from `allowed` whatever the newer events have written to a row. Without an `id`, every row of the table counts.
     pub(super) fn limit(
         &self,
         table: &OrderedTable,
         id: Option<&RowId>,
-        extent: &mut AllowedChanges<'s>,
+        allowed: &mut AllowedChanges<'s>,
     ) -> Result<()> {
         for past in &self.events {
-            for write in past.writes_to(table, id) {
-                let mut written = RowOrigins::default();
-                written.record(
-                    &(),
-                    |()| true,
-                    &written.allowed_changes(|()| true, write.change, &write.columns),
-                );
-                let mut limited = extent.clone();
-                limited.limit_to(
-                    &written.allowed_changes(|()| false, extent.change, &extent.columns),
-                    &table.columns,
-                );
-                if limited != *extent && self.has_run(past, write.effect)? {
-                    *extent = limited;
+            for newer_write in past.writes_to(table, id) {
+                // Whether the effect ran costs a query, so it is only asked if the answer matters.
+                let remaining = remaining_after(&newer_write, allowed, table);
+                if remaining != *allowed && self.has_run(past, newer_write.effect)? {
+                    *allowed = remaining;
                 }
             }
         }
         Ok(())
     }
 
-    /// Returns whether one of them had the whole of a list.
+    /// Returns whether one of the newer events had the whole of a list.
     pub(super) fn had_list(&self, id: &ListId) -> Result<bool> {
         for past in &self.events {
             if let Some(effect) = past.effect_of_list(id)
@@ -105,12 +112,31 @@ impl<'a, 's> NewerEvents<'a, 's> {
         Ok(false)
     }
 
-    /// Returns whether an effect ran for an event, perhaps under another name. One that was added later did not.
+    /// Returns whether an effect ran for a newer event. An effect that the user has added since did not, and so blocks nothing.
     fn has_run(&self, past: &PastEvent<'_>, effect: &str) -> Result<bool> {
         let seq = past.origin.seq;
-        let ran = known(&self.facts.ran, &seq, || MissingFact::Ran(seq))?;
-        Ok(ran
-            .as_ref()
-            .is_none_or(|names| names.iter().any(|name| name == effect)))
+        match known(&self.facts.ran, &seq, || MissingFact::Ran(seq))? {
+            Some(effects_that_ran) => Ok(effects_that_ran.iter().any(|name| name == effect)),
+            // The attempts are pruned, or an effect has been renamed. This effect may have run under another name.
+            None => Ok(true),
+        }
     }
+}
+
+/// Returns what is left of a late event's allowed changes, if a newer event has made `newer_write` to the same row.
+fn remaining_after<'s>(
+    newer_write: &WriteSummary<'_>,
+    allowed: &AllowedChanges<'s>,
+    table: &OrderedTable,
+) -> AllowedChanges<'s> {
+    // These are the origins of a row that only the newer event has written. There is just one event, so `()` identifies it.
+    let mut origins = RowOrigins::<()>::default();
+    let written = origins.allowed_changes(|()| true, newer_write.change, &newer_write.columns);
+    origins.record(&(), |()| true, &written);
+
+    // The late event may overwrite none of them.
+    let left_open = origins.allowed_changes(|()| false, allowed.change, &allowed.columns);
+    let mut remaining = allowed.clone();
+    remaining.limit_to(&left_open, &table.columns);
+    remaining
 }

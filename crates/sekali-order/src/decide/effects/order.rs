@@ -1,7 +1,16 @@
-//! Says how much of each row one event may write, and collects what its writes change in the order.
+//! Decides how much of each row one event may write, and collects what its writes change in the stored order.
 //!
-//! Every write is recorded with the event's entity, as older nodes expect. That decides about an own row. A shared row is
-//! decided by its own origins, and by the entity's too if the event is older than a write that no row has recorded.
+//! A write first gets a [`WritePermission`], and is recorded once it is decided. Up to three things limit it:
+//!
+//! | limit                                 | applies to                                                                 |
+//! | ------------------------------------- | -------------------------------------------------------------------------- |
+//! | the origins stored with the entity    | an own row, and a shared row if the event may lose to an entity-only write |
+//! | the origins stored with the row       | a shared row                                                               |
+//! | the entity's newer events, read again | any row, if the event is late. See [`newer_events`](super::newer_events)   |
+//!
+//! Every write is recorded with the event's entity, because nodes of older releases know no other order. A write to a shared row is
+//! recorded with that row too. An *entity-only* write is one that no shared row has recorded: a write to an own row, a write by an
+//! older node, or a write by a handler or by statements that name no row.
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
@@ -18,6 +27,7 @@ use crate::ids::{EventRef, ListId, RowId};
 use crate::rules::compare::Freshness;
 use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
 use crate::schema::OrderedTable;
+use crate::snapshot::facts::Facts;
 use crate::snapshot::missing::{Result, for_all};
 use crate::snapshot::{InheritedEntity, OrderChanges, Snapshot};
 use crate::stored::entity::EntityState;
@@ -25,32 +35,35 @@ use crate::stored::origin::Origin;
 use crate::stored::origins::{EntityOrigins, IncomingEvent};
 use crate::stored::shared::{SharedList, SharedRow};
 
-/// One event's pending changes to the order of its entity, rows and lists.
+/// The order of an event's entity, rows and lists, with the changes that the event has made so far.
 pub(super) struct EventOrder<'a, 's> {
     event: &'a OrderEvent<'s>,
     snapshot: &'a Snapshot<'s>,
-    standing: Freshness,
+    /// How the event compares with its entity's last event, even if that is an import.
+    row_freshness: Freshness,
     is_late: bool,
+    /// `None` if the event has no entity.
     entity: Option<EntityOrder<'a>>,
-    /// Created when the event first meets a shared row.
+    /// Created when the event first meets a shared row or a list.
     comparer: Option<OriginComparer<'a, 's>>,
-    /// Found when a late event first gets to write something.
+    /// Loaded when a late event first gets to write something.
     newer_events: Option<NewerEvents<'a, 's>>,
     changes: OrderChanges,
-    /// Whether it became the origin of anything.
+    /// Whether the event has become the origin of anything.
     has_written: bool,
 }
 
+/// The part of an [`EventOrder`] that is stored with the entity.
 struct EntityOrder<'a> {
-    /// The entity before the event.
-    state: &'a EntityState,
+    state_before: &'a EntityState,
     origins_before: &'a EntityOrigins,
-    /// Its origins, which end with the event.
+    /// The origins with the event's writes. The last of their events is this event.
     origins: EntityOrigins,
+    /// Which of the other events in `origins` this event is newer than.
     event: IncomingEvent,
-    /// Set if the event is the newest to create or delete some row. Deleting one leaves a tombstone, even if its other effects
-    /// write rows.
+    /// The entity's new tombstone. It is `None` unless the event is the entity's newest to create or delete some row.
     is_deleted: Option<bool>,
+    /// The new state of the entity's state machine, if a transition has changed it.
     machine_state: Option<String>,
 }
 
@@ -60,110 +73,144 @@ pub(super) struct WriteRequest<'r, 's> {
     pub(super) table: &'r str,
     pub(super) order: EffectOrder,
     pub(super) change: RowChange,
+    /// The ordered columns that the write sets. For a delete, they are those that it resets if the row stays.
     pub(super) columns: &'r [&'s str],
 }
 
-/// What a write may do. It is not recorded yet.
+/// What a write may do to its row, and what is needed to record the write afterwards.
 pub(super) struct WritePermission<'s> {
-    /// How much of the row it may write.
+    /// How much of the row the write may change.
     pub(super) allowed: AllowedChanges<'s>,
-    /// What the entity's order allows, if the source orders the table.
-    by_entity: Option<(&'s OrderedTable, AllowedChanges<'s>)>,
+    /// What is recorded with the entity. It is `None` if the event has no entity, or its source does not order the table.
+    by_entity: Option<EntityPermission<'s>>,
     /// The row before the write, if it is shared.
     shared: Option<(RowId, SharedRow)>,
-    /// Those of that row's origins that the event may not overwrite.
+    /// The origins of the shared row that the event may not overwrite.
     newer_writers: Vec<Arc<Origin>>,
-    /// The columns that keep the application's values. They are recorded as written all the same.
+    /// The columns that keep the application's own values. They are recorded as written all the same.
     pub(super) kept: Vec<&'s str>,
 }
 
-/// Whether a row's version column guards a write.
+/// What the origins that are stored with an entity allow a write to do.
+struct EntityPermission<'s> {
+    table: &'s OrderedTable,
+    allowed: AllowedChanges<'s>,
+}
+
+/// Whether a row's version column guards a write, and which version Sekali's own writes have left there.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum VersionGuard {
-    /// It cannot, because the version is another entity's, or from before a reset.
+    /// The row's version cannot be compared, because it is another entity's, or from before a reset.
     Off,
     /// The row should have no version.
     ExpectsNull,
-    /// The row should have this one.
+    /// The row should have this version.
     Expects(i64),
 }
 
 impl WritePermission<'_> {
-    /// Has the write recorded with the entity too, as far as the entity's own order allows it.
-    pub(super) fn recorded_like(self, by_entity: Self) -> Self {
+    /// Returns this permission for a shared row, set up to be recorded with the entity too, as far as `entity_permission` allows.
+    pub(super) fn recorded_like(self, entity_permission: Self) -> Self {
         Self {
-            by_entity: by_entity.by_entity,
+            by_entity: entity_permission.by_entity,
             ..self
         }
     }
 
-    /// Returns the state of a shared row before the write.
-    pub(super) fn row(&self) -> Option<&SharedRow> {
+    /// Returns the stored order of the row before the write, or `None` if the row is not shared.
+    pub(super) fn shared_row(&self) -> Option<&SharedRow> {
         self.shared.as_ref().map(|(_, row)| row)
     }
 
-    /// Returns whether a newer event that is no imported object wrote the shared row.
-    pub(super) fn has_newer_sent(&self) -> bool {
+    /// Returns whether the row had left its list before the write.
+    pub(super) fn row_has_left_list(&self) -> bool {
+        self.shared_row()
+            .is_some_and(|row| row.list_position.has_left)
+    }
+
+    /// Returns whether a newer event that is not an import has written the shared row.
+    pub(super) fn has_newer_webhook(&self) -> bool {
         self.newer_writers
             .iter()
             .any(|origin| !origin.position.is_import())
     }
 
-    /// Returns an event that wrote the shared row and is newer.
-    pub(super) fn newer(&self) -> Option<&Origin> {
+    /// Returns one of the newer events that have written the shared row, for the attempt's note.
+    pub(super) fn newer_writer(&self) -> Option<&Origin> {
         self.newer_writers.first().map(Arc::as_ref)
     }
 }
 
-fn has(origins: &[Arc<Origin>], origin: &Arc<Origin>) -> bool {
-    origins.iter().any(|other| Arc::ptr_eq(other, origin))
+impl<'a> EntityOrder<'a> {
+    /// Compares an event with each of its entity's origins, and adds it to them. It is not the origin of any column yet.
+    fn new(
+        event: &OrderEvent<'_>,
+        entity: &'a EntityBefore<'_, '_>,
+        comparison: Comparison,
+        facts: &Facts<'_>,
+    ) -> Result<Self> {
+        let positioned = PositionedEvent::of(event);
+        let mut origins = entity.origins.clone();
+
+        // The first origin is the entity's last event, with which the gate has already compared this event. An event that is newer
+        // than that one is newer than all.
+        let is_newest = comparison.row_freshness == Freshness::Newer;
+        let is_newer_than_origin =
+            for_all(origins.events().iter().enumerate(), |(index, other)| {
+                if is_newest {
+                    Ok(true)
+                } else if index == 0 {
+                    Ok(false)
+                } else {
+                    positioned.is_newer(other, facts)
+                }
+            })?;
+
+        // While the entity's last event is an import, the gate compares webhooks with the newest webhook, which is `last_sent`.
+        //
+        // Example: a webhook of 10:00 is followed by an import of 10:05, which sets `last_sent` to 10:00. A webhook of 10:03 then
+        // moves `last_sent` to 10:03, and the entity's position stays at 10:05.
+        let last = entity.state.position.as_ref();
+        if event.position.is_import() {
+            if last.is_some_and(|last| !last.is_import()) {
+                origins.last_sent = last.cloned();
+            }
+        } else if comparison.freshness == Freshness::Newer && !is_newest {
+            origins.last_sent = Some(event.position.clone());
+        }
+
+        let incoming = origins.add(positioned.position_after(last), is_newer_than_origin);
+        Ok(Self {
+            state_before: &entity.state,
+            origins_before: &entity.origins,
+            origins,
+            event: incoming,
+            is_deleted: None,
+            machine_state: None,
+        })
+    }
 }
 
 impl<'a, 's> EventOrder<'a, 's> {
-    /// Compares the event with the origins that its entity has. `comparison` is the gate's result for the entity's last event.
+    /// Starts the order of an event that has written nothing yet. `comparison` is the gate's result.
     pub(super) fn new(
         event: &'a OrderEvent<'s>,
         entity: Option<&'a EntityBefore<'a, 's>>,
         comparison: Comparison,
         snapshot: &'a Snapshot<'s>,
     ) -> Result<Self> {
-        let standing = comparison.row_freshness;
-        let order_of = |entity: &'a EntityBefore<'a, 's>| -> Result<_> {
-            let positioned = PositionedEvent::of(event);
-            let mut origins = entity.origins.clone();
-            // The first origin is the last event, which the gate has compared. What is newer than that is newer than all.
-            let is_newer =
-                for_all(
-                    origins.events().iter().enumerate(),
-                    |(index, other)| match standing {
-                        Freshness::Newer => Ok(true),
-                        Freshness::Stale(_) if index == 0 => Ok(false),
-                        Freshness::Stale(_) => positioned.is_newer(other, &snapshot.facts),
-                    },
-                )?;
-            let last = entity.state.position.as_ref();
-            if event.position.is_import() {
-                if last.is_some_and(|last| !last.is_import()) {
-                    origins.last_sent = last.cloned();
-                }
-            } else if comparison.freshness == Freshness::Newer && standing != Freshness::Newer {
-                origins.last_sent = Some(event.position.clone());
-            }
-            Ok(EntityOrder {
-                state: &entity.state,
-                origins_before: &entity.origins,
-                event: origins.add(positioned.position_after(last), is_newer),
-                origins,
-                is_deleted: None,
-                machine_state: None,
-            })
+        let facts = &snapshot.facts;
+        let entity = match entity {
+            Some(entity) => Some(EntityOrder::new(event, entity, comparison, facts)?),
+            None => None,
         };
+
         Ok(Self {
             event,
             snapshot,
-            standing,
-            entity: entity.map(order_of).transpose()?,
+            row_freshness: comparison.row_freshness,
             is_late: comparison.is_late(),
+            entity,
             comparer: None,
             newer_events: None,
             changes: OrderChanges::default(),
@@ -171,116 +218,154 @@ impl<'a, 's> EventOrder<'a, 's> {
         })
     }
 
-    /// Returns the entity before the event.
+    /// Returns the state of the entity before the event.
     pub(super) fn state(&self) -> Option<&'a EntityState> {
-        self.entity.as_ref().map(|entity| entity.state)
+        self.entity.as_ref().map(|entity| entity.state_before)
     }
 
-    fn inherited(&self) -> InheritedEntity<'a> {
+    /// Returns the entity with its state, which differs from the snapshot's if it was inherited from another preset revision.
+    fn inherited_entity(&self) -> InheritedEntity<'a> {
         self.event.key().zip(self.state())
     }
 
     fn comparer(&mut self) -> &mut OriginComparer<'a, 's> {
         let last = self.state().and_then(|state| state.position.as_ref());
         self.comparer.get_or_insert_with(|| {
-            let own = Origin {
+            let event_origin = Origin {
                 position: PositionedEvent::of(self.event).position_after(last),
                 epoch: self.entity.as_ref().and_then(|entity| entity.origins.epoch),
                 ..self.event.origin()
             };
-            let last_event_id = last.map(|last| &*last.event_id);
-            OriginComparer::new(self.event, own, self.standing, last_event_id, self.snapshot)
+            let last_event_id = last.map(|last| last.event_id.as_str());
+            OriginComparer::new(
+                self.event,
+                event_origin,
+                self.row_freshness,
+                last_event_id,
+                self.snapshot,
+            )
         })
     }
 
     /// Returns the event as an origin.
     pub(super) fn own(&mut self) -> Arc<Origin> {
-        self.comparer().own.clone()
+        self.comparer().event_origin.clone()
     }
 
-    /// Returns whether the event may overwrite what another wrote.
+    /// Returns whether the event may overwrite what another event wrote.
     pub(super) fn overwrites(&mut self, order: EffectOrder, other: &Origin) -> Result<bool> {
         self.comparer().overwrites(order, other)
     }
 
-    /// Decides how much of a row a write may change. If the row is unknown, the entity's order decides.
+    /// Decides how much of a row a write may change, with all limits that apply. Without an `id`, the row counts as an own row.
     pub(super) fn permit(
         &mut self,
         id: Option<&RowId>,
         request: &WriteRequest<'_, 's>,
     ) -> Result<WritePermission<'s>> {
-        let mut permit = self.permit_by_entity(request);
-        let table = permit.by_entity.as_ref().map(|(table, _)| *table);
-        let is_shared = |id: &&RowId| {
-            self.state().is_none_or(|state| state.is_shared)
-                || self.snapshot.entries.row(id).is_some()
-        };
-        if let Some(id) = id.filter(is_shared) {
-            let mut by_row = self.permit_by_row(id, request, |_| None)?;
-            if let Some(table) = table
-                && !by_row.allowed.is_superseded()
+        let mut permission = self.permit_by_entity(request);
+        let ordered_table = permission
+            .by_entity
+            .as_ref()
+            .map(|by_entity| by_entity.table);
+
+        // A shared row is decided by its own origins. The entity's origins limit it only if they may know of a newer write that the
+        // row does not.
+        //
+        // Example: `e2` runs a handler, which may have written any row. The older `e1` then upserts a shared row. The row's origins
+        // would allow that, but the entity's do not.
+        if let Some(id) = id
+            && self.is_shared(id)
+        {
+            let mut row_permission = self.permit_by_row(id, request, |_| None)?;
+            if let Some(table) = ordered_table
+                && !row_permission.allowed.is_superseded()
                 && self.may_lose_to_entity_only_write(table)?
             {
-                by_row.allowed.limit_to(&permit.allowed, &table.columns);
+                row_permission
+                    .allowed
+                    .limit_to(&permission.allowed, &table.columns);
             }
-            permit = by_row.recorded_like(permit);
+            permission = row_permission.recorded_like(permission);
         }
+
+        // The stored origins may be from another configuration, so a late event is also checked against the newer events themselves.
         if request.order == EffectOrder::LatestWins
-            && !permit.allowed.is_superseded()
-            && let Some(table) = table
-            && let Some(overtakers) = self.newer_events()?
+            && !permission.allowed.is_superseded()
+            && let Some(table) = ordered_table
+            && let Some(newer_events) = self.newer_events()?
         {
-            overtakers.limit(table, id, &mut permit.allowed)?;
-            if let Some((_, by_entity)) = &mut permit.by_entity {
-                overtakers.limit(table, id, by_entity)?;
+            newer_events.limit(table, id, &mut permission.allowed)?;
+            if let Some(by_entity) = &mut permission.by_entity {
+                newer_events.limit(table, id, &mut by_entity.allowed)?;
             }
         }
-        Ok(permit)
+        Ok(permission)
     }
 
-    /// Returns the newer events of the entity, if the event is late.
+    /// Returns whether a row has origins of its own.
+    ///
+    /// That is so if the event has no entity, if another entity has written this entity's rows, or if the batch has locked the row
+    /// as a shared one.
+    fn is_shared(&self, id: &RowId) -> bool {
+        self.state().is_none_or(|state| state.is_shared) || self.snapshot.entries.row(id).is_some()
+    }
+
+    /// Returns the newer events of the entity, or `None` if the event is not late.
     pub(super) fn newer_events(&mut self) -> Result<Option<&NewerEvents<'a, 's>>> {
-        if let (true, None, Some(entity)) = (self.is_late, &self.newer_events, &self.entity) {
-            self.newer_events = Some(NewerEvents::of(
-                self.event,
-                entity.origins_before,
-                &self.snapshot.facts,
-            )?);
+        if self.is_late
+            && self.newer_events.is_none()
+            && let Some(entity) = &self.entity
+        {
+            let facts = &self.snapshot.facts;
+            self.newer_events = Some(NewerEvents::of(self.event, entity.origins_before, facts)?);
         }
         Ok(self.newer_events.as_ref())
     }
 
-    /// Returns whether the entity's order must limit a write to a shared row, because a newer write to the table is not recorded
-    /// with any row. It need not, if the newer events show which rows they wrote. That may have been only the entity's own.
+    /// Returns whether a newer entity-only write to a table may have written a shared row, so that the entity's order must apply.
     pub(super) fn may_lose_to_entity_only_write(&mut self, table: &OrderedTable) -> Result<bool> {
         if self.is_newer_than_entity_only_writes(&table.name) {
             return Ok(false);
         }
-        Ok(table.has_opaque_writes
-            || table.has_several_keys
-            || self.newer_events()?.is_none_or(|newer| !newer.are_all))
+
+        // Handlers and statements may write any row, and two different keys may name the same row.
+        if table.has_opaque_writes || table.has_several_keys {
+            return Ok(true);
+        }
+
+        // Otherwise the newer events show exactly which rows they wrote, if all of them can be read. That may have been only the
+        // entity's own row.
+        let newer_events = self.newer_events()?;
+        let are_written_rows_known = newer_events.is_some_and(|events| events.is_complete);
+        Ok(!are_written_rows_known)
     }
 
-    /// Decides by the order of the event's entity alone.
+    /// Decides how much of a row a write may change, by the origins that are stored with the event's entity alone.
     pub(super) fn permit_by_entity(&self, request: &WriteRequest<'_, 's>) -> WritePermission<'s> {
         let WriteRequest {
             change, columns, ..
         } = *request;
-        let table = self.event.source.table(request.table);
-        let by_entity = self.entity.as_ref().zip(table).map(|(entity, table)| {
-            (
-                table,
-                entity
-                    .origins
-                    .allowed_changes(&entity.event, &table.name, change, columns),
-            )
-        });
-        let extent = match &by_entity {
-            Some((_, extent)) if request.order == EffectOrder::LatestWins => extent.clone(),
+
+        let mut by_entity = None;
+        if let Some(table) = self.event.source.table(request.table)
+            && let Some(entity) = &self.entity
+        {
+            let origins = &entity.origins;
+            let allowed = origins.allowed_changes(&entity.event, &table.name, change, columns);
+            by_entity = Some(EntityPermission { table, allowed });
+        }
+
+        // With `order = "none"`, or without an entity's order, everything is allowed, as for a row that has no origins.
+        let allowed = match &by_entity {
+            Some(by_entity) if request.order == EffectOrder::LatestWins => {
+                by_entity.allowed.clone()
+            }
             _ => RowOrigins::<()>::default().allowed_changes(|()| true, change, columns),
         };
+
         WritePermission {
-            allowed: extent,
+            allowed,
             by_entity,
             shared: None,
             newer_writers: Vec::new(),
@@ -288,7 +373,9 @@ impl<'a, 's> EventOrder<'a, 's> {
         }
     }
 
-    /// Decides by the origins of a shared row alone. `overrule` may say whether the event overwrites an origin, in place of the usual order.
+    /// Decides how much of a shared row a write may change, by that row's origins alone.
+    ///
+    /// `overrule` may say whether the event overwrites an origin. If it returns `None`, the usual order decides.
     pub(super) fn permit_by_row(
         &mut self,
         id: &RowId,
@@ -296,31 +383,35 @@ impl<'a, 's> EventOrder<'a, 's> {
         overrule: impl Fn(&Origin) -> Option<bool>,
     ) -> Result<WritePermission<'s>> {
         let row = self.row(id)?;
-        let rivals = self.comparer();
+        let comparer = self.comparer();
+
+        // One event is usually the origin of many columns, and is compared only once.
         let mut compared = Vec::new();
         let mut newer_writers = Vec::new();
         for origin in row.origins.events() {
-            if has(&compared, origin) {
+            if contains_origin(&compared, origin) {
                 continue;
             }
             compared.push(origin.clone());
+
+            // The event's effects run in sequence, so a later one overwrites an earlier one.
+            let is_from_earlier_effect = Arc::ptr_eq(origin, &comparer.event_origin);
             let overwrites = match overrule(origin) {
                 Some(overwrites) => overwrites,
-                // The event's effects run in sequence, so a later one overwrites an earlier one.
-                None => {
-                    Arc::ptr_eq(origin, &rivals.own) || rivals.overwrites(request.order, origin)?
-                }
+                None => is_from_earlier_effect || comparer.overwrites(request.order, origin)?,
             };
             if !overwrites {
                 newer_writers.push(origin.clone());
             }
         }
+
+        let allowed = row.origins.allowed_changes(
+            |origin| !contains_origin(&newer_writers, origin),
+            request.change,
+            request.columns,
+        );
         Ok(WritePermission {
-            allowed: row.origins.allowed_changes(
-                |origin| !has(&newer_writers, origin),
-                request.change,
-                request.columns,
-            ),
+            allowed,
             by_entity: None,
             shared: Some((id.clone(), row)),
             newer_writers,
@@ -328,7 +419,7 @@ impl<'a, 's> EventOrder<'a, 's> {
         })
     }
 
-    /// Returns whether the event is newer than each of its entity's writes to a table that no row has recorded.
+    /// Returns whether the event is newer than all of its entity's entity-only writes to a table. That is so if there are none.
     pub(super) fn is_newer_than_entity_only_writes(&self, table: &str) -> bool {
         self.entity.as_ref().is_none_or(|entity| {
             entity
@@ -337,168 +428,226 @@ impl<'a, 's> EventOrder<'a, 's> {
         })
     }
 
-    /// Records a write with the entity. `is_recorded_with_rows` says whether shared rows know of it, so that the entity's order
-    /// need not guard it.
+    /// Records a write in the origins that are stored with the entity.
+    ///
+    /// `is_recorded_with_rows` says whether shared rows record the write too. If not, it is an entity-only write.
     pub(super) fn record_with_entity(
         &mut self,
-        permit: &WritePermission<'s>,
+        permission: &WritePermission<'s>,
         is_recorded_with_rows: bool,
     ) {
-        let (Some(entity), Some((table, extent))) = (&mut self.entity, &permit.by_entity) else {
+        let Some(entity) = &mut self.entity else {
             return;
         };
+        let Some(EntityPermission { table, allowed }) = &permission.by_entity else {
+            return;
+        };
+        let origins = &mut entity.origins;
+
+        // If effects name a table's rows by different keys, one row has separate origins under each key. Only the entity can order
+        // its events across those keys, so such a write always counts as entity-only.
         if is_recorded_with_rows && !table.has_several_keys {
-            entity.origins.share(&table.name);
+            origins.share(&table.name);
         } else {
-            entity.origins.unshare(&table.name);
+            origins.unshare(&table.name);
         }
-        self.has_written |=
-            entity
-                .origins
-                .record(&entity.event, &table.name, &table.columns, extent);
+
+        let became_origin = origins.record(&entity.event, &table.name, &table.columns, allowed);
+        self.has_written |= became_origin;
     }
 
-    /// Records a write of one row. Returns the new state of a shared row, which [`Self::set_row`] must get.
+    /// Records a write of one row with the entity, and with the row if that is shared.
+    ///
+    /// A shared row is taken out of `permission`, and returned with the write. The caller must pass it to [`Self::set_row`].
     pub(super) fn record(
         &mut self,
-        permit: &mut WritePermission<'s>,
+        permission: &mut WritePermission<'s>,
     ) -> Result<Option<(RowId, SharedRow)>> {
-        let is_recorded_with_row = permit.shared.is_some() && self.snapshot.stores_rows()?;
-        self.record_with_entity(permit, is_recorded_with_row);
-        let Some((id, mut row)) = permit.shared.take() else {
+        let is_recorded_with_row = permission.shared.is_some() && self.snapshot.stores_rows()?;
+        self.record_with_entity(permission, is_recorded_with_row);
+        let Some((id, mut row)) = permission.shared.take() else {
             return Ok(None);
         };
-        let overwrites = |origin: &Arc<Origin>| !has(&permit.newer_writers, origin);
-        row.origins.record(&self.own(), overwrites, &permit.allowed);
+
+        let overwrites = |origin: &Arc<Origin>| !contains_origin(&permission.newer_writers, origin);
+        row.origins
+            .record(&self.own(), overwrites, &permission.allowed);
         row.waiting.remove(&self.event.seq);
-        self.has_written |= !permit.allowed.is_superseded();
+        self.has_written |= !permission.allowed.is_superseded();
         Ok(Some((id, row)))
     }
 
-    /// Lets a write of one row decide on the entity's tombstone, if no newer event of the entity has.
-    pub(super) fn note_presence(&mut self, permit: &WritePermission<'s>) {
-        let change = permit.allowed.change;
-        let decides = match &permit.by_entity {
-            Some((_, extent)) => extent.decides_presence,
-            None => self.standing == Freshness::Newer && change != RowChange::Update,
+    /// Sets the entity's tombstone from a write that creates or deletes a row, unless a newer event of the entity has decided that.
+    ///
+    /// Example: an event deletes a customer, and also upserts a row in another table. The delete wins, so it leaves a tombstone.
+    pub(super) fn update_tombstone(&mut self, permission: &WritePermission<'s>) {
+        let change = permission.allowed.change;
+        let decides_presence = match &permission.by_entity {
+            Some(by_entity) => by_entity.allowed.decides_presence,
+            None => self.row_freshness == Freshness::Newer && change != RowChange::Update,
         };
-        if decides && let Some(entity) = &mut self.entity {
-            *entity.is_deleted.get_or_insert(false) |= change == RowChange::Delete;
+
+        if decides_presence && let Some(entity) = &mut self.entity {
+            let earlier_effect_deletes = entity.is_deleted == Some(true);
+            entity.is_deleted = Some(earlier_effect_deletes || change == RowChange::Delete);
         }
     }
 
-    /// Sets the state of the machine that keeps its state with the entity.
+    /// Sets the state of the state machine that is stored with the entity.
     pub(super) fn set_machine_state(&mut self, state: &str) {
         if let Some(entity) = &mut self.entity {
             entity.machine_state = Some(state.to_owned());
         }
     }
 
-    /// Returns the state of a shared row, with the event's own changes.
+    /// Returns the stored order of a shared row, with the event's changes so far. The row has to be locked.
     pub(super) fn row(&self, id: &RowId) -> Result<SharedRow> {
         match self.changes.rows.get(id) {
             Some(row) => Ok(row.clone()),
-            None => self.snapshot.locked_row(id, self.inherited()),
+            None => self.snapshot.locked_row(id, self.inherited_entity()),
         }
     }
 
-    /// Returns the state of any row before the event. It needs no lock.
+    /// Returns the stored order of any row, own or shared, without the event's changes. The row need not be locked.
     pub(super) fn peek(&self, id: &RowId) -> Result<SharedRow> {
-        self.snapshot.any_row(id, self.inherited())
+        self.snapshot.any_row(id, self.inherited_entity())
     }
 
+    /// Replaces the stored order of a shared row.
     pub(super) fn set_row(&mut self, id: RowId, row: SharedRow) {
         self.changes.rows.insert(id, row);
     }
 
-    /// Returns the state of a list, to be changed by the event.
-    pub(super) fn list(&mut self, id: &ListId) -> Result<&mut SharedList> {
+    /// Returns the stored order of a list, which has to be locked. Whatever the caller changes becomes part of the event's changes.
+    pub(super) fn list_mut(&mut self, id: &ListId) -> Result<&mut SharedList> {
         Ok(match self.changes.lists.entry(id.clone()) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(self.snapshot.list(id)?.clone()),
         })
     }
 
-    /// Returns the origins that a row has with the entity, and the positions that they refer to.
-    fn own_row(&self, permit: &WritePermission<'s>) -> Option<(RowOrigins<usize>, &EntityOrigins)> {
-        let origins = &self.entity.as_ref()?.origins;
-        let (table, _) = permit.by_entity.as_ref()?;
-        Some((origins.row(&table.name), origins))
+    /// Returns the origins of an own row. They are indexes into the events of the entity's origins, which are returned too.
+    fn own_row(
+        &self,
+        permission: &WritePermission<'s>,
+    ) -> Option<(RowOrigins<usize>, &EntityOrigins)> {
+        let entity_origins = &self.entity.as_ref()?.origins;
+        let table = permission.by_entity.as_ref()?.table;
+        Some((entity_origins.row(&table.name), entity_origins))
     }
 
-    /// Returns whether Sekali had deleted the row before a write.
-    pub(super) fn was_deleted(&self, permit: &WritePermission<'s>) -> bool {
-        match permit.row() {
+    /// Returns whether Sekali had deleted the row before a write, or the row had left its list.
+    pub(super) fn was_deleted(&self, permission: &WritePermission<'s>) -> bool {
+        match permission.shared_row() {
             Some(row) => row.is_gone(),
-            None => self.own_row(permit).is_some_and(|(row, _)| row.is_deleted),
+            None => self
+                .own_row(permission)
+                .is_some_and(|(row, _)| row.is_deleted),
         }
     }
 
-    /// Returns the version that the row should have before a write.
-    pub(super) fn version_guard(&mut self, permit: &WritePermission<'s>) -> VersionGuard {
-        if self.state().is_some_and(|state| state.reset_at.is_some()) {
+    /// Returns the version that the row should have before a write, which is that of the newest event that wrote it.
+    pub(super) fn version_guard(&mut self, permission: &WritePermission<'s>) -> VersionGuard {
+        // Example: the row has version 9, and the sender starts over. After the reset, the guard must not block version 1.
+        let is_first_since_reset = self.state().is_some_and(|state| state.reset_at.is_some());
+        if is_first_since_reset {
             return VersionGuard::Off;
         }
-        let version = if let Some(newest) = permit.row().and_then(|row| row.origins.newest.as_ref())
+
+        let version = if let Some(row) = permission.shared_row()
+            && let Some(newest) = &row.origins.newest
         {
-            let own = self.own();
-            if !own.has_entity_of(newest) || own.epoch != newest.epoch {
+            let event_origin = self.own();
+            let is_comparable =
+                event_origin.has_entity_of(newest) && event_origin.epoch == newest.epoch;
+            if !is_comparable {
                 return VersionGuard::Off;
             }
             newest.position.version
+        } else if let Some((row, entity_origins)) = self.own_row(permission)
+            && let Some(newest_index) = row.newest
+        {
+            entity_origins.events()[newest_index].version
         } else {
-            self.own_row(permit)
-                .and_then(|(row, origins)| origins.events()[row.newest?].version)
+            None
         };
-        version.map_or(VersionGuard::ExpectsNull, VersionGuard::Expects)
+
+        match version {
+            Some(version) => VersionGuard::Expects(version),
+            None => VersionGuard::ExpectsNull,
+        }
     }
 
-    /// Lists those of `columns` that an event has given a value, each with that event.
+    /// Lists those of `columns` that have an origin, each with that event. The delete that removed the row does not count.
     pub(super) fn column_origins(
         &self,
-        permit: &WritePermission<'s>,
+        permission: &WritePermission<'s>,
         columns: &[&'s str],
     ) -> Vec<(&'s str, EventRef)> {
-        fn given<'s, O: Clone + PartialEq>(
-            row: &RowOrigins<O>,
-            columns: &[&'s str],
-            name: impl Fn(&O) -> EventRef,
-        ) -> Vec<(&'s str, EventRef)> {
-            let origins = columns
-                .iter()
-                .filter_map(|&column| Some((column, row.of_column(column)?)));
-            origins
-                .filter(|(_, origin)| !row.is_deleted || row.presence.as_ref() != Some(origin))
-                .map(|(column, origin)| (column, name(origin)))
-                .collect()
-        }
         if columns.is_empty() {
             Vec::new()
-        } else if let Some(row) = permit.row() {
-            given(&row.origins, columns, |origin| origin.event())
-        } else if let Some((row, origins)) = self.own_row(permit) {
-            given(&row, columns, |index| {
-                EventRef::new(&self.event.entity, &origins.events()[*index].event_id)
+        } else if let Some(row) = permission.shared_row() {
+            origins_of_columns(&row.origins, columns, |origin| origin.event())
+        } else if let Some((row, entity_origins)) = self.own_row(permission) {
+            origins_of_columns(&row, columns, |index| {
+                let position = &entity_origins.events()[*index];
+                EventRef::new(&self.event.entity, &position.event_id)
             })
         } else {
             Vec::new()
         }
     }
 
+    /// Returns all that the event changes in the stored order.
+    ///
+    /// The entity changes only if the event is applied or has become an origin. Its position moves only if the event is its newest.
     pub(super) fn finish(mut self, is_applied: bool) -> OrderChanges {
-        if (is_applied || self.has_written)
-            && let Some(entity) = self.entity
-        {
-            let mut state = entity.state.clone();
-            state.machine_state = entity.machine_state.or(state.machine_state);
-            if self.standing == Freshness::Newer {
-                state.position = entity.origins.events().last().cloned();
-                state.reset_at = None;
-            }
-            state.is_deleted = entity.is_deleted.unwrap_or(state.is_deleted);
-            state.set_origins(entity.origins, self.event.source.tables);
-            self.changes.entity = Some((self.event.entity.clone(), state));
+        let Some(entity) = self.entity else {
+            return self.changes;
+        };
+        if !is_applied && !self.has_written {
+            return self.changes;
         }
+
+        let mut state = entity.state_before.clone();
+        if let Some(machine_state) = entity.machine_state {
+            state.machine_state = Some(machine_state);
+        }
+        if self.row_freshness == Freshness::Newer {
+            state.position = entity.origins.events().last().cloned();
+            state.reset_at = None;
+        }
+        if let Some(is_deleted) = entity.is_deleted {
+            state.is_deleted = is_deleted;
+        }
+
+        // The origins are encoded relative to the position and the tombstone, so they are set last.
+        state.set_origins(entity.origins, self.event.source.tables);
+        self.changes.entity = Some((self.event.entity.clone(), state));
         self.changes
     }
+}
+
+/// Returns whether `origins` has this very origin. It compares pointers, so both must come from the same row.
+fn contains_origin(origins: &[Arc<Origin>], origin: &Arc<Origin>) -> bool {
+    origins.iter().any(|other| Arc::ptr_eq(other, origin))
+}
+
+/// Lists those of `columns` that have an origin in `row`, unless that origin is the delete that removed the row.
+fn origins_of_columns<'s, O: Clone + PartialEq>(
+    row: &RowOrigins<O>,
+    columns: &[&'s str],
+    to_event: impl Fn(&O) -> EventRef,
+) -> Vec<(&'s str, EventRef)> {
+    let mut origins = Vec::new();
+    for &column in columns {
+        let Some(origin) = row.of_column(column) else {
+            continue;
+        };
+        let has_removed_row = row.is_deleted && row.presence.as_ref() == Some(origin);
+        if !has_removed_row {
+            origins.push((column, to_event(origin)));
+        }
+    }
+    origins
 }

@@ -1,88 +1,128 @@
-//! Decides whether the user's statements run. They cannot leave single columns out.
+//! Decides whether the statements of an `sql` effect run.
+//!
+//! Sekali cannot leave single columns out of the user's SQL. So with `latest_wins`, the statements run as a whole or not at all.
+//! An `update` counts as writing the columns that it sets. An `insert` or a `delete` counts as writing the whole row.
+//!
+//! Example: `e4` sets `name`. The late `e3` sets only `email`, and runs. The late `e2` sets both, and is skipped.
+//!
+//! If the effect has `table` and `key`, its statements write a *named row*, and take part in that row's order. Any other write is a
+//! *table write*: only its table is known, so it is compared with the events of the same entity, and recorded only with that entity.
 
 use sekali_model::order::EffectOrder;
 
 use super::order::{WritePermission, WriteRequest};
 use super::{EffectDecider, Result};
 use crate::decision::{EffectDecision, IfAbsent, PlannedWrite, StatementsWrite};
-use crate::event::{Plan, PlanAction, StatementsPlan, TableWrite};
+use crate::event::{PlanAction, StatementsPlan, TableWrite};
 use crate::ids::RowId;
 use crate::rules::compare::Freshness;
 use crate::rules::row::{AllowedChanges, RowChange};
 use crate::schema::OrderedTable;
 
 impl<'a, 's> EffectDecider<'a, 's> {
-    pub(super) fn statements(
+    /// Decides an `sql` effect, and records what its statements write.
+    pub(super) fn decide_statements(
         &mut self,
         plan: &'a StatementsPlan<'s>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<()> {
+        let row_id = plan.row.as_ref().and_then(|row| row.id.as_ref());
+        let row_permission = self.check_order_of_statements(plan, row_id, decision)?;
+        if !decision.runs() {
+            return Ok(());
+        }
+
+        let Some(mut write) = self.statements_write(plan, decision)? else {
+            return Ok(());
+        };
+
+        // A row that Sekali has deleted will not come, so the event does not wait for it.
+        if write.if_absent == IfAbsent::Wait
+            && let Some(id) = row_id
+            && self.is_deleted(id)?
+        {
+            write.if_absent = IfAbsent::SkipDeleted;
+        }
+
+        // The writes are recorded even with `order = "none"`, so that an older event does not undo them.
+        let table_of_named_row = plan.row.as_ref().map(|row| row.key.table);
+        for (table, table_write) in &plan.writes {
+            if table_of_named_row != Some(table.name.as_str()) {
+                self.record_table_write(table, table_write);
+            }
+        }
+        if let Some(permission) = row_permission {
+            if permission.allowed.change == RowChange::Delete
+                && let Some(id) = row_id
+            {
+                self.empty_lists_under(id)?;
+            }
+            self.record_named_row(permission, row_id)?;
+        }
+
+        self.push(PlannedWrite::Statements(write));
+        Ok(())
+    }
+
+    /// Compares the statements with the events that wrote the same columns, and sets in `decision` whether they run.
+    ///
+    /// Returns the permission for the named row, if the statements write something there that has to be recorded.
+    fn check_order_of_statements(
+        &mut self,
+        plan: &StatementsPlan<'s>,
+        row_id: Option<&RowId>,
+        decision: &mut EffectDecision<'s>,
+    ) -> Result<Option<WritePermission<'s>>> {
         let is_ordered = self.plan().order == EffectOrder::LatestWins;
-        let id = plan.row.as_ref().and_then(|row| row.id.as_ref());
-        let mut named = None;
+
         if let Some(row) = &plan.row
             && let Some(write) = &row.write
             && let Some(table) = self.snapshot.schema.tables.get(&row.key.shape.table)
         {
+            // Whatever the effect's `order` is, the statements become the origin only of what no newer event wrote.
             let request = WriteRequest {
                 table: row.key.table,
                 order: EffectOrder::LatestWins,
                 change: write.change,
                 columns: &write.among(&table.columns),
             };
-            let permit = self.order.permit(id, &request)?;
+            let permission = self.order.permit(row_id, &request)?;
             if is_ordered {
-                decision.allow_if(self.allows(plan, &request, &permit), permit.newer());
+                let is_allowed = self.allows_write(plan, &request, &permission);
+                decision.allow_if(is_allowed, permission.newer_writer());
             }
-            let writes_nothing = write.change == RowChange::Update && request.columns.is_empty();
-            if !writes_nothing {
-                named = Some(permit);
+
+            let sets_no_ordered_column =
+                write.change == RowChange::Update && request.columns.is_empty();
+            if sets_no_ordered_column {
+                return Ok(None);
             }
-        } else if is_ordered && plan.compares_columns {
-            decision.allow_if(self.allows_unnamed(plan)?, None);
+            return Ok(Some(permission));
         }
-        if !decision.runs() {
-            return Ok(());
+
+        // If columns are not compared, the gate's decision holds: any newer event of the entity skips the statements.
+        if is_ordered && plan.compares_columns {
+            let is_allowed = self.allows_table_writes(plan)?;
+            decision.allow_if(is_allowed, None);
         }
-        let Some(mut run) = self.statements_write(plan, decision)? else {
-            return Ok(());
-        };
-        if let (IfAbsent::Wait, Some(id)) = (run.if_absent, id)
-            && self.is_deleted(id)?
-        {
-            run.if_absent = IfAbsent::SkipDeleted;
-        }
-        for (table, write) in &plan.writes {
-            if plan
-                .row
-                .as_ref()
-                .is_none_or(|row| row.key.table != table.name)
-            {
-                self.record_unnamed(table, write);
-            }
-        }
-        if let Some(permit) = named {
-            if let (RowChange::Delete, Some(id)) = (permit.allowed.change, id) {
-                self.empty_lists_under(id)?;
-            }
-            self.record_named(permit, id)?;
-        }
-        self.push(PlannedWrite::Statements(run));
-        Ok(())
+        Ok(None)
     }
 
-    /// Returns `None`, and says so in the decision, if a parameter needs a row that Sekali deleted.
+    /// Returns the write that runs the statements. Optional parameters that look up a deleted row get null.
+    ///
+    /// Returns `None` if a required parameter looks up a deleted row. The decision then says that the effect is left out.
     pub(super) fn statements_write(
         &mut self,
         plan: &'a StatementsPlan<'s>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<Option<StatementsWrite<'s>>> {
-        let in_key = plan.row.iter().flat_map(|row| &row.lookups);
-        let deleted = self.deleted_among(in_key.chain(&plan.lookups))?;
-        if let Some(needed) = deleted.iter().find(|lookup| !lookup.is_optional) {
-            decision.lacks_deleted_row(needed.table);
+        let key_lookups = plan.row.iter().flat_map(|row| &row.lookups);
+        let deleted = self.lookups_of_deleted_rows(key_lookups.chain(&plan.lookups))?;
+        if let Some(required) = deleted.iter().find(|lookup| !lookup.is_optional) {
+            decision.lacks_deleted_row(required.table);
             return Ok(None);
         }
+
         Ok(Some(StatementsWrite {
             nulls: deleted.iter().map(|lookup| lookup.name).collect(),
             if_absent: if plan.waits_for_row {
@@ -93,68 +133,95 @@ impl<'a, 's> EffectDecider<'a, 's> {
         }))
     }
 
-    /// Returns whether no newer event of the entity wrote what statements write.
-    pub(super) fn allows_unnamed(&mut self, plan: &StatementsPlan<'s>) -> Result<bool> {
+    /// Returns whether the entity's order allows the statements' write to each table.
+    pub(super) fn allows_table_writes(&mut self, plan: &StatementsPlan<'s>) -> Result<bool> {
         for (table, write) in &plan.writes {
             let columns = write.among(&table.columns);
-            if let Some(request) = unnamed_request(table, write, &columns) {
-                let permit = self.order.permit(None, &request)?;
-                if !self.allows(plan, &request, &permit) {
-                    return Ok(false);
-                }
+            let Some(request) = table_write_request(table, write, &columns) else {
+                continue;
+            };
+
+            let permission = self.order.permit(None, &request)?;
+            if !self.allows_write(plan, &request, &permission) {
+                return Ok(false);
             }
         }
         Ok(true)
     }
 
-    /// Returns whether statements may make one of their writes.
-    ///
-    /// An import has not run them. So it stops them only if all that they do is to set columns that it has written.
-    fn allows(
+    /// Returns whether the statements may make one of their writes.
+    fn allows_write(
         &self,
         plan: &StatementsPlan<'s>,
         request: &WriteRequest<'_, 's>,
-        permit: &WritePermission<'s>,
+        permission: &WritePermission<'s>,
     ) -> bool {
-        let is_newest_sent =
-            self.comparison.freshness == Freshness::Newer && !permit.has_newer_sent();
-        let is_replaced =
-            plan.only_sets == Some(request.columns.len()) && permit.allowed.columns.is_empty();
-        allows_all(&permit.allowed) || (is_newest_sent && !is_replaced)
-    }
-
-    /// Records a write to a table that names no row. It counts for every row that the event's entity writes there.
-    pub(super) fn record_unnamed(&mut self, table: &'s OrderedTable, write: &TableWrite) {
-        // If it is unknown which columns it writes, the event's own upsert or delete says which.
-        let is_of_table = |plan: &Plan<'_>| matches!(&plan.action, PlanAction::Row(row) if row.effect.key.table == table.name);
-        if (write.change == RowChange::Update || !self.event.plans.iter().any(is_of_table))
-            && let Some(request) = unnamed_request(table, write, &write.among(&table.columns))
-        {
-            let permit = self.order.permit_by_entity(&request);
-            self.order.note_presence(&permit);
-            self.order.record_with_entity(&permit, false);
+        if allows_whole_write(&permission.allowed) {
+            return true;
         }
+
+        // An import runs only row effects, so it has not run these statements. If only imports are newer, the statements still run,
+        // unless all they do is to set columns that the imports have written.
+        //
+        // Example: an import has written a newer `status`. An effect that sets `status` and also adds a ledger entry runs. An effect
+        // that only sets `status` is skipped.
+        let only_imports_are_newer =
+            self.comparison.freshness == Freshness::Newer && !permission.has_newer_webhook();
+        let only_sets_these_columns = plan.only_sets == Some(request.columns.len());
+        let is_fully_replaced = only_sets_these_columns && permission.allowed.columns.is_empty();
+        only_imports_are_newer && !is_fully_replaced
     }
 
-    /// Records a write of a named row whose values are unknown.
-    pub(super) fn record_named(
+    /// Records a write to a table that names no row. It counts for every row that the event's entity writes in that table.
+    pub(super) fn record_table_write(&mut self, table: &'s OrderedTable, write: &TableWrite) {
+        // Only an update says which columns it writes. Any other write counts as writing the whole row, unless the event also has a
+        // row effect on the table. That effect then says which columns the event writes.
+        if write.change != RowChange::Update && self.has_row_effect_on(table) {
+            return;
+        }
+
+        let columns = write.among(&table.columns);
+        let Some(request) = table_write_request(table, write, &columns) else {
+            return;
+        };
+        let permission = self.order.permit_by_entity(&request);
+        self.order.update_tombstone(&permission);
+        let is_recorded_with_rows = false;
+        self.order
+            .record_with_entity(&permission, is_recorded_with_rows);
+    }
+
+    /// Returns whether the event has an upsert, update or delete of a single row in a table.
+    fn has_row_effect_on(&self, table: &OrderedTable) -> bool {
+        self.event.plans.iter().any(|plan| match &plan.action {
+            PlanAction::Row(row) => row.effect.key.table == table.name,
+            _ => false,
+        })
+    }
+
+    /// Records that statements or a transition write a named row. Their values are unknown, so the row's list is not checked.
+    pub(super) fn record_named_row(
         &mut self,
-        mut permit: WritePermission<'s>,
+        mut permission: WritePermission<'s>,
         id: Option<&RowId>,
     ) -> Result<()> {
-        self.order.note_presence(&permit);
-        if let (true, Some(id)) = (permit.allowed.decides_presence, id) {
-            self.touch(id, permit.allowed.change != RowChange::Delete);
+        self.order.update_tombstone(&permission);
+        if permission.allowed.decides_presence
+            && let Some(id) = id
+        {
+            let exists = permission.allowed.change != RowChange::Delete;
+            self.touch(id, exists);
         }
-        if let Some((id, row)) = self.order.record(&mut permit)? {
-            self.order.set_row(id, row);
+
+        if let Some((shared_id, shared_row)) = self.order.record(&mut permission)? {
+            self.order.set_row(shared_id, shared_row);
         }
         Ok(())
     }
 }
 
-/// Describes a write to a table that names no row. Returns `None` if it sets no ordered column.
-fn unnamed_request<'r, 's>(
+/// Describes a write to a table that names no row. Returns `None` for an update that sets no ordered column.
+fn table_write_request<'r, 's>(
     table: &'r OrderedTable,
     write: &TableWrite,
     columns: &'r [&'s str],
@@ -162,7 +229,7 @@ fn unnamed_request<'r, 's>(
     let change = match write.change {
         RowChange::Update if columns.is_empty() => return None,
         RowChange::Update => RowChange::Update,
-        // It may have deleted any row, so the entity's row is not known to be gone.
+        // A delete may have removed any row of the table, so it must not mark the entity's own row as deleted.
         RowChange::Upsert | RowChange::Delete | RowChange::Replace => RowChange::Replace,
     };
     Some(WriteRequest {
@@ -173,10 +240,11 @@ fn unnamed_request<'r, 's>(
     })
 }
 
-fn allows_all(extent: &AllowedChanges<'_>) -> bool {
-    match extent.change {
-        RowChange::Update => extent.is_whole,
-        RowChange::Delete => extent.decides_presence,
-        RowChange::Upsert | RowChange::Replace => extent.is_newest,
+/// Returns whether a write may do all that it would, so that it overwrites nothing of a newer event.
+fn allows_whole_write(allowed: &AllowedChanges<'_>) -> bool {
+    match allowed.change {
+        RowChange::Update => allowed.is_whole,
+        RowChange::Delete => allowed.decides_presence,
+        RowChange::Upsert | RowChange::Replace => allowed.is_newest,
     }
 }

@@ -1,6 +1,15 @@
-//! Decides an event's state machine transitions, by the state in the entity or in a locked row.
+//! Decides an event's state machine transitions. The present state is stored with the entity, or in a locked row of the user's.
 //!
-//! An event whose transition is early waits as a whole, so none of its effects runs.
+//! Example: a machine goes from PENDING to PAID to REFUNDED.
+//!
+//! | present state | the event reports | result                                                                 |
+//! | ------------- | ----------------- | ---------------------------------------------------------------------- |
+//! | PENDING       | PAID              | The state changes, and the statements of PAID run.                     |
+//! | PAID          | PAID              | The transition is ignored: the state is reached.                       |
+//! | REFUNDED      | PAID              | The transition is ignored: the state can no longer be reached.         |
+//! | PENDING       | REFUNDED          | The event is early, and waits. If its time is up, the step is ignored. |
+//!
+//! An early event waits as a whole, so none of its effects runs. An ignored transition does not stop the other effects.
 
 use sekali_model::machine::Step;
 use sekali_model::order::EffectOrder;
@@ -14,47 +23,58 @@ use crate::rules::row::RowChange;
 use crate::snapshot::facts::known;
 use crate::snapshot::missing::MissingTableFact;
 
-/// How often a waiting event checks whether another program changed the state column.
+/// How often a waiting event checks for a change that would not wake it, such as another program's write to the state column.
 const RECHECK_MS: i64 = 60_000;
 
 impl<'a, 's> EffectDecider<'a, 's> {
-    /// Adds a transition's write, unless it needs a deleted row. [`Self::check_transitions`] may take it back.
-    pub(super) fn transition(
+    /// Adds a transition's write, unless it looks up a deleted row.
+    ///
+    /// The state is not read yet. [`Self::check_transitions`] does that later, and may remove the write again.
+    pub(super) fn add_transition(
         &mut self,
         plan: &'a TransitionPlan<'s>,
         decision: &mut EffectDecision<'s>,
     ) -> Result<()> {
-        let in_key = plan.row.iter().flat_map(|row| &row.lookups);
-        if let Some(needed) = self.deleted_among(in_key)?.first() {
-            decision.lacks_deleted_row(needed.table);
+        let key_lookups = plan.row.iter().flat_map(|row| &row.lookups);
+        if let Some(lookup) = self.lookups_of_deleted_rows(key_lookups)?.first() {
+            decision.lacks_deleted_row(lookup.table);
             return Ok(());
         }
-        let on = match &plan.on {
+
+        // If the statements of the target state need a deleted row, the decision no longer runs, and the state stays too.
+        let statements = match &plan.on {
             Some(statements) => self.statements_write(statements, decision)?,
             None => None,
         };
         if decision.runs() {
-            self.push(PlannedWrite::Transition(on));
+            self.push(PlannedWrite::Transition(statements));
         }
         Ok(())
     }
 
-    /// Checks each transition against its state. It comes after all other effects, so that a faulty event locks no row.
+    /// Checks each transition against the present state, and removes the writes of those that are ignored.
+    ///
+    /// Reading a state locks its row. So this comes after all other effects, and an event that one of them refuses takes no such lock.
     pub(super) fn check_transitions(&mut self, decisions: &mut [EffectDecision<'s>]) -> Result<()> {
         for (index, (plan, decision)) in self.event.plans.iter().zip(decisions).enumerate() {
-            let (PlanAction::Transition(plan), true) = (&plan.action, decision.runs()) else {
+            let PlanAction::Transition(transition) = &plan.action else {
                 continue;
             };
+            if !decision.runs() {
+                continue;
+            }
+
             self.index = index;
-            self.check_transition(plan, decision)?;
+            self.check_transition(transition, decision)?;
             match decision.new_state() {
-                Some(state) => self.record_transition(plan, state)?,
-                None => self.writes.retain(|(of_plan, _)| *of_plan != index),
+                Some(state) => self.record_transition(transition, state)?,
+                None => self.writes.retain(|(plan_index, _)| *plan_index != index),
             }
         }
         Ok(())
     }
 
+    /// Decides whether one transition is taken or ignored, or makes the event wait.
     fn check_transition(
         &self,
         plan: &TransitionPlan<'s>,
@@ -65,49 +85,71 @@ impl<'a, 's> EffectDecider<'a, 's> {
             return Ok(());
         };
         let from = if plan.row.is_some() {
-            match known(&self.facts.states, &self.index, || {
-                self.need(MissingTableFact::State)
-            })? {
-                Ok(Some(state)) => state,
-                Ok(None) => {
-                    self.wait(plan, Reason::WaitingForRow)?;
-                    return Err(self.refuse(Reason::RowMissing, Reason::RowMissing.sentence()));
-                }
-                Err(problem) => return Err(self.refuse(Reason::Constraint, problem)),
-            }
+            self.state_in_row(plan)?
         } else {
-            let kept = self
-                .order
+            self.order
                 .state()
-                .and_then(|state| state.machine_state.as_deref());
-            kept.unwrap_or(plan.machine.initial())
+                .and_then(|entity| entity.machine_state.as_deref())
+                .unwrap_or(plan.machine.initial())
         };
+
         decision.set_transition(from, to);
         match plan.machine.judge(from, to) {
             Step::Allowed => {}
             Step::Reached => decision.ignore(Reason::StateReached),
             Step::Closed => decision.ignore(Reason::StateClosed),
             Step::Early => {
-                self.wait(plan, Reason::WaitingForTransition)?;
+                if let Some(until_ms) = self.wait_until_ms(plan)? {
+                    let wait = Disposition::Wait(Reason::WaitingForTransition, until_ms);
+                    return Err(EarlyExit::NotApplied(wait));
+                }
                 decision.ignore(Reason::TransitionTimedOut);
             }
         }
         Ok(())
     }
 
-    /// Makes the event wait. Returns only if its time is up.
-    fn wait(&self, plan: &TransitionPlan<'_>, reason: Reason) -> Result<()> {
-        let deadline = self.event.received_at_ms.saturating_add(plan.wait_ms);
-        let recheck = self.now + RECHECK_MS;
-        let until = match (self.now < deadline, self.event.key()) {
-            // A transition wakes the event, but another program's write to a state column does not.
-            (true, _) if plan.row.is_some() => deadline.min(recheck),
-            (true, _) => deadline,
-            // The event that it waits for may be here, and only wait for its table.
-            (false, Some(key)) if self.facts.is_other_held(key, self.event.seq)? => recheck,
-            (false, _) => return Ok(()),
-        };
-        Err(EarlyExit::Verdict(Disposition::Wait(reason, until)))
+    /// Returns the state in the transition's row. If the row is absent, the event waits for it, and then becomes a dead letter.
+    fn state_in_row(&self, plan: &TransitionPlan<'s>) -> Result<&'a str> {
+        let missing = || self.need(MissingTableFact::State);
+        match known(&self.facts.states, &self.index, missing)? {
+            Ok(Some(state)) => Ok(state),
+            Ok(None) => {
+                if let Some(until_ms) = self.wait_until_ms(plan)? {
+                    let wait = Disposition::Wait(Reason::WaitingForRow, until_ms);
+                    return Err(EarlyExit::NotApplied(wait));
+                }
+                Err(self.refuse(Reason::RowMissing, Reason::RowMissing.sentence()))
+            }
+            Err(problem) => Err(self.refuse(Reason::Constraint, problem)),
+        }
+    }
+
+    /// Returns when a waiting event is tried again, or `None` if its time is up. The wait counts from the event's arrival.
+    fn wait_until_ms(&self, plan: &TransitionPlan<'_>) -> Result<Option<i64>> {
+        let deadline_ms = self.event.received_at_ms.saturating_add(plan.wait_ms);
+        let recheck_at_ms = self.now_ms + RECHECK_MS;
+
+        // Another event's transition wakes this event. Another program's write to the user's row does not, so a row is polled.
+        if self.now_ms < deadline_ms {
+            let until_ms = if plan.row.is_some() {
+                deadline_ms.min(recheck_at_ms)
+            } else {
+                deadline_ms
+            };
+            return Ok(Some(until_ms));
+        }
+
+        // The event that this one waits for may have arrived, and only be held because of its table.
+        //
+        // Example: a refund waits for its payment, which is held because a column was dropped. The refund goes on waiting after its
+        // deadline. Otherwise it would be ignored, and the order would end as paid.
+        if let Some(key) = self.event.key()
+            && self.facts.is_other_held(key, self.event.seq)?
+        {
+            return Ok(Some(recheck_at_ms));
+        }
+        Ok(None)
     }
 
     /// Records what a transition writes, so that an older event does not undo it.
@@ -119,13 +161,16 @@ impl<'a, 's> EffectDecider<'a, 's> {
                 change: RowChange::Update,
                 columns: &[row.column],
             };
-            let permit = self.order.permit(row.id.as_ref(), &request)?;
-            self.record_named(permit, row.id.as_ref())?;
+            let permission = self.order.permit(row.id.as_ref(), &request)?;
+            self.record_named_row(permission, row.id.as_ref())?;
         } else {
             self.order.set_machine_state(state);
         }
-        for (table, write) in plan.on.iter().flat_map(|on| &on.writes) {
-            self.record_unnamed(table, write);
+
+        if let Some(statements) = &plan.on {
+            for (table, write) in &statements.writes {
+                self.record_table_write(table, write);
+            }
         }
         Ok(())
     }
