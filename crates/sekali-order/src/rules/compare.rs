@@ -9,8 +9,14 @@
 //! 4. the event type that the source ranks higher;
 //! 5. the later place in the sender's own sequence, if it has one.
 //!
-//! After that, the source's [`Tie`](sekali_model::order::Tie) picks the bytewise higher event id or the later arrival. Only the id is independent
-//! of the arrival order.
+//! After that, the source's [`Tie`](sekali_model::order::Tie) picks the bytewise higher event id or the later arrival. Only the id is
+//! independent of the arrival order.
+//!
+//! Example: version 2 is dated 10:01, version 1 is dated 10:02, and an event without a version is dated 10:03. In any arrival order,
+//! the entity ends at version 2.
+//!
+//! This module looks only at positions. The sender's sequence and the arrival need more facts, so `decide::entity::tie` compares
+//! those if [`is_tied`] says that it has to.
 
 use std::cmp::Ordering;
 
@@ -54,6 +60,7 @@ pub const RULES: &[Rule] = &[
 ];
 
 impl Rule {
+    /// Applies this rule alone. Returns `None` if it finds no difference, so that the next rule decides.
     fn decide(self, event: &Position, entity: &Position, equal: EqualVersion) -> Option<Freshness> {
         let (ordering, reason) = match self {
             Self::Versioned => (
@@ -62,10 +69,11 @@ impl Rule {
             ),
             Self::Version => (event.version.cmp(&entity.version), Reason::OlderVersion),
             Self::EqualVersion => {
-                let is_ignored = equal == EqualVersion::Ignore
-                    && event.version.is_some()
-                    && event.version == entity.version;
-                return is_ignored.then_some(Freshness::Stale(Reason::EqualVersion));
+                let has_same_version = event.version.is_some() && event.version == entity.version;
+                if equal == EqualVersion::Ignore && has_same_version {
+                    return Some(Freshness::Stale(Reason::EqualVersion));
+                }
+                return None;
             }
             Self::Time => (
                 event.occurred_at.cmp(&entity.occurred_at),
@@ -77,6 +85,7 @@ impl Rule {
                 Reason::LowerEventId,
             ),
         };
+
         match ordering {
             Ordering::Greater => Some(Freshness::Newer),
             Ordering::Less => Some(Freshness::Stale(reason)),
@@ -95,14 +104,20 @@ pub fn compare(
     let Some(entity) = entity else {
         return Freshness::Newer;
     };
-    // Events without a version or time are ordered by arrival.
-    if !event.is_placed() && !entity.is_placed() && event.event_id != entity.event_id {
+
+    // Two events without a version or time are ordered by arrival, so the one that is applied now wins.
+    let is_other_event = event.event_id != entity.event_id;
+    if !event.is_placed() && !entity.is_placed() && is_other_event {
         return Freshness::Newer;
     }
+
+    // A repeat of the entity's last event is recognized before the rules run, because `Rule::EqualVersion` would take it for another
+    // event with the same version.
     let already_applied = Freshness::Stale(Reason::AlreadyApplied);
     if event == entity {
         return already_applied;
     }
+
     // Only a repeat of the same event is equal under every rule.
     rules
         .iter()
@@ -112,33 +127,50 @@ pub fn compare(
 
 /// Returns whether two different events are tied, so that [`Rule::EventId`] would decide.
 pub fn is_tied(rules: &[Rule], event: &Position, entity: &Position, equal: EqualVersion) -> bool {
-    let mut others = rules.iter().filter(|rule| **rule != Rule::EventId);
-    event.is_placed()
-        && rules.contains(&Rule::EventId)
-        && event.event_id != entity.event_id
-        && others.all(|rule| rule.decide(event, entity, equal).is_none())
+    let may_be_tied =
+        event.is_placed() && rules.contains(&Rule::EventId) && event.event_id != entity.event_id;
+    if !may_be_tied {
+        return false;
+    }
+
+    rules
+        .iter()
+        .filter(|rule| **rule != Rule::EventId)
+        .all(|rule| rule.decide(event, entity, equal).is_none())
 }
 
-/// Returns whether an imported object is tied with another event. The later arrival then wins.
+/// Returns whether an imported object is tied with another event. Unless the sender's sequence orders them, the later arrival wins.
 ///
-/// So a webhook overwrites an object, and an object repairs a row, since it is only stored if the row differs.
+/// So a webhook overwrites an imported object. An object also overwrites a webhook, which is safe because an import stores an object
+/// only if the row differs from it.
+///
+/// Example: the webhook of version 3 was applied, and the row was later changed by hand. An import of version 3 repairs the row,
+/// although its version is not higher.
 pub(crate) fn is_tied_import(one: &Position, other: &Position) -> bool {
+    if !one.is_import() && !other.is_import() {
+        return false;
+    }
+
     let has_same_version = one.version.is_some() && one.version == other.version;
-    (one.is_import() || other.is_import()) && (has_same_version || moment(one) == moment(other))
+    has_same_version || moment(one) == moment(other)
 }
 
-/// Returns the parts of a position that tied events share.
+/// Returns the version, time and rank of a position. Tied events have these in common, and differ only in their ids.
 pub(crate) fn moment(position: &Position) -> (Option<i64>, Option<i64>, i64) {
     (position.version, position.occurred_at, position.rank)
 }
 
-/// Returns whether the event has a lower version but a later time. The sender may have been restored from a backup.
+/// Returns whether the event has a lower version but a later time than its entity.
+///
+/// Example: the entity has version 9 from Monday, and version 1 arrives, dated Tuesday. The event is stale, but operators need to
+/// know, because the sender may have been restored from a backup.
 pub fn is_regressed(event: &Position, entity: &Position) -> bool {
-    !event.is_import()
-        && !entity.is_import()
-        && event.version < entity.version
-        && event.version.is_some()
-        && event.occurred_at > entity.occurred_at
+    if event.is_import() || entity.is_import() {
+        return false;
+    }
+
+    let has_lower_version = event.version.is_some() && event.version < entity.version;
+    has_lower_version && event.occurred_at > entity.occurred_at
 }
 
 #[cfg(test)]

@@ -1,12 +1,19 @@
-//! The values in a state's column that Sekali did not write, and must not overwrite.
+//! Recognizes the values in a state's column that Sekali did not write, and must not overwrite.
 //!
-//! An earlier handler, a return page or a clerk may have marked an order as paid. Sekali knows no payment attempt for that,
-//! so it is only a guard:
+//! An earlier handler, a return page or a clerk may have marked an order as paid. No origin and no payment attempt shows that, so
+//! this rule does not trust the stored order. It looks at the value that the user's row has:
 //!
-//! | the column has                      | the event                                 | may write           |
-//! | ----------------------------------- | ----------------------------------------- | ------------------- |
-//! | a paid or refunded state, or `keep` | is of an attempt that was never seen paid | nothing             |
-//! | a value of `keep`                   | is no full refund, chargeback or void     | all but that column |
+//! | if the column has                              | and the event                             | the event may write |
+//! | ---------------------------------------------- | ----------------------------------------- | ------------------- |
+//! | a paid or refunded state, or a value of `keep` | is of an attempt that was never seen paid | nothing             |
+//! | a value of `keep`                              | is not a full refund, chargeback or void  | all but that column |
+//!
+//! Example: a clerk marks an order as PAID, and then its abandoned bank transfer expires. The row stays PAID.
+//!
+//! The row is read under its lock. An absent row cannot be locked, so the write that was decided for it only inserts. If the row
+//! exists by then, [`RowPlan::may_be_stopped_by`](crate::RowPlan::may_be_stopped_by) says whether the event has to be decided again.
+//!
+//! This module only classifies values. [`payment_case`](super::payment_case) decides what that means for an event.
 
 use sekali_model::pattern::matches_pattern;
 
@@ -17,49 +24,67 @@ pub struct Guard {
     pub column: String,
     /// The states in which the money has arrived. `*` matches any text.
     pub paid: Vec<String>,
-    /// The states in which it was returned.
+    /// The states in which the money was returned.
     pub refunded: Vec<String>,
-    /// The application's own values.
+    /// The application's own values, such as SHIPPED.
     pub keep: Vec<String>,
 }
 
-fn matches(pattern: &str, value: &str) -> bool {
+/// Returns whether a value matches a pattern, whatever the letter case of either.
+fn matches_ignoring_case(pattern: &str, value: &str) -> bool {
     matches_pattern(&pattern.to_lowercase(), &value.to_lowercase())
 }
 
-/// Returns whether a value is one of these states. One such as `complete:paid` is made of several fields, and a column has one.
+/// Returns whether a column's value is one of these states.
+///
+/// A state may be made of several fields, while the column has only one of them. So `complete` and `paid` both count as the state
+/// `complete:paid`.
 fn is_among(states: &[String], value: &str) -> bool {
-    let is_part = |state: &str| {
+    let has_value_as_field = |state: &str| {
         state
             .split(':')
-            .any(|part| part.eq_ignore_ascii_case(value))
+            .any(|field| field.eq_ignore_ascii_case(value))
     };
     states
         .iter()
-        .any(|state| matches(state, value) || is_part(state))
+        .any(|state| matches_ignoring_case(state, value) || has_value_as_field(state))
 }
 
 impl Guard {
-    /// Returns whether a stored value is a paid state.
+    /// Returns whether a value in the user's row means that the order is paid.
+    ///
+    /// Example: the provider's paid state is `capture`. Then `CAPTURE` and `Paid` both mean paid, and so does `1` in a column named
+    /// `is_paid`.
     pub(crate) fn is_paid(&self, value: &str) -> bool {
-        // SQLite and MySQL have no booleans.
+        // A filter may translate the provider's state into the application's word, so "paid" counts even if it is not listed.
+        if is_among(&self.paid, value) || value.eq_ignore_ascii_case("paid") {
+            return true;
+        }
+
+        // SQLite and MySQL have no booleans, and store true as 1.
         let is_true = matches!(value, "true" | "1");
+        if !is_true {
+            return false;
+        }
+
         let column = self.column.to_ascii_lowercase();
-        let means_paid = column.contains("paid") && !column.contains("unpaid");
-        is_among(&self.paid, value)
-            // A filter may give the column the application's word for it.
-            || value.eq_ignore_ascii_case("paid")
-            || (is_true && (means_paid || is_among(&self.paid, "true")))
+        let name_means_paid = column.contains("paid") && !column.contains("unpaid");
+        name_means_paid || is_among(&self.paid, "true")
     }
 
-    /// Returns whether a stored value stops the events of payment attempts that were never seen paid.
+    /// Returns whether a value in the user's row stops the events of payment attempts that were never seen paid.
     pub(crate) fn stops_unpaid(&self, value: &str) -> bool {
-        !self.paid.is_empty()
-            && (self.is_paid(value) || is_among(&self.refunded, value) || self.keeps(value))
+        // Without paid states, the column is not about a payment. A value of `keep` then protects only its own column.
+        if self.paid.is_empty() {
+            return false;
+        }
+        self.is_paid(value) || is_among(&self.refunded, value) || self.keeps(value)
     }
 
-    /// Returns whether a stored value is one of the application's own.
+    /// Returns whether a value in the user's row is one of the application's own.
     pub(crate) fn keeps(&self, value: &str) -> bool {
-        self.keep.iter().any(|own| matches(own, value))
+        self.keep
+            .iter()
+            .any(|pattern| matches_ignoring_case(pattern, value))
     }
 }

@@ -1,14 +1,28 @@
-//! The sort keys by which `latest` handlers follow [states](super::states).
+//! The sort keys that make `latest` handlers follow [payment states](super::states), if an effect has `follow_states`.
 //!
-//! A library only compares keys, and a key that it has stored cannot be lowered. So whenever a row would show another event, that
-//! event gets a key above all earlier ones of its order. Every other event gets one below it.
+//! A `latest` handler should end at the event that a row with `states` would show: the *winning* event. But a library only compares
+//! keys, and a key that it has stored cannot be lowered. So whenever another event wins, that event gets a new [`HighestKey`], above
+//! all earlier keys of its order. If the winner is an older event, it is sent again with that key. Every other event gets a key
+//! below.
 //!
-//! | event | reports         | its key | also sent               |
-//! | ----- | --------------- | ------- | ----------------------- |
-//! | `e1`  | `a` is paid     | first   |                         |
-//! | `e2`  | `c` has expired | low     |                         |
-//! | `e3`  | `b` is paid     | second  |                         |
-//! | `e4`  | `b` is refunded | low     | `e1`, with a third key  |
+//! # Example
+//!
+//! An order has the payment attempts `a`, `b` and `c`:
+//!
+//! | event | says            | winner | the event's key    | also sent                      |
+//! | ----- | --------------- | ------ | ------------------ | ------------------------------ |
+//! | `e1`  | `a` is paid     | `e1`   | first highest key  |                                |
+//! | `e2`  | `c` has expired | `e1`   | low                |                                |
+//! | `e3`  | `b` is paid     | `e3`   | second highest key |                                |
+//! | `e4`  | `b` is refunded | `e1`   | low                | `e1`, with a third highest key |
+//!
+//! # What is stored
+//!
+//! The payment history and the highest key of an order are an entry of `webhook_origins`, under a reserved table name. The entry is
+//! locked with the batch, like that of a shared row.
+//!
+//! An order may have several entities, such as one for each payment attempt. The key that a message stores then also names the
+//! order, and the engine's `sources::app` gives the library that order in place of the entity.
 
 use std::sync::{Arc, LazyLock};
 
@@ -24,8 +38,8 @@ use crate::ids::{KeyShape, RowId};
 use crate::stored::origin::Origin;
 use crate::stored::shared::SharedRow;
 
-/// The reports of an order are stored like those of a row, under a name that no user's table may have. It never gets an owner,
-/// so the search for renamed tables does not see it.
+/// The key of an order's entry. Its payment history is stored like that of a row, under a name that no user's table may have. That
+/// name never gets an owner, so the search for renamed tables does not see it.
 static SHAPE: LazyLock<Arc<KeyShape>> = LazyLock::new(|| {
     Arc::new(KeyShape {
         table: "webhook_handlers".to_owned(),
@@ -33,26 +47,26 @@ static SHAPE: LazyLock<Arc<KeyShape>> = LazyLock::new(|| {
     })
 });
 
-/// Every [`SortKey`] starts with a higher digit.
+/// A prefix that puts a key below all usual keys, because every [`SortKey`] starts with a higher digit.
 const LOW: &str = "0";
 
-/// What an event reports to the handlers of one destination, which follow states.
+/// What an event says about its order's payment, for one destination whose handlers follow states.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HandlerStateUpdate {
     /// The destination.
     pub destination: Arc<str>,
-    /// The entry that has the reports of the event's order.
+    /// The entry that has the payment history of the event's order.
     pub(crate) entry: RowId,
-    /// Whether the order has an id of its own, and so may have several entities. Otherwise it is the event's entity.
+    /// Whether the order has an id of its own, and so may have several entities. Otherwise the event's entity is the order.
     pub(crate) spans_entities: bool,
     pub(crate) states: Arc<States>,
     state: PlannedState,
 }
 
 impl HandlerStateUpdate {
-    /// Describes a report. `order` has the kind of object and the id of its order, unless the entity is the order.
+    /// Creates the update. `order` has the kind of object and the id of the event's order. Without it, the entity is the order.
     ///
-    /// Returns `None` if the event has neither.
+    /// Returns `None` if the event has neither an order nor an entity.
     pub fn new(
         destination: Arc<str>,
         entity: &EntityKey,
@@ -73,6 +87,7 @@ impl HandlerStateUpdate {
             entity_type,
             id,
         ];
+
         Some(Self {
             entry: RowId {
                 shape: SHAPE.clone(),
@@ -85,44 +100,55 @@ impl HandlerStateUpdate {
         })
     }
 
-    /// Returns the entry that has the reports of the event's order.
+    /// Returns the entry that has the payment history of the event's order.
     pub fn entry(&self) -> &RowId {
         &self.entry
     }
 
+    /// Creates the payment update of the event `origin`. It has no columns, because no row is written.
     pub(crate) fn report(&self, origin: Arc<Origin>, is_timed: bool) -> PaymentUpdate {
         self.state.report(origin, is_timed, &[])
     }
 
-    /// Returns the key of the event `own`, as its order's entry stands. `usual` is the key that it has without states.
+    /// Returns the key that `event` has, given its order's `entry`. `usual_key` is the key that it would have without states.
     ///
     /// Returns `None` if no event of the order has followed states yet.
-    pub fn key(&self, entry: &SharedRow, own: &Origin, usual: &SortKey) -> Option<String> {
-        let (highest, shown) = entry.highest_key.zip(entry.payments.winning_update())?;
-        if shown.origin.is(own) {
-            return Some(self.highest(highest));
+    pub fn key(&self, entry: &SharedRow, event: &Origin, usual_key: &SortKey) -> Option<String> {
+        let highest_key = entry.highest_key?;
+        let winner = entry.payments.winning_update()?;
+        if winner.origin.is(event) {
+            return Some(self.highest(highest_key));
         }
-        // A handler for only some types of the attempt that is shown still ends at the newest of them.
-        let usual = usual.to_string();
-        let position = if shown.attempt == self.state.attempt && usual < highest.text() {
-            usual
+
+        // The other events of the winning attempt keep their usual keys, so they still sort above the events of losing attempts. A
+        // handler for only some event types then ends at the newest of its events in the winning attempt.
+        //
+        // Example: `a` is paid, `b` is pending, and then the older "pending" of `a` arrives. A handler for "pending" ends at that
+        // of `a`.
+        let usual_key = usual_key.to_string();
+        let is_of_winning_attempt = winner.attempt == self.state.attempt;
+        let position = if is_of_winning_attempt && usual_key < highest_key.text() {
+            usual_key
         } else {
-            format!("{LOW}{usual}")
+            format!("{LOW}{usual_key}")
         };
-        Some(self.stored(position, LOW))
+        Some(self.stored_key(position, LOW))
     }
 
-    /// Returns the key of the event that is shown.
+    /// Returns the key of the winning event, as its message stores it.
     pub(crate) fn highest(&self, key: HighestKey) -> String {
-        // A handler with `by` may have stored this time for a single attempt, followed by that entity in hex.
+        // A handler with `by` may have stored this same time for a single attempt, followed by that attempt's entity in hex. "z"
+        // sorts above every hex digit.
         let time = time_key(key.moment.time, key.issued_at) + "z";
-        self.stored(key.text(), &time)
+        self.stored_key(key.text(), &time)
     }
 
-    fn stored(&self, position: String, time: &str) -> String {
+    /// Returns a key as a message stores it. If the order may have several entities, the key also names the order.
+    fn stored_key(&self, position: String, time: &str) -> String {
         if !self.spans_entities {
             return position;
         }
+
         let order = SharedOrder {
             position: &position,
             id: &self.entry.digest(),
@@ -132,76 +158,115 @@ impl HandlerStateUpdate {
     }
 }
 
-/// The highest key that the events of an order have had. It names no event, so an erasure can leave it.
+/// The highest key that the events of an order have had. It names no event, so an erasure does not have to change it.
 ///
-/// It directly follows the usual keys of those events. So it passes what an application stored before the effect followed states,
-/// and a later event passes it if the effect no longer does.
+/// It sorts directly after the usual keys of those events, and no higher. That lets users turn `follow_states` on and off: the key
+/// is above whatever an application stored before, and the usual key of a later event is above it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HighestKey {
     moment: KeyPrefix,
-    /// Orders the keys of one moment. It is a time in milliseconds UTC, because a restore would turn a counter back.
+    /// Orders the keys that have the same `moment`. It is a time in milliseconds UTC and not a counter, because restoring the
+    /// database from a backup would turn a counter back.
     issued_at: i64,
-    /// Whether its event was sent again with it, for `latest` only.
+    /// Whether the winning event was sent again with this key, to the `latest` handlers only.
     pub(crate) is_resent: bool,
 }
 
-/// The leading fields of a [`SortKey`], in their precedence.
+/// The leading fields of a [`SortKey`], in their order of precedence.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct KeyPrefix {
+    /// When the entity was last reset, in milliseconds UTC.
     epoch: Option<i64>,
     outranks_versions: bool,
     version: Option<i64>,
+    /// When the event happened, in nanoseconds UTC.
     time: Option<i64>,
     rank: i64,
 }
 
-impl HighestKey {
-    /// Returns a key above the entry's last, and above the usual keys of its reports, of the entity's `last` event, and of `event`,
-    /// which has the key `usual`. All of those events had arrived by `arrived_by`, in milliseconds UTC.
-    pub(crate) fn next(
-        followed: &HandlerStateUpdate,
+impl KeyPrefix {
+    /// Returns the highest prefix among the events of an order that may have several entities.
+    ///
+    /// The versions and resets of different entities cannot be compared, so only their times count.
+    fn highest_across_entities(entry: &SharedRow) -> Self {
+        let times_ns = entry.payments.0.iter().map(|update| update.origin.time);
+        Self {
+            time: times_ns.max(),
+            rank: i64::MAX,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the highest prefix among the events of an order that is one entity. See [`HighestKey::next`] for the arguments.
+    fn highest_in_entity(
         entry: &SharedRow,
         event: &OrderEvent<'_>,
-        usual: &SortKey,
-        last: Option<&Position>,
-        arrived_by: i64,
+        usual_key: &SortKey,
+        entity_position: Option<&Position>,
     ) -> Self {
-        let leading = usual.after.as_deref().unwrap_or(usual);
-        let in_entity = |epoch, position: &Position| KeyPrefix {
-            epoch,
-            outranks_versions: leading.outranks_versions,
-            version: position.version,
-            time: position.occurred_at,
-            // A sender's sequence follows the rank, so only a higher rank passes it. Otherwise a refund with the payment's time
-            // must still be able to pass this key.
-            rank: match event.source.sequence {
-                Some(_) => i64::MAX,
-                None if position.is_placed() => position.rank,
-                None => 0,
-            },
-        };
-        let origins = entry.payments.0.iter().map(|report| &report.origin);
-        let moment = if followed.spans_entities {
-            // The versions and resets of different entities cannot be compared.
-            KeyPrefix {
-                time: origins.map(|origin| origin.time).max(),
-                rank: i64::MAX,
-                ..KeyPrefix::default()
+        // A key that directly follows another key starts with that key's fields.
+        let leading = usual_key.after.as_deref().unwrap_or(usual_key);
+
+        // In a key, the sender's sequence comes after the rank and before the arrival. A highest key has no sequence, so it needs a
+        // higher rank to pass a key that has one. Without a sequence the rank stays as it is, because a refund with the same time as
+        // its payment must still be able to pass this key.
+        let prefix_of = |epoch, position: &Position| {
+            let rank = if event.source.sequence.is_some() {
+                i64::MAX
+            } else if position.is_placed() {
+                position.rank
+            } else {
+                0
+            };
+            Self {
+                epoch,
+                outranks_versions: leading.outranks_versions,
+                version: position.version,
+                time: position.occurred_at,
+                rank,
             }
-        } else {
-            origins
-                .map(|origin| in_entity(origin.epoch, &origin.position))
-                .chain(last.map(|last| in_entity(leading.epoch, last)))
-                .fold(in_entity(leading.epoch, &leading.position), KeyPrefix::max)
         };
-        let before = entry.highest_key.unwrap_or_default();
+
+        let mut highest = prefix_of(leading.epoch, &leading.position);
+        for update in &entry.payments.0 {
+            highest = highest.max(prefix_of(update.origin.epoch, &update.origin.position));
+        }
+        if let Some(position) = entity_position {
+            highest = highest.max(prefix_of(leading.epoch, position));
+        }
+        highest
+    }
+}
+
+impl HighestKey {
+    /// Returns the next highest key of an order, for the event that wins it now.
+    ///
+    /// The key is above every key that the application may have stored: the entry's previous highest key, and the usual keys of the
+    /// events in its payment history, of the entity's last event (at `entity_position`) and of `event` (`usual_key`). All of those
+    /// events had arrived by `arrived_by_ms`.
+    pub(crate) fn next(
+        update: &HandlerStateUpdate,
+        entry: &SharedRow,
+        event: &OrderEvent<'_>,
+        usual_key: &SortKey,
+        entity_position: Option<&Position>,
+        arrived_by_ms: i64,
+    ) -> Self {
+        let moment = if update.spans_entities {
+            KeyPrefix::highest_across_entities(entry)
+        } else {
+            KeyPrefix::highest_in_entity(entry, event, usual_key, entity_position)
+        };
+
+        let previous = entry.highest_key.unwrap_or_default();
         Self {
-            moment: moment.max(before.moment),
-            issued_at: arrived_by.max(before.issued_at).saturating_add(1),
+            moment: moment.max(previous.moment),
+            issued_at: arrived_by_ms.max(previous.issued_at).saturating_add(1),
             is_resent: false,
         }
     }
 
+    /// Formats it as the [`SortKey`] of an event without an id that arrived at `issued_at`.
     fn text(self) -> String {
         let moment = self.moment;
         let key = SortKey {

@@ -1,7 +1,7 @@
 //! The rule of a row: each column has the newest value that any event gave it.
 //!
-//! The origin of a column is the event that gave it its value. An event may write the columns whose origins are older than
-//! it. Only upserts and deletes decide whether the row exists. Workers, replays and `rebuild` all decide here.
+//! The *origin* of a column is the event that gave it its value. An event may write the columns whose origins are older than the
+//! event. Only upserts and deletes decide whether the row exists. Workers, replays and `rebuild` all use this one implementation.
 //!
 //! # Example
 //!
@@ -14,7 +14,10 @@
 //! | `e3`  | a delete                 | reset `email`        | `e4`             | `e3`              |
 //! | `e2`  | an upsert of both        | do nothing           | `e4`             | `e3`              |
 //!
-//! How two events are compared is the caller's business. [`EntityOrigins`](crate::EntityOrigins) stores the origins of an entity's own rows, and
+//! The late delete `e3` does not remove the row, because the newer `e4` would have created it again. But that new row would have no
+//! email address, so `e3` resets it. The result is the same as if the events had arrived in order.
+//!
+//! The caller says how two events compare. [`EntityOrigins`](crate::EntityOrigins) stores the origins of an entity's own rows, and
 //! [`SharedRow`](crate::SharedRow) those of all other rows.
 
 use std::collections::BTreeMap;
@@ -39,16 +42,17 @@ pub enum RowChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound(deserialize = "O: Deserialize<'de>"))]
 pub struct RowOrigins<O> {
-    /// The newest event that wrote any of it.
+    /// The newest event that wrote any part of the row.
     pub newest: Option<O>,
-    /// The newest event that decided whether it exists.
+    /// The newest event that decided whether the row exists. An update never does.
     pub presence: Option<O>,
-    /// Whether that event deleted it.
+    /// Whether that event deleted the row.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_deleted: bool,
-    /// The origin of every column that is not listed.
+    /// The origin of every column that is not in `columns`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) rest: Option<O>,
+    /// The columns that have an origin of their own.
     pub(crate) columns: BTreeMap<Arc<str>, Option<O>>,
 }
 
@@ -69,15 +73,15 @@ impl<O> Default for RowOrigins<O> {
 pub struct AllowedChanges<'c> {
     /// What the write does.
     pub change: RowChange,
-    /// Whether it creates or deletes the row. An upsert or delete that is late does not.
+    /// Whether the write may create or delete the row. It may not if it is an update, or if a newer event has decided that.
     pub decides_presence: bool,
-    /// Whether no newer event wrote any of the row.
+    /// Whether no newer event wrote any part of the row.
     pub is_newest: bool,
-    /// Those of its columns that no newer event wrote.
+    /// Those of the write's columns that no newer event wrote.
     pub columns: Vec<&'c str>,
-    /// Whether these are all of its columns.
+    /// Whether `columns` has all of the write's columns.
     pub is_whole: bool,
-    /// Whether it becomes the origin of the columns that are not listed.
+    /// Whether the write becomes the origin of all older columns, even of those that it does not name. A delete or a replace does.
     pub(crate) takes_rest: bool,
 }
 
@@ -87,13 +91,19 @@ impl AllowedChanges<'_> {
         !self.decides_presence && !self.is_newest && self.columns.is_empty()
     }
 
-    /// Keeps only what another order allows too. That order knows nothing of columns outside of `known`.
-    pub fn limit_to(&mut self, other: &Self, known: &[String]) {
-        let all = self.columns.len();
+    /// Keeps only the changes that `other` allows too.
+    ///
+    /// `other` was decided by origins that cover only `known_columns`, so it has no say about any other column.
+    ///
+    /// Example: a row's origins allow `name` and `plan`. The entity's origins allow no column, but know only `name`, because another
+    /// source maps `plan`. The write keeps `plan`.
+    pub fn limit_to(&mut self, other: &Self, known_columns: &[String]) {
+        let len_before = self.columns.len();
         self.columns.retain(|column| {
-            other.columns.contains(column) || known.iter().all(|name| name != column)
+            other.columns.contains(column) || known_columns.iter().all(|known| known != column)
         });
-        self.is_whole &= self.columns.len() == all;
+
+        self.is_whole &= self.columns.len() == len_before;
         self.decides_presence &= other.decides_presence;
         self.is_newest &= other.is_newest;
     }
@@ -110,7 +120,7 @@ impl<O: Clone> RowOrigins<O> {
         self.columns.keys().map(|name| &**name)
     }
 
-    /// Sets the origin of one column, whatever it was.
+    /// Sets the origin of one column, even if its present origin is newer.
     pub fn set_column(&mut self, column: &str, origin: Option<O>) {
         self.columns.insert(Arc::from(column), origin);
     }
@@ -120,7 +130,7 @@ impl<O: Clone> RowOrigins<O> {
         self.rest.as_ref()
     }
 
-    /// Lists its origins, some of them more than once.
+    /// Lists all events that are origins. An event may appear more than once.
     pub fn events(&self) -> impl Iterator<Item = &O> {
         [&self.newest, &self.presence, &self.rest]
             .into_iter()
@@ -128,99 +138,128 @@ impl<O: Clone> RowOrigins<O> {
             .flatten()
     }
 
-    /// Decides how much of the row an event may write. `overwrites` returns whether the event may replace what another gave.
+    /// Decides how much of the row an event may write.
     ///
-    /// `columns` are those that the write sets. For a delete they are those that it would reset if the row stays.
+    /// `overwrites` returns whether the event may replace what another event wrote. `columns` are the columns that the write sets.
+    /// For a delete, they are the columns that it would reset if the row stays.
     pub fn allowed_changes<'c>(
         &self,
         overwrites: impl Fn(&O) -> bool,
         change: RowChange,
         columns: &[&'c str],
     ) -> AllowedChanges<'c> {
-        let is_older = |origin: Option<&O>| origin.is_none_or(&overwrites);
-        let allowed: Vec<&str> = columns
+        let may_replace = |origin: Option<&O>| origin.is_none_or(&overwrites);
+        let allowed_columns: Vec<&str> = columns
             .iter()
             .copied()
-            .filter(|column| is_older(self.of_column(column)))
+            .filter(|column| may_replace(self.of_column(column)))
             .collect();
+
+        // The row's existence has an origin of its own, which updates never become.
+        //
+        // Example: `e1` creates a row, `e2` deletes it and `e3` updates it. In that order, the update finds no row. So if `e2`
+        // arrives last, it must still delete the row, although `e3` is newer.
+        let decides_presence = change != RowChange::Update && may_replace(self.presence.as_ref());
+        let is_newest = may_replace(self.newest.as_ref());
+        let affects_all_columns = matches!(change, RowChange::Delete | RowChange::Replace);
+
         AllowedChanges {
             change,
-            decides_presence: change != RowChange::Update && is_older(self.presence.as_ref()),
-            is_newest: is_older(self.newest.as_ref()),
-            is_whole: allowed.len() == columns.len(),
-            columns: allowed,
-            takes_rest: matches!(change, RowChange::Delete | RowChange::Replace)
-                && is_older(self.rest.as_ref()),
+            decides_presence,
+            is_newest,
+            is_whole: allowed_columns.len() == columns.len(),
+            columns: allowed_columns,
+            takes_rest: affects_all_columns && may_replace(self.rest.as_ref()),
         }
     }
 
-    /// Records an event as the origin of what it wrote.
+    /// Records an event as the origin of what it wrote. `allowed` is what [`Self::allowed_changes`] returned for the same
+    /// `overwrites`.
     pub fn record(
         &mut self,
         event: &O,
         overwrites: impl Fn(&O) -> bool,
-        extent: &AllowedChanges<'_>,
+        allowed: &AllowedChanges<'_>,
     ) {
-        if extent.is_newest {
+        if allowed.is_newest {
             self.newest = Some(event.clone());
         }
-        if extent.decides_presence {
+        if allowed.decides_presence {
             self.presence = Some(event.clone());
-            self.is_deleted = extent.change == RowChange::Delete;
+            self.is_deleted = allowed.change == RowChange::Delete;
         }
-        if extent.takes_rest {
+
+        // The event becomes the origin of every column, except those that a newer event wrote. Only those stay listed.
+        if allowed.takes_rest {
             self.rest = Some(event.clone());
             self.columns
-                .retain(|_, origin| !origin.as_ref().is_none_or(&overwrites));
+                .retain(|_, origin| origin.as_ref().is_some_and(|origin| !overwrites(origin)));
             return;
         }
-        for column in &extent.columns {
-            match self.columns.get_mut(*column) {
-                Some(origin) => *origin = Some(event.clone()),
-                None => drop(self.columns.insert(Arc::from(*column), Some(event.clone()))),
+
+        // Look the column up first, because inserting it allocates its name.
+        for column in &allowed.columns {
+            if let Some(origin) = self.columns.get_mut(*column) {
+                *origin = Some(event.clone());
+            } else {
+                self.set_column(column, Some(event.clone()));
             }
         }
     }
 
-    /// Takes each origin of `other` that is newer than its own. `is_newer(a, b)` returns whether `a` is newer than `b`.
+    /// Merges another record of the same row, and keeps the newer origin of each part. `is_newer(a, b)` returns whether `a` is newer.
+    ///
+    /// Example: this record has `name` from `e1` and `email` from `e3`, and `other` has both from `e2`. The result has `name` from
+    /// `e2` and `email` from `e3`.
     pub fn merge(&mut self, other: &Self, is_newer: impl Fn(&O, &O) -> bool) {
-        let wins = |new: Option<&O>, old: Option<&O>| {
-            new.is_some_and(|new| old.is_none_or(|old| is_newer(new, old)))
+        let replaces = |incoming: Option<&O>, present: Option<&O>| match (incoming, present) {
+            (Some(incoming), Some(present)) => is_newer(incoming, present),
+            (Some(_), None) => true,
+            (None, _) => false,
         };
-        let newer =
-            |new: Option<&O>, old: Option<&O>| if wins(new, old) { new } else { old }.cloned();
+        let newer_of = |incoming: Option<&O>, present: Option<&O>| {
+            if replaces(incoming, present) {
+                incoming.cloned()
+            } else {
+                present.cloned()
+            }
+        };
+
+        // The columns come first, because a column that only one side lists is compared with the other side's unmerged `rest`.
         let names = self.columns.keys().chain(other.columns.keys());
         self.columns = names
             .map(|name| {
-                (
-                    name.clone(),
-                    newer(other.of_column(name), self.of_column(name)),
-                )
+                let origin = newer_of(other.of_column(name), self.of_column(name));
+                (name.clone(), origin)
             })
             .collect();
-        self.rest = newer(other.rest.as_ref(), self.rest.as_ref());
-        self.newest = newer(other.newest.as_ref(), self.newest.as_ref());
-        if wins(other.presence.as_ref(), self.presence.as_ref()) {
+
+        self.rest = newer_of(other.rest.as_ref(), self.rest.as_ref());
+        self.newest = newer_of(other.newest.as_ref(), self.newest.as_ref());
+        if replaces(other.presence.as_ref(), self.presence.as_ref()) {
             self.presence.clone_from(&other.presence);
             self.is_deleted = other.is_deleted;
         }
     }
 
-    /// Identifies the events in another way. `identify` returns `None` for an event to forget.
+    /// Returns a copy that identifies the events in another way. If `identify` returns `None` for an event, the copy forgets it.
     pub fn map<P>(&self, mut identify: impl FnMut(&O) -> Option<P>) -> RowOrigins<P> {
-        let mut map = |origin: &Option<O>| origin.as_ref().and_then(&mut identify);
-        let newest = map(&self.newest);
-        let presence = map(&self.presence);
+        let mut convert = |origin: &Option<O>| origin.as_ref().and_then(&mut identify);
+        let newest = convert(&self.newest);
+        let presence = convert(&self.presence);
+        let rest = convert(&self.rest);
+        let columns = self
+            .columns
+            .iter()
+            .map(|(name, origin)| (name.clone(), convert(origin)))
+            .collect();
+
         RowOrigins {
             newest,
             is_deleted: self.is_deleted && presence.is_some(),
             presence,
-            rest: map(&self.rest),
-            columns: self
-                .columns
-                .iter()
-                .map(|(name, origin)| (name.clone(), map(origin)))
-                .collect(),
+            rest,
+            columns,
         }
     }
 }
@@ -239,9 +278,9 @@ mod tests {
         columns: &[&'c str],
     ) -> (bool, Vec<&'c str>) {
         let overwrites = |other: &u8| *other <= event;
-        let extent = row.allowed_changes(overwrites, change, columns);
-        row.record(&event, overwrites, &extent);
-        (extent.decides_presence, extent.columns)
+        let allowed = row.allowed_changes(overwrites, change, columns);
+        row.record(&event, overwrites, &allowed);
+        (allowed.decides_presence, allowed.columns)
     }
 
     /// The example in the module's documentation.

@@ -1,7 +1,32 @@
-//! Writes an event's place in the order of its entity as text that is compared as bytes.
+//! Formats an event's place in the order of its entity as text that can be compared as bytes.
 //!
-//! An application stores the key of the last event that it handled, and skips events with a lower one. It needs no
-//! knowledge of providers for that. Applications keep these keys for ever, so their form must never change.
+//! Events reach an application's handlers concurrently, and the libraries that run those handlers know nothing of providers. So each
+//! event is sent with a [`SortKey`]. In the user's transaction, the library compares it with the key of the last event that it
+//! handled, and skips the `latest` handlers if the new key is lower.
+//!
+//! [`decide`](crate::decide()) makes the key when the event is applied, or before it is forwarded. Three rules follow from the fact
+//! that applications store keys:
+//!
+//! - They keep them for ever, so the format must never change.
+//! - A key never depends on a counter alone, because restoring Sekali's database from a backup turns counters back.
+//! - A stored key cannot be lowered. If a new event shows that a tie was ordered wrongly, the events that move up get higher keys and
+//!   are sent again. See [`revise`].
+//!
+//! # Example
+//!
+//! The event `evt_1` has a time and no version, and its source breaks ties by arrival. Its key is these parts, joined:
+//!
+//! | part                 | is                                                    |
+//! | -------------------- | ----------------------------------------------------- |
+//! | `10.`                | the epoch: none. That is one hex digit, which is 0    |
+//! | `10.`                | the version: none                                     |
+//! | `g98867251edfa0001.` | the time. `g` says that 16 hex digits follow          |
+//! | `g8000000000000001.` | the rank: 0                                           |
+//! | `10.`                | the sender's sequence: none                           |
+//! | `13.`                | the kind of [`TiePlace`]: by arrival                  |
+//! | `b19b76daa9f4.`      | the time of arrival                                   |
+//! | `10.17.`             | the inbox number 7, after a 0 that marks it unrevised |
+//! | `6576745f31.`        | the event id in hex                                   |
 
 use std::fmt::{self, Write as _};
 
@@ -12,157 +37,198 @@ use super::tick::SequenceValue;
 /// An event's place among the events of its entity. Earlier fields take precedence.
 #[derive(Clone, Debug)]
 pub struct SortKey {
-    /// A key that this one directly follows. The other fields then only order it among those that do the same.
+    /// A key that this one directly follows, and starts with. The other fields then only order the keys that follow that same key.
+    ///
+    /// Example: a deletion without a time arrives at 12:00, and then a restore that is dated 11:59. The restore follows the deletion.
     pub after: Option<Box<SortKey>>,
     /// When an operator last reset the entity before this event, in milliseconds UTC.
     pub epoch: Option<i64>,
-    /// Whether earlier events of the entity have versions that no longer count.
+    /// Whether earlier events of the entity have versions that no longer count. The key then sorts above every version.
     pub outranks_versions: bool,
-    /// Its version, time and rank. Its id comes last.
+    /// The event's version, time and rank. It also has the event's id, which is compared last, after `tie`.
     pub position: Position,
-    /// Its place in the sender's own sequence.
+    /// The event's place in the sender's own sequence.
     pub sequence: Option<SequenceValue>,
-    /// Its place among the events that are equal so far.
+    /// The event's place among the events that are equal in all earlier fields.
     pub tie: TiePlace,
 }
 
-/// An event's place among those with the same version, time and rank. A later variant is a later place.
+/// An event's place among those with the same version, time and rank.
+///
+/// The variants are listed from lowest to highest, except that `Arrival` and `Revised` are compared by their times of arrival first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TiePlace {
-    /// It lost to an event with this position, although its own is higher. Holds its own time.
+    /// The event lost to another event, although its own position may be higher. So its key has the winner's position, and sorts
+    /// below the winner's key. The value is the event's own time, in nanoseconds UTC.
     Overruled(Option<i64>),
-    /// It arrived late, and is the first of so many events.
+    /// The event arrived late, and is the oldest of this many tied events. A greater number sorts lower, so an even older event can
+    /// still go below it.
     First(usize),
     /// The event id decides.
     Id,
-    /// The arrival decides. A restore turns `seq` back, so it only counts within one millisecond.
+    /// The arrival decides. Restoring the database from a backup turns `seq` back, so `seq` only counts within one millisecond.
     Arrival {
-        /// When it was received, in milliseconds UTC.
+        /// When the event was received, in milliseconds UTC.
         received_at: i64,
-        /// Its number in the inbox.
+        /// The event's number in the inbox.
         seq: i64,
     },
-    /// It has this index in an order that replaces all earlier ones.
+    /// The event has this index in a revised order of the tied events, which replaces all earlier orders.
     Revised(Generation, usize),
 }
 
-/// What was known when tied events were put in order. It rises with every event that becomes known.
+/// What was known when tied events were put in order. It rises with every new event, so a later revision sorts above an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation {
     /// The latest arrival among the known events, in milliseconds UTC.
     pub received_at: i64,
     /// The number of tied events.
     pub tied: usize,
-    /// The number of known events up to their time.
+    /// The number of known events up to and including the tied ones.
     pub known: usize,
 }
 
-/// Returns the new places that turn the order `before` into `after`, which may have one more event.
+/// Returns the new places that turn the order `before` into `after`. Both list inbox numbers, and `after` may have one more event.
 ///
-/// A key that an application has stored cannot be lowered. So all events from the first difference on are raised:
+/// A key that an application has stored cannot be lowered. So all events from the first difference on get higher keys:
 ///
-/// | before | after | new places |
-/// | ------ | ----- | ---------- |
-/// | a b    | a b c | c          |
-/// | a c    | a b c | b, c       |
+/// | before | after | new places                     |
+/// | ------ | ----- | ------------------------------ |
+/// | a b    | a b c | c                              |
+/// | a c    | a b c | b, c                           |
 /// | b c    | a b c | a, which goes below the others |
 pub(crate) fn revise(
     before: &[i64],
     after: &[i64],
     generation: Generation,
 ) -> Vec<(i64, TiePlace)> {
-    match after {
-        [] | [_] => Vec::new(),
-        [first, others @ ..] if others == before => vec![(*first, TiePlace::First(after.len()))],
-        _ => {
-            let kept = before
-                .iter()
-                .zip(after)
-                .take_while(|(one, other)| one == other)
-                .count();
-            let raise = |(index, seq): (usize, &i64)| (*seq, TiePlace::Revised(generation, index));
-            after.iter().enumerate().skip(kept).map(raise).collect()
-        }
+    let is_tie = after.len() >= 2;
+    if !is_tie {
+        return Vec::new();
     }
+
+    // The new event has no stored key yet. If it is the oldest, it can go below the others, and none of them has to be sent again.
+    let new_event_is_oldest = after[1..] == *before;
+    if new_event_is_oldest {
+        return vec![(after[0], TiePlace::First(after.len()))];
+    }
+
+    let unchanged_len = before
+        .iter()
+        .zip(after)
+        .take_while(|(old, new)| old == new)
+        .count();
+    after
+        .iter()
+        .enumerate()
+        .skip(unchanged_len)
+        .map(|(index, seq)| (*seq, TiePlace::Revised(generation, index)))
+        .collect()
 }
 
-/// Writes the time by which events of different entities are compared: the event's own, or else its arrival.
-pub fn time_key(occurred_at: Option<i64>, received_at: i64) -> String {
-    let nanoseconds = occurred_at.unwrap_or(received_at.saturating_mul(1_000_000));
-    format!("{:016x}", unsigned(nanoseconds))
+/// Formats the time by which events of different entities are compared: when the event happened, or else when it arrived.
+pub fn time_key(occurred_at_ns: Option<i64>, received_at_ms: i64) -> String {
+    let time_ns = occurred_at_ns.unwrap_or(received_at_ms.saturating_mul(1_000_000));
+    format!("{:016x}", to_unsigned(time_ns))
 }
 
-/// Maps a number to one without a sign, in the same order.
-fn unsigned(number: i64) -> u64 {
+/// Maps a signed number to an unsigned one, and keeps the order. Flipping the sign bit turns `i64::MIN` into 0.
+fn to_unsigned(number: i64) -> u64 {
     number.cast_unsigned() ^ (1 << 63)
 }
 
-/// Writes a number after the count of its digits, so that a shorter one is lower.
+/// Converts a number that should not be negative. If it is, it counts as 0.
+fn non_negative(number: i64) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+/// Writes the count of a number's hex digits, those digits and a dot. The count makes a shorter number sort lower: 15 is `1f.`, and
+/// 16 is `210.`.
 fn write_number(f: &mut fmt::Formatter<'_>, number: impl Into<u128>) -> fmt::Result {
     let digits = format!("{:x}", number.into());
     let count = char::from_digit(digits.len() as u32, 36).ok_or(fmt::Error)?;
     write!(f, "{count}{digits}.")
 }
 
-/// Writes 0 for a missing number, which is lower than any other.
+/// Writes a signed number that may be missing. A missing number is written as 0, and sorts below all others.
 fn write_optional(f: &mut fmt::Formatter<'_>, number: Option<i64>) -> fmt::Result {
-    write_number(
-        f,
-        number.map_or(0, |number| u128::from(unsigned(number)) + 1),
-    )
+    match number {
+        Some(number) => write_number(f, u128::from(to_unsigned(number)) + 1),
+        None => write_number(f, 0_u8),
+    }
 }
 
 impl fmt::Display for SortKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let positive = |number: i64| u64::try_from(number).unwrap_or(0);
-        let position = &self.position;
         if let Some(earlier) = &self.after {
             earlier.fmt(f)?;
         }
-        write_number(f, self.epoch.map_or(0, positive))?;
-        match position.version {
-            _ if self.outranks_versions => write_number(f, 1_u128 << 64),
-            Some(version) => write_number(f, positive(version) + 1),
-            None => write_number(f, 0_u8),
-        }?;
-        write_optional(f, position.occurred_at)?;
-        write_optional(f, Some(position.rank))?;
+
+        write_number(f, self.epoch.map_or(0, non_negative))?;
+        write_number(f, self.version_number())?;
+        write_optional(f, self.position.occurred_at)?;
+        write_optional(f, Some(self.position.rank))?;
+        write_number(f, self.sequence_number())?;
+        self.tie.write(f)?;
+
+        // The id is written in hex, so that no character set or collation of a database changes its order.
+        for byte in self.position.event_id.bytes() {
+            write!(f, "{byte:02x}")?;
+        }
+        f.write_char('.')
+    }
+}
+
+impl SortKey {
+    /// Returns the number that stands for the version. A missing version is 0, below all others.
+    fn version_number(&self) -> u128 {
+        const ABOVE_ALL_VERSIONS: u128 = 1 << 64;
+
+        if self.outranks_versions {
+            return ABOVE_ALL_VERSIONS;
+        }
+        match self.position.version {
+            Some(version) => u128::from(non_negative(version) + 1),
+            None => 0,
+        }
+    }
+
+    /// Returns the number that stands for the place in the sender's sequence.
+    fn sequence_number(&self) -> u128 {
         match self.sequence {
-            Some(SequenceValue::Number(number)) => {
-                write_number(f, number.cast_unsigned() ^ (1 << 127))
+            // Flipping the sign bit keeps the order, as in `to_unsigned`.
+            Some(SequenceValue::Number(number)) => number.cast_unsigned() ^ (1 << 127),
+            Some(SequenceValue::Gregorian(time) | SequenceValue::Unix(time)) => u128::from(time),
+            None => 0,
+        }
+    }
+}
+
+impl TiePlace {
+    /// Writes its part of a sort key. The first number orders the variants.
+    fn write(self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // `Arrival` and `Revised` share their first number, so that an event which arrives after a revision sorts above it. Within
+        // one millisecond the revision wins, because it has the number of tied events where `Arrival` has 0.
+        let numbers: &[u64] = match self {
+            Self::Overruled(time_ns) => &[0, time_ns.map_or(0, to_unsigned)],
+            Self::First(tied) => &[1, u64::from(u8::MAX).saturating_sub(tied as u64)],
+            Self::Id => &[2],
+            Self::Arrival { received_at, seq } => {
+                &[3, non_negative(received_at), 0, non_negative(seq)]
             }
-            Some(SequenceValue::Gregorian(time) | SequenceValue::Unix(time)) => {
-                write_number(f, time)
-            }
-            None => write_number(f, 0_u8),
-        }?;
-        let tie: &[u64] = match self.tie {
-            TiePlace::Overruled(time) => &[0, time.map_or(0, unsigned)],
-            TiePlace::First(of) => &[1, u64::from(u8::MAX).saturating_sub(of as u64)],
-            TiePlace::Id => &[2],
-            TiePlace::Arrival { received_at, seq } => &[3, positive(received_at), 0, positive(seq)],
-            TiePlace::Revised(
-                Generation {
-                    received_at,
-                    tied,
-                    known,
-                },
-                index,
-            ) => &[
+            Self::Revised(generation, index) => &[
                 3,
-                positive(received_at),
-                tied as u64,
-                known as u64,
+                non_negative(generation.received_at),
+                generation.tied as u64,
+                generation.known as u64,
                 index as u64,
             ],
         };
-        tie.iter().try_for_each(|number| write_number(f, *number))?;
-        // In hex, so that no character set or collation of a database changes it.
-        position
-            .event_id
-            .bytes()
-            .try_for_each(|byte| write!(f, "{byte:02x}"))?;
-        f.write_char('.')
+
+        for number in numbers {
+            write_number(f, *number)?;
+        }
+        Ok(())
     }
 }
 
@@ -210,17 +276,19 @@ mod tests {
                 }
             }
         }
+
         positions.retain(Position::is_placed);
         let keys: Vec<_> = positions
             .iter()
             .map(|at| (at, key(at.clone(), TiePlace::Id).to_string()))
             .collect();
-        for (one, own_key) in &keys {
+
+        for (one, one_key) in &keys {
             for (other, other_key) in &keys {
-                let standing = compare(RULES, one, Some(other), EqualVersion::TieBreak);
+                let freshness = compare(RULES, one, Some(other), EqualVersion::TieBreak);
                 assert_eq!(
-                    own_key > other_key,
-                    standing == Freshness::Newer,
+                    one_key > other_key,
+                    freshness == Freshness::Newer,
                     "{one:?} {other:?}"
                 );
             }
@@ -248,6 +316,7 @@ mod tests {
             after: Some(Box::new(key(at(1), arrival(16, 1)))),
             ..key(at(time), TiePlace::Id)
         };
+
         let rising = [
             key(at(1), TiePlace::Overruled(Some(2))),
             key(at(1), TiePlace::Overruled(Some(3))),
@@ -283,6 +352,7 @@ mod tests {
                 ..key(at(0), TiePlace::Id)
             },
         ];
+
         for pair in rising.windows(2) {
             assert!(pair[0].to_string() < pair[1].to_string(), "{pair:?}");
         }

@@ -1,4 +1,10 @@
 //! Orders events that have the same timestamp, using the sequence information in their payloads.
+//!
+//! Most providers stamp events with whole seconds, so several events of one entity can share a tick of that clock. Two kinds of clue
+//! can still order them:
+//!
+//! - A value that rises with each event, such as a counter or the time inside an id. See [`SequenceValue`].
+//! - The previous values that an event reports, such as Stripe's `previous_attributes`. See [`link`].
 
 use std::cmp::{Ordering, Reverse};
 
@@ -9,9 +15,9 @@ use sekali_verify::Json;
 pub enum SequenceValue {
     /// A number.
     Number(i128),
-    /// The time in a UUID of version 1 or 6: tenths of microseconds.
+    /// The time in a UUID of version 1 or 6, in tenths of microseconds.
     Gregorian(u64),
-    /// The time in a ULID or a UUID of version 7: milliseconds.
+    /// The time in a ULID or a UUID of version 7, in milliseconds.
     Unix(u64),
 }
 
@@ -37,36 +43,48 @@ impl SequenceValue {
             | (Self::Unix(one), Self::Unix(other)) => one.cmp(&other),
             _ => return None,
         };
-        (ordering != Ordering::Equal).then_some(ordering)
+        if ordering == Ordering::Equal {
+            None
+        } else {
+            Some(ordering)
+        }
     }
 }
 
-/// Reads the time at the front of a ULID: ten characters of five bits.
+/// Reads the time from a ULID. It is in the first ten characters, each of which holds five bits.
 fn ulid(text: &str) -> Option<SequenceValue> {
     const CROCKFORD: &[u8] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
     let digit = |byte: u8| {
         let upper = byte.to_ascii_uppercase();
-        let index = CROCKFORD.iter().position(|known| *known == upper);
-        index.and_then(|index| u64::try_from(index).ok())
+        let index = CROCKFORD.iter().position(|known| *known == upper)?;
+        u64::try_from(index).ok()
     };
+
+    // All characters are decoded, so that another id of the same length is not taken for a ULID.
     let digits = text.bytes().map(digit).collect::<Option<Vec<u64>>>()?;
-    let time = digits[..10].iter().fold(0, |sum, digit| sum << 5 | digit);
-    Some(SequenceValue::Unix(time))
+    let time_ms = digits[..10].iter().fold(0, |sum, digit| sum << 5 | digit);
+    Some(SequenceValue::Unix(time_ms))
 }
 
-/// Reads the time from a UUID, if its version has one.
+/// Reads the time from a UUID, if its version has one. The time is in the first three of the five groups.
 fn uuid(text: &str) -> Option<SequenceValue> {
-    let parts: Vec<&str> = text.split('-').collect();
-    let [low, middle, high, _, _] = parts[..] else {
+    let groups: Vec<&str> = text.split('-').collect();
+    let [first, second, third, _, _] = groups[..] else {
         return None;
     };
-    let hex = |text: &str| u64::from_str_radix(text, 16).ok();
-    let (low, middle, high) = (hex(low)?, hex(middle)?, hex(high)?);
-    let (version, rest) = (high >> 12, high & 0xfff);
+    let hex = |group: &str| u64::from_str_radix(group, 16).ok();
+    let first = hex(first)?;
+    let second = hex(second)?;
+    let third = hex(third)?;
+
+    // The third group starts with the version. Version 1 has the lowest bits of its time first, and the others have the highest
+    // first.
+    let version = third >> 12;
+    let rest = third & 0xfff;
     match version {
-        1 => Some(SequenceValue::Gregorian(rest << 48 | middle << 32 | low)),
-        6 => Some(SequenceValue::Gregorian(low << 28 | middle << 12 | rest)),
-        7 => Some(SequenceValue::Unix(low << 16 | middle)),
+        1 => Some(SequenceValue::Gregorian(rest << 48 | second << 32 | first)),
+        6 => Some(SequenceValue::Gregorian(first << 28 | second << 12 | rest)),
+        7 => Some(SequenceValue::Unix(first << 16 | second)),
         _ => None,
     }
 }
@@ -78,23 +96,26 @@ pub(crate) struct ChangedFields<'j> {
     pub previous: Option<&'j Json<'j>>,
     /// The current values of all fields.
     pub current: Option<&'j Json<'j>>,
-    /// How far its entity has come among states that it passes in one direction only. It is `None` if that is unknown.
+    /// How far the entity has come among states that it passes in one direction only, as an invoice is open before it is paid. It is
+    /// `None` if that is unknown.
     pub stage: Option<usize>,
 }
 
 impl ChangedFields<'_> {
-    /// Returns whether this event can directly follow `other`: its previous values match the other's current ones.
+    /// Returns whether this event can directly follow `other`, because its previous values match the other's current ones.
+    ///
+    /// Example: an update whose previous values have the name Ada can follow an event whose object has that name.
     fn follows(self, other: ChangedFields<'_>) -> bool {
-        match (self.previous, other.current) {
-            (Some(Json::Object(previous)), Some(current)) if !previous.is_empty() => {
-                matches_previous(self.previous, Some(current))
-            }
-            _ => false,
-        }
+        // An event without previous values would match every other event, which shows nothing.
+        let has_previous_values =
+            matches!(self.previous, Some(Json::Object(previous)) if !previous.is_empty());
+        has_previous_values
+            && other.current.is_some()
+            && matches_previous(self.previous, other.current)
     }
 }
 
-/// The maximum number of tied events that are linked. The work doubles with each.
+/// The maximum number of tied events that are linked. Each further event doubles the work.
 pub(crate) const MAX_CHAIN: usize = 10;
 
 /// The score of an event that follows another of the tied events.
@@ -104,9 +125,10 @@ const BASE_SCORE: u8 = 1;
 
 /// Finds the order in which most events follow the one before them. `base` is the event before all of them, if that is known.
 ///
-/// No event comes before one of a lower stage. Among equally good orders, it picks the one closest to the input. Returns `None` if the events imply no order.
+/// Returns indexes into `events`, oldest first, or `None` if the events imply no order. No event comes before an event of a lower
+/// stage. Among equally good orders, the one closest to the input wins.
 ///
-/// For example, a status goes from `trial` to `active`, to `past_due` and back to `active` within one second:
+/// Example: a status goes from `trial` to `active`, to `past_due` and back to `active` within one second.
 ///
 /// | event | previous   | current    | can follow |
 /// | ----- | ---------- | ---------- | ---------- |
@@ -121,15 +143,25 @@ pub(crate) fn link(
 ) -> Option<Vec<usize>> {
     let scores = Scores::new(events, base);
     let (order, total) = scores.best_order();
-    // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the
-    // links still show which events are neighbours, and the input decides the direction.
+
+    // With symmetric scores, every order is as good as its reverse. For two events, that says nothing. For more, the links still show
+    // which events are neighbours, and the input decides the direction.
+    //
+    // Example: two events switch a flag on, and one switches it off. The one that switches it off must be in the middle.
+    let shows_direction = !scores.are_symmetric();
     let shows_neighbours = events.len() > 2 && total >= LINK_SCORE;
+
     let stages = || events.iter().filter_map(|event| event.stage);
-    let has_stages = stages().min() != stages().max();
-    (!scores.are_symmetric() || shows_neighbours || has_stages).then_some(order)
+    let stages_differ = stages().min() != stages().max();
+
+    if shows_direction || shows_neighbours || stages_differ {
+        Some(order)
+    } else {
+        None
+    }
 }
 
-/// The score of each event after each possible predecessor. It is 0 if the event does not follow that one.
+/// The score of each event after each possible predecessor. It is 0 if the event cannot follow that predecessor.
 struct Scores {
     /// Indexed by the predecessor, then by the event. The base is the last predecessor.
     after: Vec<Vec<u8>>,
@@ -142,78 +174,109 @@ struct Scores {
 /// The best way to order a set of events after a given predecessor. The greater of two is the better.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Continuation {
+    /// The sum of the scores of all events in the set.
     total: u8,
     /// The event to take first. With equal totals, the one that is earlier in the input wins.
     first: Reverse<usize>,
 }
 
+/// A set of tied events, with one bit for the index of each.
+type EventSet = usize;
+
+fn contains(set: EventSet, event: usize) -> bool {
+    set & (1 << event) != 0
+}
+
+fn without(set: EventSet, event: usize) -> EventSet {
+    set & !(1 << event)
+}
+
 impl Scores {
     fn new(events: &[ChangedFields<'_>], base: Option<ChangedFields<'_>>) -> Self {
-        let after = |before: Option<ChangedFields<'_>>, score: u8| -> Vec<u8> {
-            let follows =
-                |next: &ChangedFields<'_>| before.is_some_and(|before| next.follows(before));
+        let scores_after = |predecessor: ChangedFields<'_>, score: u8| -> Vec<u8> {
             events
                 .iter()
-                .map(|next| if follows(next) { score } else { 0 })
+                .map(|event| if event.follows(predecessor) { score } else { 0 })
                 .collect()
         };
+
+        let mut after = Vec::with_capacity(events.len() + 1);
+        for predecessor in events {
+            after.push(scores_after(*predecessor, LINK_SCORE));
+        }
+        after.push(match base {
+            Some(base) => scores_after(base, BASE_SCORE),
+            None => vec![0; events.len()],
+        });
+
         Self {
-            after: events
-                .iter()
-                .map(|before| after(Some(*before), LINK_SCORE))
-                .chain([after(base, BASE_SCORE)])
-                .collect(),
+            after,
             stages: events.iter().map(|event| event.stage).collect(),
             len: events.len(),
         }
     }
 
     /// Returns the order with the highest total score, and that total.
-    ///
-    /// This is the Held–Karp search for a best path. A set of events is a number with one bit for each. Removing an
-    /// event lowers that number, so going through the sets in ascending order finds each remainder already solved.
     fn best_order(&self) -> (Vec<usize>, u8) {
-        let all = (1_usize << self.len) - 1;
-        let without = |set: usize, event: usize| set & !(1 << event);
-        // Indexed by the set of events that are left, then by their predecessor.
-        let mut best = vec![vec![Continuation::default(); self.len + 1]; all + 1];
-        for left in 1..=all {
-            let events = || (0..self.len).filter(|event| left & (1 << event) != 0);
-            let lowest = events().filter_map(|event| self.stages[event]).min();
-            for (before, scores) in self.after.iter().enumerate() {
-                best[left][before] = events()
-                    .filter(|next| self.stages[*next] <= lowest)
+        let all_events: EventSet = (1 << self.len) - 1;
+        let base = self.len;
+        let best = self.best_continuations(all_events);
+
+        // Start after the base, and take the best next event until none remains.
+        let mut order = Vec::new();
+        let mut remaining = all_events;
+        let mut predecessor = base;
+        while remaining != 0 {
+            let Reverse(next) = best[remaining][predecessor].first;
+            order.push(next);
+            remaining = without(remaining, next);
+            predecessor = next;
+        }
+
+        (order, best[all_events][base].total)
+    }
+
+    /// Finds the best continuation for each set of remaining events and each predecessor. The result is indexed in that order.
+    ///
+    /// This is the Held–Karp search for a best path. Removing an event from a set lowers the set's number. So if the sets are solved
+    /// in ascending order, whatever remains after a set's first event is already solved.
+    fn best_continuations(&self, all_events: EventSet) -> Vec<Vec<Continuation>> {
+        let mut best = vec![vec![Continuation::default(); self.len + 1]; all_events + 1];
+        for remaining in 1..=all_events {
+            let events = || (0..self.len).filter(|event| contains(remaining, *event));
+
+            // Only an event of the lowest stage may come next. An unknown stage is `None`, which passes that test too.
+            let lowest_stage = events().filter_map(|event| self.stages[event]).min();
+            for (predecessor, scores) in self.after.iter().enumerate() {
+                best[remaining][predecessor] = events()
+                    .filter(|next| self.stages[*next] <= lowest_stage)
                     .map(|next| Continuation {
-                        total: scores[next] + best[without(left, next)][next].total,
+                        total: scores[next] + best[without(remaining, next)][next].total,
                         first: Reverse(next),
                     })
                     .max()
                     .unwrap_or_default();
             }
         }
-        let base = self.len;
-        let (mut order, mut left, mut before) = (Vec::new(), all, base);
-        while left != 0 {
-            let Reverse(next) = best[left][before].first;
-            order.push(next);
-            (left, before) = (without(left, next), next);
-        }
-        (order, best[all][base].total)
+        best
     }
 
     /// Returns whether every link also holds backwards, and the base favours no event.
     fn are_symmetric(&self) -> bool {
-        let (after, after_base) = (&self.after, &self.after[self.len]);
-        (0..self.len).all(|one| {
-            (0..self.len).all(|other| {
-                after[one][other] == after[other][one] && after_base[one] == after_base[other]
-            })
-        })
+        let after_base = &self.after[self.len];
+        for one in 0..self.len {
+            for other in 0..self.len {
+                let holds_backwards = self.after[one][other] == self.after[other][one];
+                if !holds_backwards || after_base[one] != after_base[other] {
+                    return false;
+                }
+            }
+        }
+        true
     }
 }
 
-/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a
-/// missing value.
+/// Returns whether `previous` matches `current`. In objects, only the members of `previous` count. Null equals a missing value.
 fn matches_previous(previous: Option<&Json<'_>>, current: Option<&Json<'_>>) -> bool {
     match (previous, current) {
         (Some(Json::Object(previous)), Some(Json::Object(current))) => {
@@ -259,6 +322,7 @@ mod tests {
             assert_eq!(order(other, one), Some(Ordering::Greater), "{one}");
             assert_eq!(order(one, one), None, "{one}");
         }
+
         let random = "919108f7-52d1-4320-9bac-f847db4148a8";
         assert_eq!(SequenceValue::read(random), None);
         assert_eq!(SequenceValue::read("evt_1"), None);
@@ -274,6 +338,7 @@ mod tests {
         let text = |value: &str| format!(r#"{{"status":"{value}","other":1}}"#);
         let before = previous.map(|value| value.map(|value| format!(r#"{{"status":"{value}"}}"#)));
         let (now, base) = (current.map(text), base.map(text));
+
         let json = |text: &'static str| Json::parse(text.as_bytes()).unwrap();
         // Leaked because `Json` borrows from its text.
         let read = |text: String| -> &'static Json<'static> {
@@ -281,6 +346,7 @@ mod tests {
         };
         let [one, other] = before.map(|text| text.map(read));
         let [one_now, other_now] = now.map(read);
+
         let changed = |previous, current| ChangedFields {
             previous,
             current: Some(current),
@@ -303,6 +369,7 @@ mod tests {
                     .map(|text| Json::parse(text.as_bytes()).unwrap())
             })
             .collect();
+
         let events: Vec<_> = documents
             .iter()
             .map(|[previous, current]| ChangedFields {
@@ -311,6 +378,7 @@ mod tests {
                 current: Some(current),
             })
             .collect();
+
         let base = base.map(text);
         let base = base
             .as_ref()
