@@ -1,4 +1,14 @@
 //! What is known when an event is decided: the locked entities, rows and lists of a transaction, and the facts that were read.
+//!
+//! A snapshot loads nothing itself. If it lacks something, its methods return a [`MissingFact`]. The caller loads that and asks
+//! again.
+//!
+//! | module      | has                                                           |
+//! | ----------- | ------------------------------------------------------------- |
+//! | [`locks`]   | what a batch locks before its events are decided              |
+//! | [`missing`] | everything that a decision can ask for                        |
+//! | [`facts`]   | the answers that were read without a lock                     |
+//! | [`past`]    | stored events, as the current configuration would write them  |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +35,7 @@ pub(crate) mod past;
 use facts::{EventSummary, Facts, known};
 use missing::{MissingFact, NoDecision, Result, for_all};
 
-/// What one transaction knows. The caller fills it, and saves what has changed.
+/// What one transaction knows about the order. The caller fills it, and saves what has changed.
 pub struct Snapshot<'s> {
     /// The configuration.
     pub schema: &'s OrderSchema,
@@ -43,7 +53,7 @@ pub struct Snapshot<'s> {
     pub facts: Facts<'s>,
 }
 
-/// What a decision changes in the order.
+/// What a decision changes in the stored order.
 #[derive(Debug, Default)]
 pub struct OrderChanges {
     pub(crate) entity: Option<(EntityKey, EntityState)>,
@@ -51,7 +61,8 @@ pub struct OrderChanges {
     pub(crate) lists: HashMap<ListId, SharedList>,
 }
 
-/// An entity whose state differs from that in the snapshot, because a decision has inherited it.
+/// The state that a decision sees for its event's entity. It takes precedence over the snapshot's, because the entity may just have
+/// inherited it from its key under an earlier revision of the preset.
 pub(crate) type InheritedEntity<'a> = Option<(&'a EntityKey, &'a EntityState)>;
 
 impl<'s> Snapshot<'s> {
@@ -68,7 +79,7 @@ impl<'s> Snapshot<'s> {
         }
     }
 
-    /// Takes over the changes of a decision whose writes have run.
+    /// Applies the changes of a decision whose writes have run.
     pub fn record(&mut self, changes: OrderChanges) {
         self.entities.extend(changes.entity);
         for (id, row) in changes.rows {
@@ -79,7 +90,7 @@ impl<'s> Snapshot<'s> {
         }
     }
 
-    /// Returns the state of any entity.
+    /// Returns the state of any entity, whether it is locked or was only read.
     pub fn entity(&self, key: &EntityKey) -> Result<&EntityState> {
         match self.entities.get(key) {
             Some(state) => Ok(state),
@@ -89,17 +100,16 @@ impl<'s> Snapshot<'s> {
         }
     }
 
-    /// Returns whether the role may store the order of rows. If not, only each entity's own order holds.
+    /// Returns whether Sekali's database role may store the order of rows. If not, only each entity's own order holds.
     pub(crate) fn stores_rows(&self) -> Result<bool> {
-        Ok(self.owners.as_ref().ok_or(MissingFact::Grants)?.is_stored)
+        let owners = self.owners.as_ref().ok_or(MissingFact::Grants)?;
+        Ok(owners.is_stored)
     }
 
-    /// Returns the entity that owns a row. The owner of its table must be loaded.
+    /// Returns the entity that owns a row, if one does. The owner of the row's table must be loaded.
     pub fn owner_of(&self, id: &RowId) -> Option<EntityKey> {
-        self.owners
-            .as_ref()?
-            .entities(&id.shape)?
-            .of_row(&id.values)
+        let owner = self.owners.as_ref()?.entities(&id.shape)?;
+        owner.of_row(&id.values)
     }
 
     /// Returns an event's status, which this transaction may have changed.
@@ -107,7 +117,7 @@ impl<'s> Snapshot<'s> {
         self.finished.get(&event.seq).copied().or(event.status)
     }
 
-    /// Returns the state of a row, which has to be locked and is shared from then on.
+    /// Returns the state of a row. The row has to be locked, which makes it shared from then on.
     pub fn row(&self, id: &RowId) -> Result<SharedRow> {
         self.locked_row(id, None)
     }
@@ -117,6 +127,7 @@ impl<'s> Snapshot<'s> {
         self.any_row(id, None)
     }
 
+    /// Returns the same as [`Self::row`], for a decision that may have changed the state of its entity.
     pub(crate) fn locked_row(
         &self,
         id: &RowId,
@@ -126,15 +137,16 @@ impl<'s> Snapshot<'s> {
             .entries
             .row(id)
             .ok_or_else(|| MissingFact::LockRow(id.clone()))?;
-        self.with_unrecorded(id, row, inherited)
+        self.with_entity_only_writes(id, row, inherited)
     }
 
+    /// Returns the same as [`Self::peek`], for a decision that may have changed the state of its entity.
     pub(crate) fn any_row(&self, id: &RowId, inherited: InheritedEntity<'_>) -> Result<SharedRow> {
         let row = match self.entries.row(id) {
             Some(row) => row,
             None => known(&self.facts.rows, id, || MissingFact::Row(id.clone()))?,
         };
-        self.with_unrecorded(id, row, inherited)
+        self.with_entity_only_writes(id, row, inherited)
     }
 
     /// Returns the state of a list, which has to be locked.
@@ -144,16 +156,20 @@ impl<'s> Snapshot<'s> {
             .ok_or_else(|| MissingFact::LockList(id.clone()).into())
     }
 
-    /// Lists the rows that a list may have to delete.
+    /// Lists the rows that a list has, and so may have to delete.
+    ///
+    /// There are none if the list or its key is no longer configured, because the stored values could then not name a row.
     pub fn members<'l>(
         &self,
         id: &ListId,
         list: &'l SharedList,
     ) -> impl Iterator<Item = RowId> + use<'l> {
-        let effect = self.schema.list(&id.table, &id.name);
-        let shape = effect
-            .and_then(|effect| effect.key_with(&list.key))
+        let shape = self
+            .schema
+            .list(&id.table, &id.name)
+            .and_then(|rules| rules.key_with(&list.key))
             .cloned();
+
         list.rows.iter().filter_map(move |values| {
             Some(RowId {
                 shape: shape.clone()?,
@@ -162,17 +178,27 @@ impl<'s> Snapshot<'s> {
         })
     }
 
-    /// Returns whether a list certainly lacks a row. It may have it under another key, or in a spelling that the table ignores.
+    /// Returns whether a list certainly lacks a row. If in doubt it returns false, because the caller would delete the row.
+    ///
+    /// Example: a list has the item `ABC`, and the row is `abc`. A case-insensitive table has only one row for both, so the list
+    /// may have it.
     pub fn lacks(&self, id: &ListId, list: &SharedList, row: &RowId) -> bool {
-        let effect = self.schema.list(&id.table, &id.name);
+        let Some(rules) = self.schema.list(&id.table, &id.name) else {
+            return false;
+        };
+
+        // A row that is named by another key cannot be compared with the list's rows, and may be one of them.
+        let has_key_of_list = rules.key_with(&row.shape.columns).is_some();
+        if !has_key_of_list {
+            return false;
+        }
+
         let row = row.in_lower_case();
-        effect.is_some_and(|effect| effect.key_with(&row.shape.columns).is_some())
-            && self
-                .members(id, list)
-                .all(|member| member.shape == row.shape && member.in_lower_case() != row)
+        self.members(id, list)
+            .all(|member| member.shape == row.shape && member.in_lower_case() != row)
     }
 
-    /// Lists the lists whose parent is this row.
+    /// Returns the lists whose parent is this row.
     pub fn lists_under(&self, id: &RowId) -> Result<Vec<ListId>> {
         let parents = self.list_parents.as_ref().ok_or(MissingFact::ListParents)?;
         Ok(parents
@@ -181,85 +207,106 @@ impl<'s> Snapshot<'s> {
             .collect())
     }
 
-    /// Adds what a row's owner wrote while the row was its own, or on an older node.
-    fn with_unrecorded(
+    /// Returns a row's entry, merged with the writes that are recorded only with the row's owner.
+    ///
+    /// The owner made those writes while the row was still its own, or on a node of an older release.
+    ///
+    /// Example: a customer's event of 10:05 has written its own row. Then a subscription's event of 10:00 writes the same row,
+    /// whose entry is still empty. The merged origins show the customer's event, so its columns are not overwritten.
+    fn with_entity_only_writes(
         &self,
         id: &RowId,
         row: &SharedRow,
         inherited: InheritedEntity<'_>,
     ) -> Result<SharedRow> {
         let mut row = row.clone();
-        if let Some(mut unrecorded) = self.unrecorded(id, inherited)? {
-            // An entity assumes that its newest event wrote the row, but the row may show an older payment attempt.
-            for report in &row.payments.0 {
-                let is_weighed = |origin: &Arc<Origin>| {
-                    report.origin.is(origin) || report.origin.is_newer(origin)
-                };
-                for column in &report.columns {
-                    if unrecorded.origins.of_column(column).is_some_and(is_weighed) {
-                        unrecorded.origins.set_column(column, None);
-                    }
+        let Some(of_owner) = self.entity_only_writes(id, inherited)? else {
+            return Ok(row);
+        };
+        let mut owner_origins = of_owner.origins;
+
+        // An entity assumes that its newest event wrote the row, but the row may show an older payment attempt. So the owner has no
+        // say about a column if the payment history already has that event, or a newer one, for the column.
+        //
+        // Example: `a` is paid, and then `b` expires. The entity takes the expiry for the origin of `status`, but the row shows `a`.
+        for update in &row.payments.0 {
+            let is_covered_by_update =
+                |origin: &Arc<Origin>| update.origin.is(origin) || update.origin.is_newer(origin);
+            for column in &update.columns {
+                if owner_origins
+                    .of_column(column)
+                    .is_some_and(is_covered_by_update)
+                {
+                    owner_origins.set_column(column, None);
                 }
             }
-            row.origins
-                .merge(&unrecorded.origins, |one, other| one.is_newer(other));
         }
+
+        row.origins
+            .merge(&owner_origins, |one, other| one.is_newer(other));
         Ok(row)
     }
 
-    /// Returns what only its owner knows about a row, unless the row's entry has recorded it all.
-    fn unrecorded(
+    /// Returns the origins that a row's owner has for the row. Returns `None` if there is no owner, or the row's entry has them all.
+    fn entity_only_writes(
         &self,
         id: &RowId,
         inherited: InheritedEntity<'_>,
     ) -> Result<Option<OwnerOrigins<'s>>> {
+        // An entity has origins only for the tables that its source writes in order.
         let Some(owner) = self.owner_of(id) else {
             return Ok(None);
         };
-        let tables = self
-            .schema
-            .sources
-            .get(&owner.source)
-            .map_or(&[][..], Vec::as_slice);
-        let is_of_row = |table: &&OrderedTable| table_identity(&table.name) == id.shape.table;
-        let Some(table) = tables.iter().find(is_of_row) else {
+        let Some(source_tables) = self.schema.sources.get(&owner.source) else {
             return Ok(None);
         };
+        let has_row = |table: &&OrderedTable| table_identity(&table.name) == id.shape.table;
+        let Some(table) = source_tables.iter().find(has_row) else {
+            return Ok(None);
+        };
+
         let state = match inherited {
             Some((key, state)) if *key == owner => state,
             _ => self.entity(&owner)?,
         };
-        let origins = origins_of(&owner, state)?;
-        if state.position.is_none() || origins.is_shared(&table.name) {
+        let entity_origins = origins_of(&owner, state)?;
+        let has_written = state.position.is_some();
+        if !has_written || entity_origins.is_shared(&table.name) {
             return Ok(None);
         }
-        let row = origins.row_for_all(&table.name, &table.columns);
-        let events = for_all(row.events(), |&index| {
+
+        // An entity stores only the positions of its events. A shared row's origins also need each event's arrival, which the inbox
+        // has.
+        let row = entity_origins.row_for_all(&table.name, &table.columns);
+        let indexed_origins = for_all(row.events(), |&index| -> Result<_> {
+            let position = &entity_origins.events()[index];
             let origin = self
                 .facts
-                .origin_at(&owner, &origins.events()[index], origins.epoch)?;
-            Ok::<_, NoDecision>((index, Arc::new(origin)))
+                .origin_at(&owner, position, entity_origins.epoch)?;
+            Ok((index, Arc::new(origin)))
         })?;
-        let events = BTreeMap::from_iter(events);
+        let origin_by_index = BTreeMap::from_iter(indexed_origins);
+
         Ok(Some(OwnerOrigins {
-            origins: row.map(|index| events.get(index).cloned()),
+            origins: row.map(|index| origin_by_index.get(index).cloned()),
             owner,
             table,
-            tables,
+            source_tables,
         }))
     }
 }
 
-/// The origins that a row has with its owner.
+/// The origins of a row that are stored with the entity that owns it.
 struct OwnerOrigins<'s> {
     origins: RowOrigins<Arc<Origin>>,
     owner: EntityKey,
-    /// The row's table, and all ordered tables of the owner's source.
+    /// The row's table.
     table: &'s OrderedTable,
-    tables: &'s [OrderedTable],
+    /// All ordered tables of the owner's source.
+    source_tables: &'s [OrderedTable],
 }
 
-/// Decodes an entity's origins.
+/// Decodes an entity's origins. If they are damaged, the error names the entity.
 pub(crate) fn origins_of(key: &EntityKey, state: &EntityState) -> Result<EntityOrigins> {
     state
         .origins()

@@ -1,4 +1,4 @@
-//! What a decision can lack. Each need says where its answer goes.
+//! The facts that a decision can lack, and where the caller has to put each of them.
 
 use std::ops::Range;
 
@@ -10,7 +10,7 @@ use crate::stored::json::DecodeError;
 /// Why there is no decision yet.
 #[derive(Debug)]
 pub enum NoDecision {
-    /// These have to be loaded before the next call. One may be there several times.
+    /// These facts have to be loaded before the next call. A fact may be listed several times.
     Missing(Vec<MissingFact>),
     /// The stored order of an entity is damaged.
     Undecodable(Box<EntityKey>, DecodeError),
@@ -18,38 +18,39 @@ pub enum NoDecision {
 
 pub(crate) type Result<T, E = NoDecision> = std::result::Result<T, E>;
 
-/// Something to load. Unless it says otherwise, it takes no lock, and goes into the [`Facts`](crate::Facts) of the same name.
+/// A fact that the caller has to load. Unless its variant says otherwise, it takes no lock, and goes into [`Facts`](crate::Facts).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum MissingFact {
-    /// A shared row, locked, for the snapshot's entries.
+    /// The entry of a shared row. It is locked, and goes into the snapshot's `entries`.
     LockRow(RowId),
-    /// A list, locked, for the snapshot's entries.
+    /// The entry of a list. It is locked, and goes into the snapshot's `entries`.
     LockList(ListId),
-    /// Whether the role may store the order of rows, for the snapshot's owners.
+    /// Whether Sekali's database role may store the order of rows. It goes into the snapshot's `owners`.
     Grants,
-    /// The parents of all lists, for the snapshot.
+    /// The parents of all lists. They go into the snapshot's `list_parents`.
     ListParents,
-    /// The entry of any row. The owner of its table goes into the snapshot, if it has one.
+    /// The entry of any row. If the row's table has an owner, that goes into the snapshot's `owners`.
     Row(RowId),
     /// The state of an entity.
     Entity(EntityKey),
     /// All events of an entity, in the order of arrival.
     History(EntityKey),
-    /// Its [most recent](crate::RECENT_EVENTS) events up to a version and a time, highest version and latest arrival first.
+    /// An entity's [most recent](crate::RECENT_EVENTS) events up to a version and a time in nanoseconds. The highest version and the
+    /// latest arrival come first.
     Recent(EntityKey, [Option<i64>; 2]),
-    /// When its first waiting event at or above a version arrived.
+    /// When an entity's first waiting event at or above this version arrived.
     WaitingSince(EntityKey, i64),
-    /// The number and arrival of an event.
+    /// The inbox number and the arrival of an event.
     Admission(EventRef),
     /// The attempts of the event with this number, oldest first.
     Attempts(i64),
-    /// What its payload says about the order.
+    /// What the payload of the event with this number says about the order.
     Payload(i64),
-    /// The rows that it writes under the current configuration.
+    /// The rows that the event with this number writes under the current configuration.
     Past(i64),
-    /// The names of the effects that ran for it.
+    /// The names of the effects that ran for the event with this number.
     Ran(i64),
-    /// An answer about the inbox.
+    /// The answer to a question about the inbox.
     Answer(InboxQuery),
     /// Something in a user's table, for the event's plan with this index.
     Table(usize, MissingTableFact),
@@ -73,9 +74,9 @@ pub enum InboxQuery {
 pub enum MissingTableFact {
     /// Whether lookups find these rows.
     Found(Vec<RowId>),
-    /// Whether a lookup finds this row now, after it has missed it.
+    /// Whether a lookup that has missed this row finds it now. Another worker may have created it since.
     FoundLater(RowId),
-    /// Whether the row of the list's element with this index exists. It is 0 for a single row.
+    /// Whether the row of the list element with this index exists. The index is 0 for a single row.
     Exists(usize),
     /// Whether the row that the list's foreign key names exists.
     ParentExists,
@@ -85,48 +86,59 @@ pub enum MissingTableFact {
     State,
     /// The values in the plan's guarded columns. That row is locked.
     Guarded,
-    /// The rows that the table has for a list. It is the plan's own, or else one under this parent.
+    /// The rows that the table has for a list. If a row is given, the list is one under that parent. Otherwise it is the plan's own.
     Children(ListId, Option<RowId>),
 }
 
 impl From<MissingFact> for NoDecision {
-    fn from(need: MissingFact) -> Self {
-        Self::Missing(vec![need])
+    fn from(fact: MissingFact) -> Self {
+        Self::Missing(vec![fact])
     }
 }
 
-/// An error that may only mean that something is missing.
+/// An error type that can say that facts are missing, among other things.
 pub(crate) trait MayLackFacts: From<NoDecision> {
-    /// Returns what is missing, or else the error.
+    /// Returns the missing facts. Any other error is returned unchanged, as `Err`.
     fn into_needs(self) -> Result<Vec<MissingFact>, Self>;
 }
 
 impl MayLackFacts for NoDecision {
     fn into_needs(self) -> Result<Vec<MissingFact>> {
         match self {
-            Self::Missing(needs) => Ok(needs),
+            Self::Missing(facts) => Ok(facts),
             undecodable @ Self::Undecodable(..) => Err(undecodable),
         }
     }
 }
 
-/// Maps items, and goes on if something is missing, so that the needs of all are loaded together.
+/// Maps items like `map` and `collect`, but continues if an item lacks facts, so that the caller can load those of all items at once.
 ///
-/// Otherwise a list of n rows could be decided n times. Once an item lacks something, later ones only add their needs.
+/// Otherwise a list of 200 rows that each lack a fact would be decided 200 times.
 pub(crate) fn for_all<I, T, E: MayLackFacts>(
     items: impl IntoIterator<Item = I>,
     mut map: impl FnMut(I) -> Result<T, E>,
 ) -> Result<Vec<T>, E> {
     let mut mapped = Vec::new();
     let mut missing = Vec::new();
+
     for item in items {
-        match map(item).map_err(E::into_needs) {
-            Ok(value) => mapped.push(value),
-            Err(Ok(needs)) => missing.extend(needs),
-            Err(Err(error)) if missing.is_empty() => return Err(error),
-            Err(Err(_)) => break,
+        let error = match map(item) {
+            Ok(value) => {
+                mapped.push(value);
+                continue;
+            }
+            Err(error) => error,
+        };
+
+        match error.into_needs() {
+            Ok(facts) => missing.extend(facts),
+            Err(failure) if missing.is_empty() => return Err(failure),
+            // An earlier item is not decided yet, so this failure may not be the one that counts. If it is, the next call finds it
+            // again.
+            Err(_) => break,
         }
     }
+
     if missing.is_empty() {
         Ok(mapped)
     } else {

@@ -9,41 +9,43 @@ use crate::schema::OrderedTable;
 /// An entity's stored state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EntityState {
-    /// `None` before the first event and after a reset.
+    /// The position of the entity's last event. `None` before the first event and after a reset.
     pub position: Option<Position>,
-    /// Whether its last effect was a delete.
+    /// Whether the entity is a tombstone: its last effect was a delete.
     pub is_deleted: bool,
-    /// When an operator cleared its position, if no event has been applied since.
+    /// When an operator reset the entity, in milliseconds UTC. It is cleared when the next event moves the position.
     pub reset_at: Option<i64>,
-    /// Whether its own rows have origins of their own, because another entity wrote one.
+    /// Whether the rows that the entity owns have entries in `webhook_origins`, because another entity wrote one of them.
     pub is_shared: bool,
-    /// Its state machine's current state, if that is stored in this row.
+    /// The current state of the entity's state machine, if that is not stored in a user's row.
     pub machine_state: Option<String>,
-    /// Which events gave the columns their values, as [`EntityOrigins`] stores it.
+    /// Which events gave the columns their values, as the JSON of [`EntityOrigins`].
     pub origins: Option<String>,
-    /// Whether this transaction changed it, so that it must be saved.
+    /// Whether this transaction has changed the state, so that it must be saved.
     pub has_moved: bool,
 }
 
 impl EntityState {
-    /// Decodes its origins.
+    /// Decodes the entity's origins.
     pub fn origins(&self) -> Result<EntityOrigins, DecodeError> {
         let mut origins = EntityOrigins::decode(
             self.origins.as_deref(),
             self.position.as_ref(),
             self.is_deleted,
         )?;
+
+        // A reset that no event has followed yet is not in the JSON.
         origins.epoch = self.reset_at.or(origins.epoch);
         Ok(origins)
     }
 
-    /// Replaces its origins. `tables` are those that its source writes in order.
+    /// Replaces the entity's origins. `tables` are the tables that its source writes in order.
     pub fn set_origins(&mut self, origins: EntityOrigins, tables: &[OrderedTable]) {
         let names = tables.iter().map(|table| &*table.name);
-        self.origins = self
-            .position
-            .as_ref()
-            .and_then(|last| origins.encode(last, self.is_deleted, names));
+        self.origins = match &self.position {
+            Some(last) => origins.encode(last, self.is_deleted, names),
+            None => None,
+        };
         self.has_moved = true;
     }
 }

@@ -1,16 +1,23 @@
 //! Decodes and encodes the entries of `webhook_origins` that one transaction uses.
 //!
-//! A row whose key has the parent of a list has that list as its *home*. Locking the home also locks the row, and the home is
-//! saved whenever the row is. The rows that a list's newest event wrote usually have one state. The home stores it once for these *alike* rows.
-//! An order with five items then takes one entry instead of six:
+//! An entry holds the order of one shared row or of one list. With an entry for each row, an order with five items would need six
+//! locks and six writes. Two rules bring that down to one, for rows whose key includes their parent, such as `(order_id, sku)`:
 //!
-//! | event                      | alike, in the list's entry | with entries of their own |
-//! | -------------------------- | -------------------------- | ------------------------- |
-//! | a list of `a, b, c`        | `a, b, c`                  |                           |
-//! | an update of `b`           | `a, c`                     | `b`                       |
-//! | a newer list of `a, b`     | `a, b`                     | `c`, which has left       |
+//! 1. Such a key names the *parent's list*. Locking that list's entry also locks the row, and the list's entry is saved whenever the
+//!    row changes.
+//! 2. The rows that a list's newest event wrote usually all have the same origins. The list's entry stores that state once for all of
+//!    these *alike* rows. Only the other rows need entries of their own.
 //!
-//! While a row is alike, its own entry is out of date and is not read.
+//! # Example
+//!
+//! | event                  | alike, in the list's entry | with entries of their own |
+//! | ---------------------- | -------------------------- | ------------------------- |
+//! | a list of `a, b, c`    | `a, b, c`                  |                           |
+//! | an update of `b`       | `a, c`                     | `b`                       |
+//! | a newer list of `a, b` | `a, b`                     | `c`, which has left       |
+//!
+//! After the last event, `b` still has its own entry from the update. While a row is alike, that entry is out of date and is not
+//! read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +31,7 @@ use crate::ids::{KeyShape, KeyValues, ListId, RowId};
 /// The key of an entry: a table, and the digest of a row's key or of a list's parent.
 pub type EntryKey = (String, String);
 
-/// A row, with its home if it has one.
+/// A row, with its parent's list if the row's key names one.
 pub type RowWithList<'r> = (&'r RowId, Option<Arc<ListId>>);
 
 /// The shared rows and lists that a transaction has locked.
@@ -44,22 +51,23 @@ struct LockedEntry<T> {
 
 struct RowEntry {
     row: LockedEntry<SharedRow>,
-    home: Option<Arc<ListId>>,
+    /// The list whose entry locks this row, if the row's key names one.
+    parent_list: Option<Arc<ListId>>,
 }
 
 struct ListEntry {
     list: LockedEntry<SharedList>,
-    /// As they were stored when the transaction began.
+    /// The alike rows, as they were stored when the transaction began.
     alike: Option<AlikeRows>,
-    /// Whether it was never saved. Then none of the rows whose home it is has an entry either.
+    /// Whether the list was never saved. It is saved whenever one of its rows is, so none of its rows has an entry either.
     is_new: bool,
 }
 
-/// An entry that has to be read.
+/// An entry that the caller has to read.
 pub enum UnreadEntry<'r> {
-    /// That of a row.
+    /// The entry of a row.
     Row(RowWithList<'r>),
-    /// That of a list.
+    /// The entry of a list.
     List(ListId),
 }
 
@@ -77,12 +85,23 @@ impl<T: PartialEq> LockedEntry<T> {
     }
 }
 
+impl RowEntry {
+    /// Returns whether the list that wrote the row is the one whose entry locks it.
+    fn is_written_by_parent_list(&self) -> bool {
+        let Some(parent_list) = &self.parent_list else {
+            return false;
+        };
+        self.row.state.list_position.list.as_ref() == Some(&parent_list.name)
+    }
+}
+
 impl ListEntry {
+    /// Decodes a list's entry. `json` is `None` if the entry was never written.
     fn decode(json: Option<&str>) -> Result<Self, DecodeError> {
-        let (list, alike) = json
-            .map(SharedList::decode)
-            .transpose()?
-            .unwrap_or_default();
+        let (list, alike) = match json {
+            Some(json) => SharedList::decode(json)?,
+            None => (SharedList::default(), None),
+        };
         Ok(Self {
             list: LockedEntry::new(list),
             alike,
@@ -90,21 +109,28 @@ impl ListEntry {
         })
     }
 
+    /// Returns the stored state of a row, if it was one of the alike rows when the transaction began.
     fn state_if_alike(&self, id: &RowId) -> Option<&SharedRow> {
         let alike = self.alike.as_ref()?;
-        (alike.key == id.shape.columns && alike.rows.contains(&id.values)).then_some(&alike.state)
+        let is_alike = alike.key == id.shape.columns && alike.rows.contains(&id.values);
+        if is_alike { Some(&alike.state) } else { None }
     }
 
-    /// Returns the state of a row whose home it is, unless the row's own entry has to be read.
+    /// Returns the state of one of the list's rows. Returns `None` if the row's own entry has to be read for that.
     fn state_of(&self, id: &RowId) -> Option<SharedRow> {
-        self.state_if_alike(id)
-            .cloned()
-            .or_else(|| self.is_new.then(SharedRow::default))
+        if let Some(state) = self.state_if_alike(id) {
+            return Some(state.clone());
+        }
+        if self.is_new {
+            Some(SharedRow::default())
+        } else {
+            None
+        }
     }
 }
 
 impl LockedEntries {
-    /// Returns a locked row as its entry has it.
+    /// Returns a locked row as its entry has it, without the writes that are recorded only with its owner.
     pub fn row(&self, id: &RowId) -> Option<&SharedRow> {
         Some(&self.rows.get(id)?.row.state)
     }
@@ -114,21 +140,21 @@ impl LockedEntries {
         Some(&self.lists.get(id)?.list.state)
     }
 
+    /// Returns all locked lists.
     pub(crate) fn lists(&self) -> impl Iterator<Item = (&ListId, &SharedList)> {
         self.lists.iter().map(|(id, entry)| (id, &entry.list.state))
     }
 
-    /// Lists the locked rows, apart from those whose list is their home and so is locked with them.
-    pub(crate) fn rows_away_from_home(&self) -> impl Iterator<Item = (&RowId, &SharedRow)> {
-        let is_at_home = |RowEntry { row, home }: &RowEntry| {
-            home.as_ref()
-                .is_some_and(|home| row.state.list_position.list.as_ref() == Some(&home.name))
-        };
-        let away = self
-            .rows
+    /// Lists the locked rows whose list may still have to be locked.
+    ///
+    /// A row is left out if the list that wrote it is the one that its key names, because that list was locked with the row.
+    pub(crate) fn rows_not_locked_with_their_list(
+        &self,
+    ) -> impl Iterator<Item = (&RowId, &SharedRow)> {
+        self.rows
             .iter()
-            .filter(move |(_, entry)| !is_at_home(entry));
-        away.map(|(id, entry)| (id, &entry.row.state))
+            .filter(|(_, entry)| !entry.is_written_by_parent_list())
+            .map(|(id, entry)| (id, &entry.row.state))
     }
 
     /// Replaces the state of a locked row.
@@ -145,64 +171,83 @@ impl LockedEntries {
         }
     }
 
-    /// Returns a locked list, which counts as changed.
+    /// Returns a locked list for changing it. It will be saved, whether or not the caller changes it.
     pub fn list_mut(&mut self, id: &ListId) -> Option<&mut SharedList> {
         let entry = &mut self.lists.get_mut(id)?.list;
         entry.has_changed = true;
         Some(&mut entry.state)
     }
 
-    /// Returns the entries that lock these new rows and any of these lists. A row that has a home needs only that.
+    /// Returns the entries to lock for these rows and lists. The rows must not be locked yet, and lists that already are get skipped.
+    ///
+    /// A row whose key names its parent's list is locked through that list alone. Pass it to [`Self::add_residents`] afterwards.
     pub fn to_lock<'r>(
         &self,
         rows: &[RowWithList<'r>],
         lists: &[ListId],
     ) -> BTreeMap<EntryKey, UnreadEntry<'r>> {
-        let mut wanted = BTreeMap::new();
-        let homes = rows.iter().filter_map(|(_, home)| home.as_deref());
-        for id in homes.chain(lists).collect::<BTreeSet<_>>() {
+        let mut entries = BTreeMap::new();
+
+        // Many rows have the same list, so remove duplicates before a key is built for each.
+        let parent_lists = rows.iter().filter_map(|(_, list)| list.as_deref());
+        let all_lists: BTreeSet<&ListId> = parent_lists.chain(lists).collect();
+        for id in all_lists {
             if !self.lists.contains_key(id) {
-                wanted.insert(Self::list_key(id), UnreadEntry::List(id.clone()));
+                entries.insert(Self::list_key(id), UnreadEntry::List(id.clone()));
             }
         }
-        for (id, _) in rows.iter().filter(|(_, home)| home.is_none()) {
-            wanted.insert(Self::row_key(id), UnreadEntry::Row((id, None)));
+
+        for (id, parent_list) in rows {
+            if parent_list.is_none() {
+                entries.insert(Self::row_key(id), UnreadEntry::Row((id, None)));
+            }
         }
-        wanted
+        entries
     }
 
-    /// Adds those of the rows whose state their locked home has. Returns the entries that the others with a home have to read.
+    /// Adds the rows that are locked through their parents' lists. Those lists must have been [added](Self::add).
+    ///
+    /// If a list's entry does not have a row's state, the row's own entry has to be read. Returns those entries.
     pub fn add_residents<'r>(
         &mut self,
         rows: Vec<RowWithList<'r>>,
     ) -> BTreeMap<EntryKey, UnreadEntry<'r>> {
         self.rows.reserve(rows.len());
+
         let mut unread = BTreeMap::new();
-        for (id, home) in rows {
-            match home.as_deref().map(|home| self.lists[home].state_of(id)) {
-                Some(Some(state)) => self.add_row((id, home), state),
-                Some(None) => drop(unread.insert(Self::row_key(id), UnreadEntry::Row((id, home)))),
-                None => {}
+        for (id, parent_list) in rows {
+            let Some(list_id) = parent_list.as_deref() else {
+                continue;
+            };
+            if let Some(state) = self.lists[list_id].state_of(id) {
+                self.add_row((id, parent_list), state);
+            } else {
+                unread.insert(Self::row_key(id), UnreadEntry::Row((id, parent_list)));
             }
         }
         unread
     }
 
-    /// Adds an entry that is locked now. `json` is `None` if it was never written.
+    /// Adds an entry that the caller has locked and read. `json` is `None` if the entry was never written.
     pub fn add(&mut self, entry: UnreadEntry<'_>, json: Option<&str>) -> Result<(), DecodeError> {
         match entry {
             UnreadEntry::Row(row) => {
-                let state = json.map(SharedRow::decode).transpose()?;
-                self.add_row(row, state.unwrap_or_default());
+                let state = match json {
+                    Some(json) => SharedRow::decode(json)?,
+                    None => SharedRow::default(),
+                };
+                self.add_row(row, state);
             }
-            UnreadEntry::List(id) => drop(self.lists.insert(id, ListEntry::decode(json)?)),
+            UnreadEntry::List(id) => {
+                self.lists.insert(id, ListEntry::decode(json)?);
+            }
         }
         Ok(())
     }
 
-    fn add_row(&mut self, (id, home): RowWithList<'_>, state: SharedRow) {
+    fn add_row(&mut self, (id, parent_list): RowWithList<'_>, state: SharedRow) {
         let row = LockedEntry::new(state);
-        self.rows.insert(id.clone(), RowEntry { row, home });
+        self.rows.insert(id.clone(), RowEntry { row, parent_list });
     }
 
     /// Adds a list that was read without a lock.
@@ -220,9 +265,9 @@ impl LockedEntries {
         Some(&self.any_entry(id)?.list.state)
     }
 
-    /// Returns the state of an unlocked row, if its home was read and has it.
-    pub fn state_at_home(&self, home: &ListId, id: &RowId) -> Option<SharedRow> {
-        self.any_entry(home)?.state_of(id)
+    /// Returns the state of an unlocked row, if its parent's list was read and has that state.
+    pub fn state_at_home(&self, parent_list: &ListId, id: &RowId) -> Option<SharedRow> {
+        self.any_entry(parent_list)?.state_of(id)
     }
 
     /// Returns the key of a row's entry.
@@ -235,93 +280,102 @@ impl LockedEntries {
         (id.table.to_string(), id.digest.to_string())
     }
 
-    /// Encodes the entries that have changed.
+    /// Encodes the entries that have changed, for the caller to save.
     pub fn changed(&self) -> Vec<(EntryKey, String)> {
         let mut changed = Vec::new();
-        let mut residents = HashMap::<_, RowsOfList<'_>>::default();
-        for (id, RowEntry { row, home }) in &self.rows {
-            match home {
-                Some(home) => drop(residents.entry(&**home).or_default().insert(id, row)),
-                None if row.has_changed => changed.push((Self::row_key(id), row.state.encode())),
-                None => {}
+
+        // A row that is locked through a list is encoded with that list, which decides whether the row needs an entry of its own.
+        let mut rows_by_list = HashMap::<&ListId, RowsOfList<'_>>::default();
+        for (id, RowEntry { row, parent_list }) in &self.rows {
+            if let Some(list_id) = parent_list.as_deref() {
+                rows_by_list.entry(list_id).or_default().insert(id, row);
+            } else if row.has_changed {
+                changed.push((Self::row_key(id), row.state.encode()));
             }
         }
+
         for (id, entry) in &self.lists {
-            let residents = residents.remove(id).unwrap_or_default();
-            if entry.list.has_changed || residents.values().any(|row| row.has_changed) {
-                entry.encode(id, &residents, &mut changed);
+            let rows = rows_by_list.remove(id).unwrap_or_default();
+            if entry.list.has_changed || rows.values().any(|row| row.has_changed) {
+                entry.encode(id, &rows, &mut changed);
             }
         }
         changed
     }
 }
 
-/// The rows of one home that were read.
+/// The rows of one list that the transaction has read.
 type RowsOfList<'e> = BTreeMap<&'e RowId, &'e LockedEntry<SharedRow>>;
 
 impl ListEntry {
-    /// Encodes the list, and each of its rows that needs a new entry of its own.
+    /// Adds the list's entry to `changed`, and also the entry of each row that needs a new one of its own.
     fn encode(
         &self,
         id: &ListId,
-        residents: &RowsOfList<'_>,
+        read_rows: &RowsOfList<'_>,
         changed: &mut Vec<(EntryKey, String)>,
     ) {
         let list = &self.list.state;
-        let usual = self.usual_state(residents);
+        let common_state = self.common_state(read_rows);
         let is_alike = |row: &RowId, state: &SharedRow| {
-            usual == Some(state) && list.has(&row.shape.columns, &row.values)
+            common_state == Some(state) && list.has(&row.shape.columns, &row.values)
         };
-        let mut alike = BTreeSet::<&KeyValues>::new();
-        for (row, entry) in residents {
+        let mut alike_rows = BTreeSet::<&KeyValues>::new();
+
+        // A row that stops being alike needs its own entry even if it has not changed, because only the list's entry had its state.
+        for (row, entry) in read_rows {
             if is_alike(row, &entry.state) {
-                alike.insert(&row.values);
+                alike_rows.insert(&row.values);
             } else if entry.has_changed || self.state_if_alike(row).is_some() {
                 changed.push((LockedEntries::row_key(row), entry.state.encode()));
             }
         }
-        if let Some(former) = &self.alike {
+
+        // The same goes for the alike rows that the transaction has not read. They keep the state that was stored for them.
+        if let Some(stored) = &self.alike {
             let shape = Arc::new(KeyShape {
                 table: id.table.to_string(),
-                columns: former.key.clone(),
+                columns: stored.key.clone(),
             });
-            for values in &former.rows {
+            for values in &stored.rows {
                 let row = RowId {
                     shape: shape.clone(),
                     values: values.clone(),
                 };
-                if residents.contains_key(&row) {
+                if read_rows.contains_key(&row) {
                     continue;
-                } else if is_alike(&row, &former.state) {
-                    alike.insert(values);
+                }
+
+                if is_alike(&row, &stored.state) {
+                    alike_rows.insert(values);
                 } else {
-                    changed.push((LockedEntries::row_key(&row), former.state.encode()));
+                    changed.push((LockedEntries::row_key(&row), stored.state.encode()));
                 }
             }
         }
-        changed.push((
-            LockedEntries::list_key(id),
-            list.encode(usual.map(|state| (state, &alike))),
-        ));
+
+        let json = list.encode(common_state.map(|state| (state, &alike_rows)));
+        changed.push((LockedEntries::list_key(id), json));
     }
 
-    /// Returns the state that most of its rows are likely to have: one that the list's newest event left.
-    fn usual_state<'e>(&'e self, residents: &RowsOfList<'e>) -> Option<&'e SharedRow> {
-        let former = self.alike.as_ref().map(|alike| &alike.state);
-        let is_from_newest = |state: &&SharedRow| {
-            let pair = self
-                .list
-                .state
-                .newest
-                .as_ref()
-                .zip(state.origins.newest.as_ref());
-            pair.is_some_and(|(of_list, of_row)| of_list.is(of_row))
+    /// Chooses the state to store with the list, which as many rows as possible should have.
+    ///
+    /// The best guess is a state that the list's newest event wrote last. If there is none, the stored state stays.
+    fn common_state<'e>(&'e self, read_rows: &RowsOfList<'e>) -> Option<&'e SharedRow> {
+        let stored_state = self.alike.as_ref().map(|alike| &alike.state);
+        let Some(newest_of_list) = &self.list.state.newest else {
+            return stored_state;
         };
-        let states = residents.values().map(|row| &row.state);
-        former
+
+        let is_from_newest_of_list = |state: &&SharedRow| {
+            let newest_of_row = state.origins.newest.as_ref();
+            newest_of_row.is_some_and(|origin| newest_of_list.is(origin))
+        };
+        let read_states = read_rows.values().map(|row| &row.state);
+        stored_state
             .into_iter()
-            .chain(states)
-            .find(is_from_newest)
-            .or(former)
+            .chain(read_states)
+            .find(is_from_newest_of_list)
+            .or(stored_state)
     }
 }

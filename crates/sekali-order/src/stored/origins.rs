@@ -1,9 +1,10 @@
 //! The origins of the rows that one entity writes, as `webhook_entities.origins` stores them.
 //!
-//! They decide about the entity's own rows. They are kept for its other rows too, since older nodes know no other order.
+//! An entity has one set of origins for each table. They decide what an event may write to the entity's own rows. They are kept up to
+//! date for its shared rows too, because nodes of older releases know no other order.
 //!
-//! By default, a column's origin is the newest event that wrote the row, and that event is the entity's last. Only exceptions
-//! are stored, so nothing is stored if the last event set every column.
+//! Usually the entity's last event has written every column of every table. That is the default, and nothing is stored for it. The
+//! JSON lists only the exceptions: a table that the last event did not write, or a column that has an older origin than its row.
 //!
 //! # Example
 //!
@@ -38,23 +39,26 @@ use crate::rules::row::{AllowedChanges, RowChange, RowOrigins};
 /// The index of an event in [`EntityOrigins`], or `None` if no event gave the value.
 type EventIndex = Option<usize>;
 
-/// The entity's last event, which comes first in stored origins.
+/// The index of the entity's last event, which comes first in stored origins.
 const LAST: EventIndex = Some(0);
 
 /// The origins of one entity's columns.
 #[derive(Clone, Debug, Default)]
 pub struct EntityOrigins {
+    /// The events that the origins refer to.
     events: Vec<Position>,
-    /// The row of each table that is not listed.
+    /// The origins of the row in each table that is not in `tables`.
     unlisted: TableRow,
     tables: BTreeMap<String, TableRow>,
-    /// The tables whose rows have origins of their own, each with the newest event that wrote it before they had.
+    /// The tables in which the entity's writes are also recorded with their rows. Each has the newest entity-only write from before
+    /// that.
     ///
-    /// An older node drops this field when it applies an event, so that all events up to its own count as unrecorded again.
+    /// A node of an older release drops this field when it applies an event. That is as it should be: such a node records nothing
+    /// with rows, so all writes up to its own count as entity-only again.
     shared: BTreeMap<String, EventIndex>,
-    /// When the entity was last reset.
+    /// When the entity was last reset, in milliseconds UTC.
     pub epoch: Option<i64>,
-    /// The newest event that a sender has sent. It is only stored while the entity's last event is an imported object.
+    /// The newest event that came from the sender. It is only stored while the entity's last event is an imported object.
     pub last_sent: Option<Position>,
 }
 
@@ -65,13 +69,16 @@ struct TableRow {
     newest: EventIndex,
     /// The origins of the columns that `newest` did not set.
     older: BTreeMap<Arc<str>, EventIndex>,
+    /// The newest event that decided whether the row exists.
     presence: EventIndex,
+    /// Whether that event deleted the row.
     is_deleted: bool,
     /// The newest delete. It is the origin of the columns that only other sources write.
     wiped: EventIndex,
 }
 
 impl TableRow {
+    /// Returns the origins of a row that one event wrote in full, or deleted.
     fn all_from(origin: EventIndex, is_deleted: bool) -> Self {
         Self {
             newest: origin,
@@ -82,7 +89,8 @@ impl TableRow {
         }
     }
 
-    fn iter_mut(&mut self) -> impl Iterator<Item = &mut EventIndex> {
+    /// Lists all event indexes in the row.
+    fn indexes_mut(&mut self) -> impl Iterator<Item = &mut EventIndex> {
         self.older
             .values_mut()
             .chain([&mut self.newest, &mut self.presence, &mut self.wiped])
@@ -95,18 +103,20 @@ struct StoredOrigins {
     events: Vec<StoredPosition>,
     #[serde(rename = "rest")]
     unlisted: EventIndex,
-    /// Whether the rows of unlisted tables are deleted, if the entity's tombstone does not say so.
+    /// Whether the rows of unlisted tables are deleted. It is only stored if that differs from the entity's tombstone.
     #[serde(skip_serializing_if = "Option::is_none")]
     rest_deleted: Option<bool>,
     tables: BTreeMap<String, StoredOwnRow>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     shared: BTreeMap<String, EventIndex>,
+    /// When the entity was last reset, in milliseconds UTC.
     #[serde(skip_serializing_if = "Option::is_none")]
     epoch: Option<i64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_sent: Option<StoredPosition>,
 }
 
+/// The JSON of a [`TableRow`], without the fields that have their default values.
 #[derive(Serialize, Deserialize)]
 struct StoredOwnRow {
     newest: EventIndex,
@@ -121,20 +131,32 @@ struct StoredOwnRow {
 }
 
 impl StoredOwnRow {
-    fn of(row: TableRow, is_deleted: bool) -> Self {
-        let usual = TableRow::all_from(row.newest, is_deleted);
-        let presence = (row.presence, row.is_deleted);
+    /// Leaves out what follows from the row's newest event and from the entity's tombstone.
+    fn from_row(row: TableRow, is_tombstone: bool) -> Self {
+        let default = TableRow::all_from(row.newest, is_tombstone);
+        let has_default_presence =
+            row.presence == default.presence && row.is_deleted == default.is_deleted;
+
         Self {
             newest: row.newest,
             older: row.older,
-            presence: (presence != (usual.presence, usual.is_deleted)).then_some(presence),
+            presence: if has_default_presence {
+                None
+            } else {
+                Some((row.presence, row.is_deleted))
+            },
+            // While the row is deleted, its newest delete is `presence`.
             wiped: if row.is_deleted { None } else { row.wiped },
         }
     }
 
-    fn into_row(self, is_deleted: bool) -> TableRow {
-        let usual = TableRow::all_from(self.newest, is_deleted);
-        let (presence, is_deleted) = self.presence.unwrap_or((usual.presence, usual.is_deleted));
+    /// Fills in what [`Self::from_row`] has left out.
+    fn into_row(self, is_tombstone: bool) -> TableRow {
+        let default = TableRow::all_from(self.newest, is_tombstone);
+        let (presence, is_deleted) = self
+            .presence
+            .unwrap_or((default.presence, default.is_deleted));
+
         TableRow {
             newest: self.newest,
             older: self.older,
@@ -145,13 +167,18 @@ impl StoredOwnRow {
     }
 }
 
-/// Version, time, rank and id.
+/// The JSON of a [`Position`]: an array of the version, the time in nanoseconds, the rank and the event id.
 #[derive(Serialize, Deserialize)]
 struct StoredPosition(Option<i64>, Option<i64>, i64, String);
 
 impl From<&Position> for StoredPosition {
-    fn from(at: &Position) -> Self {
-        Self(at.version, at.occurred_at, at.rank, at.event_id.clone())
+    fn from(position: &Position) -> Self {
+        Self(
+            position.version,
+            position.occurred_at,
+            position.rank,
+            position.event_id.clone(),
+        )
     }
 }
 
@@ -166,79 +193,97 @@ impl From<StoredPosition> for Position {
     }
 }
 
-/// Gives events new indexes, in the order of their first use. An event that is no longer an origin gets none.
+/// Gives events new indexes, in the order of their first use. That drops the events which are no longer the origin of anything.
 struct Renumbering<'e> {
     old: &'e [Position],
     new: Vec<&'e Position>,
 }
 
 impl Renumbering<'_> {
+    /// Returns the new index of the event that had the index `origin`.
     fn renumber(&mut self, origin: EventIndex) -> EventIndex {
         let event = self.old.get(origin?)?;
-        let known = self.new.iter().position(|known| *known == event);
-        known.or_else(|| {
-            self.new.push(event);
-            Some(self.new.len() - 1)
-        })
+        if let Some(index) = self.new.iter().position(|known| *known == event) {
+            return Some(index);
+        }
+
+        self.new.push(event);
+        Some(self.new.len() - 1)
     }
 }
 
-/// The event that is being applied. Entry `i` is true if it is newer than the known event `i`.
-pub struct IncomingEvent(Vec<bool>);
+/// The event that is being applied, compared with the events that its entity's origins refer to.
+pub struct IncomingEvent {
+    /// For the index of each of those events, whether the incoming event is newer.
+    is_newer: Vec<bool>,
+}
 
 impl IncomingEvent {
-    /// Returns the event as an origin. It comes directly after the events that it was compared with.
-    fn origin(&self) -> usize {
-        self.0.len()
+    /// Returns the event's own index. It comes directly after the events that it was compared with.
+    fn index(&self) -> usize {
+        self.is_newer.len()
     }
 
-    /// Returns whether it may overwrite a value. That includes its own values, since its effects run in sequence.
+    /// Returns whether the event may overwrite a value of the event with this index.
+    ///
+    /// It may always overwrite its own values, because its effects run in sequence.
     pub fn overwrites(&self, origin: &usize) -> bool {
-        self.0.get(*origin).is_none_or(|is_newer| *is_newer)
+        let is_own_value = *origin >= self.index();
+        is_own_value || self.is_newer[*origin]
     }
 }
 
 impl EntityOrigins {
-    /// Decodes the stored origins of an entity whose last event is `last`. `is_deleted` is its tombstone.
+    /// Decodes the stored origins of an entity whose last event is `last`. `is_tombstone` says whether the entity is deleted.
     pub fn decode(
         json: Option<&str>,
         last: Option<&Position>,
-        is_deleted: bool,
+        is_tombstone: bool,
     ) -> Result<Self, DecodeError> {
-        // A reset, or a node of an earlier release, changes the position without updating the origins.
-        if let (Some(json), Some(last)) = (json, last) {
-            let origins = Self::from_json(json, is_deleted)?;
+        // A reset, or a node of an older release, changes the position without updating the origins. So the JSON only counts if it
+        // starts with the entity's last event.
+        //
+        // Example: the JSON was stored with version 2, and an older node has since applied version 7. Version 7 counts as the origin
+        // of every column.
+        if let Some(json) = json
+            && let Some(last) = last
+        {
+            let origins = Self::from_json(json, is_tombstone)?;
             if origins.events.first() == Some(last) {
                 return Ok(origins);
             }
         }
+
+        // By default, the last event wrote everything.
+        let origin = if last.is_some() { LAST } else { None };
         Ok(Self {
             events: last.cloned().into_iter().collect(),
-            unlisted: TableRow::all_from(last.and(LAST), is_deleted),
+            unlisted: TableRow::all_from(origin, is_tombstone),
             ..Self::default()
         })
     }
 
-    fn from_json(json: &str, is_deleted: bool) -> Result<Self, DecodeError> {
+    fn from_json(json: &str, is_tombstone: bool) -> Result<Self, DecodeError> {
         let stored: StoredOrigins = serde_json::from_str(json)?;
         let mut tables: BTreeMap<_, _> = stored
             .tables
             .into_iter()
-            .map(|(table, row)| (table, row.into_row(is_deleted)))
+            .map(|(table, row)| (table, row.into_row(is_tombstone)))
             .collect();
+
+        // Other code indexes `events` without a check, so damaged JSON has to fail here.
         let indexes = tables
             .values_mut()
-            .flat_map(TableRow::iter_mut)
+            .flat_map(TableRow::indexes_mut)
             .map(|index| *index)
             .chain(stored.shared.values().copied())
             .chain([stored.unlisted, LAST]);
         check_indexes(indexes.flatten(), stored.events.len())?;
+
+        let is_unlisted_deleted = stored.rest_deleted.unwrap_or(is_tombstone);
         Ok(Self {
             events: stored.events.into_iter().map(Position::from).collect(),
-            unlisted: TableRow::all_from(
-                stored.unlisted,
-                stored.rest_deleted.unwrap_or(is_deleted),
-            ),
+            unlisted: TableRow::all_from(stored.unlisted, is_unlisted_deleted),
             tables,
             shared: stored.shared,
             epoch: stored.epoch,
@@ -246,7 +291,7 @@ impl EntityOrigins {
         })
     }
 
-    /// Returns stored origins with other ids for their events, or `None` if they cannot be read.
+    /// Replaces the event ids in stored origins, as an erasure does. Returns `None` if the JSON cannot be read.
     pub fn rename_events(json: &str, rename: impl Fn(&str) -> String) -> Option<String> {
         let mut stored: StoredOrigins = serde_json::from_str(json).ok()?;
         for StoredPosition(.., event_id) in stored.events.iter_mut().chain(&mut stored.last_sent) {
@@ -255,55 +300,62 @@ impl EntityOrigins {
         serde_json::to_string(&stored).ok()
     }
 
-    /// Encodes the origins of an entity whose last event is now `last`. Returns `None` if that event set every column.
+    /// Encodes the origins of an entity whose last event is now `last`. Returns `None` if they are the default, which is not stored.
     ///
     /// `all_tables` names the tables that the source writes in order.
     pub fn encode<'t>(
         mut self,
         last: &Position,
-        is_deleted: bool,
+        is_tombstone: bool,
         mut all_tables: impl Iterator<Item = &'t str>,
     ) -> Option<String> {
         let mut events = Renumbering {
             old: &self.events,
             new: vec![last],
         };
-        // If every table is listed, any origin will do for the others. The last event costs nothing to store.
-        let usual = TableRow::all_from(LAST, is_deleted);
-        let unlisted = if all_tables.all(|table| self.tables.contains_key(table)) {
-            usual.clone()
+
+        // If all of the source's tables are listed, any origin will do for the unlisted ones. The default costs nothing to store.
+        let default_row = TableRow::all_from(LAST, is_tombstone);
+        let are_all_listed = all_tables.all(|table| self.tables.contains_key(table));
+        let unlisted = if are_all_listed {
+            default_row.clone()
         } else {
-            TableRow::all_from(
-                events.renumber(self.unlisted.newest),
-                self.unlisted.is_deleted,
-            )
+            let newest = events.renumber(self.unlisted.newest);
+            TableRow::all_from(newest, self.unlisted.is_deleted)
         };
-        let origins = self.tables.values_mut().flat_map(TableRow::iter_mut);
-        for origin in origins.chain(self.shared.values_mut()) {
-            *origin = events.renumber(*origin);
+
+        let indexes = self.tables.values_mut().flat_map(TableRow::indexes_mut);
+        for index in indexes.chain(self.shared.values_mut()) {
+            *index = events.renumber(*index);
         }
+
+        // Leave out whatever the reader can infer. Unless the last event is imported, it is also the last one that the sender sent.
+        self.tables.retain(|_, row| *row != unlisted);
         if !last.is_import() {
             self.last_sent = None;
         }
-        // A table is listed only if it differs from the unlisted ones.
-        self.tables.retain(|_, row| *row != unlisted);
-        if unlisted == usual
+        let is_default = unlisted == default_row
             && self.tables.is_empty()
             && self.shared.is_empty()
             && self.epoch.is_none()
-            && self.last_sent.is_none()
-        {
+            && self.last_sent.is_none();
+        if is_default {
             return None;
         }
+
+        let follows_tombstone = unlisted == TableRow::all_from(unlisted.newest, is_tombstone);
         let stored = StoredOrigins {
             events: events.new.into_iter().map(StoredPosition::from).collect(),
             unlisted: unlisted.newest,
-            rest_deleted: (unlisted != TableRow::all_from(unlisted.newest, is_deleted))
-                .then_some(unlisted.is_deleted),
+            rest_deleted: if follows_tombstone {
+                None
+            } else {
+                Some(unlisted.is_deleted)
+            },
             tables: self
                 .tables
                 .into_iter()
-                .map(|(table, row)| (table, StoredOwnRow::of(row, is_deleted)))
+                .map(|(table, row)| (table, StoredOwnRow::from_row(row, is_tombstone)))
                 .collect(),
             shared: self.shared,
             epoch: self.epoch,
@@ -312,26 +364,30 @@ impl EntityOrigins {
         serde_json::to_string(&stored).ok()
     }
 
-    /// Returns the events that a new one is compared with. After [`Self::decode`], the first is the entity's last.
+    /// Returns the events that a new event has to be compared with. After [`Self::decode`], the first is the entity's last event.
     pub fn events(&self) -> &[Position] {
         &self.events
     }
 
-    /// Lists the tables that have origins of their own.
+    /// Lists the tables for which origins are stored under their name.
     pub fn named_tables(&self) -> impl Iterator<Item = &str> {
         self.tables.keys().map(String::as_str)
     }
 
-    /// Adds an event. `is_newer` has an entry for each of [`Self::events`].
+    /// Adds the event that is being applied. `is_newer` says for each of [`Self::events`] whether the new event is newer.
     pub fn add(&mut self, event: Position, is_newer: Vec<bool>) -> IncomingEvent {
         debug_assert_eq!(is_newer.len(), self.events.len());
         self.events.push(event);
-        IncomingEvent(is_newer)
+        IncomingEvent { is_newer }
+    }
+
+    fn table_row(&self, table: &str) -> &TableRow {
+        self.tables.get(table).unwrap_or(&self.unlisted)
     }
 
     /// Returns the origins of the row in a table, as indexes into [`Self::events`].
     pub fn row(&self, table: &str) -> RowOrigins<usize> {
-        let row = self.tables.get(table).unwrap_or(&self.unlisted);
+        let row = self.table_row(table);
         RowOrigins {
             newest: row.newest,
             presence: row.presence,
@@ -341,24 +397,28 @@ impl EntityOrigins {
         }
     }
 
-    /// Returns the origins of the row in a table, for the events of any source. The entity's own source writes only `mapped`.
+    /// Returns the origins of the row in a table, in a form that events of any source can be compared with.
+    ///
+    /// [`Self::row`] takes the newest event for the origin of every column that is not listed. But the entity's source writes only
+    /// the `mapped` columns, and changes the others only by deleting the row.
+    ///
+    /// Example: a customer's source maps `name`, and another source maps `plan`. A customer's upsert is not the origin of `plan`, so
+    /// an older event of the other source may still write it.
     pub fn row_for_all(&self, table: &str, mapped: &[String]) -> RowOrigins<usize> {
         let row = self.row(table);
         let columns = mapped
             .iter()
-            .map(|name| (Arc::from(&**name), row.of_column(name).copied()));
+            .map(|name| (Arc::from(name.as_str()), row.of_column(name).copied()))
+            .collect();
+
         RowOrigins {
-            rest: self.wiped(table),
-            columns: columns.collect(),
+            rest: self.table_row(table).wiped,
+            columns,
             ..row
         }
     }
 
-    fn wiped(&self, table: &str) -> EventIndex {
-        self.tables.get(table).unwrap_or(&self.unlisted).wiped
-    }
-
-    /// Replaces the origins of the row in a table. Only the `mapped` columns can have another origin than its newest event.
+    /// Replaces the origins of the row in a table. Only the `mapped` columns can have another origin than the row's newest event.
     fn set_row(
         &mut self,
         table: &str,
@@ -366,20 +426,22 @@ impl EntityOrigins {
         row: &RowOrigins<usize>,
         wiped: EventIndex,
     ) {
-        let origins = mapped
-            .iter()
-            .map(|column| (column, row.of_column(column).copied()));
-        let stored = TableRow {
+        let mut older = BTreeMap::new();
+        for column in mapped {
+            let origin = row.of_column(column).copied();
+            if origin != row.newest {
+                older.insert(Arc::from(column.as_str()), origin);
+            }
+        }
+
+        let table_row = TableRow {
             newest: row.newest,
-            older: origins
-                .filter(|(_, origin)| *origin != row.newest)
-                .map(|(column, origin)| (Arc::from(&**column), origin))
-                .collect(),
+            older,
             presence: row.presence,
             is_deleted: row.is_deleted,
             wiped,
         };
-        self.tables.insert(table.to_owned(), stored);
+        self.tables.insert(table.to_owned(), table_row);
     }
 
     /// Decides how much of the row in a table an event may write.
@@ -400,72 +462,82 @@ impl EntityOrigins {
         event: &IncomingEvent,
         table: &str,
         mapped: &[String],
-        extent: &AllowedChanges<'_>,
+        allowed: &AllowedChanges<'_>,
     ) -> bool {
         let mut row = self.row(table);
         let overwrites = |origin: &usize| event.overwrites(origin);
-        if !extent.takes_rest
-            && mapped
-                .iter()
-                .all(|name| extent.columns.contains(&name.as_str()))
-        {
-            // Usually it has written every column, and none has to be listed.
-            row.record(
-                &event.origin(),
-                overwrites,
-                &AllowedChanges {
-                    columns: Vec::new(),
-                    ..*extent
-                },
-            );
-            row.rest = Some(event.origin());
+
+        // Usually the event has written every column. It is then cheaper to make it the origin of the rest than to list each column.
+        let is_written = |name: &String| allowed.columns.contains(&name.as_str());
+        let sets_every_column = !allowed.takes_rest && mapped.iter().all(is_written);
+        if sets_every_column {
+            let without_columns = AllowedChanges {
+                columns: Vec::new(),
+                ..*allowed
+            };
+            row.record(&event.index(), overwrites, &without_columns);
+            row.rest = Some(event.index());
             row.columns.clear();
         } else {
-            row.record(&event.origin(), overwrites, extent);
+            row.record(&event.index(), overwrites, allowed);
         }
-        let wiped = self.wiped(table);
-        let wipes = extent.change == RowChange::Delete
-            && wiped.is_none_or(|origin| event.overwrites(&origin));
-        self.set_row(
-            table,
-            mapped,
-            &row,
-            if wipes { Some(event.origin()) } else { wiped },
-        );
-        wipes || !extent.is_superseded()
+
+        // The newest delete is remembered even if newer events have replaced all mapped columns, because it is still the origin of
+        // the columns that only other sources write.
+        let wiped_before = self.table_row(table).wiped;
+        let is_newest_delete = allowed.change == RowChange::Delete
+            && wiped_before.is_none_or(|origin| event.overwrites(&origin));
+        let wiped = if is_newest_delete {
+            Some(event.index())
+        } else {
+            wiped_before
+        };
+
+        self.set_row(table, mapped, &row, wiped);
+        is_newest_delete || !allowed.is_superseded()
     }
 
     /// Replaces the origins of the row in a table with those that a rebuild found.
     pub fn replace(&mut self, table: &str, mapped: &[String], row: &RowOrigins<Position>) {
-        let row = row.map(|position| {
+        // This may add an event several times. Encoding removes the duplicates.
+        let indexed = row.map(|position| {
             self.events.push(position.clone());
             Some(self.events.len() - 1)
         });
-        self.set_row(table, mapped, &row, row.rest);
+        self.set_row(table, mapped, &indexed, indexed.rest);
     }
 
-    /// Returns whether each of the entity's writes to a table is recorded with its row.
+    /// Returns whether the entity's writes to a table are recorded with their rows too.
     pub fn is_shared(&self, table: &str) -> bool {
         self.shared.contains_key(table)
     }
 
-    /// Notes that from now on, the entity's writes to a table are recorded with their rows.
+    /// Notes that from now on, the entity's writes to a table are recorded with their rows too.
     pub fn share(&mut self, table: &str) {
         if !self.is_shared(table) {
-            self.shared.insert(table.to_owned(), self.row(table).newest);
+            self.shared
+                .insert(table.to_owned(), self.table_row(table).newest);
         }
     }
 
-    /// Notes that the entity wrote a table without recording it with a row.
+    /// Notes that the entity has made an entity-only write to a table, which no row's entry has recorded.
     pub fn unshare(&mut self, table: &str) {
         self.shared.remove(table);
     }
 
-    /// Returns whether an event is newer than all of the entity's writes to a table that no row has recorded.
+    /// Returns whether an event is newer than all of the entity's writes to a table that no row's entry has recorded.
+    ///
+    /// If it is, the origins of a shared row are enough to decide about the event. Otherwise the entity's origins may have to limit
+    /// it too.
+    ///
+    /// Example: an older node applies version 5, and records it only with the entity. Then version 4 arrives at a newer node. The
+    /// shared row's entry would let it write, but this returns false.
     pub fn is_newer_than_entity_only_writes(&self, event: &IncomingEvent, table: &str) -> bool {
-        let newest = self.tables.get(table).unwrap_or(&self.unlisted).newest;
-        let unrecorded = self.shared.get(table).copied().unwrap_or(newest);
-        unrecorded.is_none_or(|origin| event.overwrites(&origin))
+        let newest_entity_only_write = match self.shared.get(table) {
+            Some(newest_before_sharing) => *newest_before_sharing,
+            None => self.table_row(table).newest,
+        };
+        newest_entity_only_write.is_none_or(|origin| event.overwrites(&origin))
     }
 }
 
@@ -491,9 +563,9 @@ mod tests {
         change: RowChange,
         columns: &[&'c str],
     ) -> AllowedChanges<'c> {
-        let extent = origins.allowed_changes(event, "people", change, columns);
-        origins.record(event, "people", &mapped(), &extent);
-        extent
+        let allowed = origins.allowed_changes(event, "people", change, columns);
+        origins.record(event, "people", &mapped(), &allowed);
+        allowed
     }
 
     fn encode(origins: EntityOrigins, version: i64) -> Option<String> {
@@ -539,9 +611,9 @@ mod tests {
         let mut origins = EntityOrigins::decode(stored.as_deref(), Some(&at(3)), false).unwrap();
         assert_eq!(origins.events(), [at(3), at(1)]);
         let late = origins.add(at(2), vec![false, true]);
-        let extent = write(&mut origins, &late, RowChange::Upsert, &["email", "name"]);
+        let allowed = write(&mut origins, &late, RowChange::Upsert, &["email", "name"]);
         assert_eq!(
-            (extent.decides_presence, extent.columns),
+            (allowed.decides_presence, allowed.columns),
             (false, vec!["email"])
         );
         assert_eq!(

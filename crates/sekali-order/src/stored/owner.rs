@@ -1,8 +1,16 @@
-//! Tells which entity or list owns a row.
+//! Finds the entity or list that owns a row, from the row's key alone.
 //!
-//! Most tables mirror one kind of entity, and are keyed by its id. Their rows need no stored order of their own, because the
-//! entity's order is theirs. The first event that writes a table shows whether it is such a table. The answer is stored and
-//! never changes, so every node finds the same owner for a row, whatever its configuration is.
+//! Most tables mirror one kind of entity, and are keyed by its id. Their rows need no stored order of their own, because the entity's
+//! order is also the row's. The first event that writes a table shows whether it is such a table. The answer is stored in
+//! `webhook_row_owners` and never changes, so every node finds the same owner for a row, whatever its configuration is.
+//!
+//! # Example
+//!
+//! | the first write                                            | the table's rows are owned by                           |
+//! | ---------------------------------------------------------- | ------------------------------------------------------- |
+//! | the order `7` writes the row with `id = 7`                 | orders: the row with `id = 8` belongs to the order `8`  |
+//! | its list writes the row with `order_id = 7` and `sku = x`  | lists: each row belongs to the list of its `order_id`   |
+//! | the order `7` writes the row with `customer_id = cus_1`    | nothing: each row gets an entry of its own              |
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +23,7 @@ use super::entries::RowWithList;
 use crate::ids::{KeyShape, KeyValues, ListId, RowId, parent_digest};
 use crate::schema::TableRules;
 
-/// What keeps the origins of a table's rows, if the rows do not.
+/// What stores the origins of a table's rows, in place of an entry for each row.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Owner {
@@ -25,12 +33,12 @@ pub enum Owner {
     List(ListOwner),
 }
 
-/// The owners of the tables that were asked about.
+/// The owners of the tables that have been loaded so far.
 #[derive(Clone)]
 pub struct TableOwners {
-    /// Whether the role may store the order of rows. If not, no table has an owner.
+    /// Whether Sekali's database role may store the order of rows. If not, no table has an owner.
     pub is_stored: bool,
-    /// The owner of the rows with each key.
+    /// The owner of the rows with each key. `None` if those rows have no owner.
     pub by_key: BTreeMap<Arc<KeyShape>, Option<Arc<Owner>>>,
 }
 
@@ -39,7 +47,7 @@ impl TableOwners {
         self.by_key.get(shape)?.as_deref()
     }
 
-    /// Returns the rule by which entities own the rows with a key, if they do.
+    /// Returns the rule by which entities own the rows with a key, if entities own them.
     pub(crate) fn entities(&self, shape: &KeyShape) -> Option<&EntityOwner> {
         match self.get(shape)? {
             Owner::Entity(owner) => Some(owner),
@@ -47,77 +55,78 @@ impl TableOwners {
         }
     }
 
-    /// Returns rows with their homes.
+    /// Pairs each row with its parent's list, if a list owns the rows with its key.
     pub fn with_lists<'r>(
         &self,
         rows: impl IntoIterator<Item = &'r RowId>,
     ) -> Vec<RowWithList<'r>> {
-        let mut homed: Vec<RowWithList<'r>> = Vec::new();
+        let mut paired: Vec<RowWithList<'r>> = Vec::new();
         for id in rows {
-            let home = match (self.get(&id.shape), homed.last()) {
-                (Some(Owner::List(owner)), Some((last, home)))
-                    if owner.have_one_parent(id, last) =>
-                {
-                    home.clone()
-                }
-                (Some(Owner::List(owner)), _) => owner.of_row(id).map(Arc::new),
-                _ => None,
+            let Some(Owner::List(owner)) = self.get(&id.shape) else {
+                paired.push((id, None));
+                continue;
             };
-            homed.push((id, home));
+
+            // The rows of one list usually come one after another. Reusing the previous row's list saves computing its digests again.
+            let parent_list = match paired.last() {
+                Some((previous, list)) if owner.have_same_parent(id, previous) => list.clone(),
+                _ => owner.list_of_row(id).map(Arc::new),
+            };
+            paired.push((id, parent_list));
         }
-        homed
+        paired
     }
 }
 
-/// How a table's key names the list that is a row's [home](super::entries).
+/// How a table's key names the parent's list, whose [entry](super::entries) locks a row and may store its origins.
 #[derive(Serialize, Deserialize)]
 pub struct ListOwner {
     /// The name of the list.
     list: String,
-    /// For each of the list's parent columns, its index in the key.
+    /// For each column that names the list's parent, its index in the key.
     parent: Vec<usize>,
 }
 
 impl ListOwner {
-    /// Finds a list of the table whose key has this shape and includes its parent.
+    /// Finds a list of the table whose rows have this key, if the key includes all columns that name the list's parent.
     pub(crate) fn infer(table: &TableRules, shape: &KeyShape) -> Option<Self> {
-        let mut lists = table
-            .lists
-            .iter()
-            .filter(|list| list.key_with(&shape.columns).is_some());
-        lists.find_map(|list| {
-            let parent = list
+        for list in &table.lists {
+            if list.key_with(&shape.columns).is_none() {
+                continue;
+            }
+
+            let parent_indexes: Option<Vec<usize>> = list
                 .parent
                 .iter()
-                .map(|(_, signature)| shape.index_of(signature));
-            Some(Self {
-                list: list.name.clone(),
-                parent: parent.collect::<Option<_>>()?,
-            })
-        })
+                .map(|(_, signature)| shape.index_of(signature))
+                .collect();
+            if let Some(parent) = parent_indexes {
+                return Some(Self {
+                    list: list.name.clone(),
+                    parent,
+                });
+            }
+        }
+        None
     }
 
-    /// Returns whether two rows have the same home.
-    fn have_one_parent(&self, one: &RowId, other: &RowId) -> bool {
-        one.shape == other.shape
-            && self
-                .parent
-                .iter()
-                .all(|index| one.values.get(*index) == other.values.get(*index))
+    /// Returns whether the keys of two rows name the same parent.
+    fn have_same_parent(&self, one: &RowId, other: &RowId) -> bool {
+        let has_same_value = |index: &usize| one.values.get(*index) == other.values.get(*index);
+        one.shape == other.shape && self.parent.iter().all(has_same_value)
     }
 
-    /// Returns the home of a row.
-    fn of_row(&self, id: &RowId) -> Option<ListId> {
-        let digest = |index: &usize| {
-            let signature = id.shape.columns.split(',').nth(*index)?;
-            Some(parent_digest(signature, id.values.get(*index)?.as_deref()))
-        };
-        let digests: Vec<String> = self.parent.iter().map(digest).collect::<Option<_>>()?;
-        Some(ListId::new(
-            &id.shape.table,
-            &self.list,
-            digests.iter().map(String::as_str),
-        ))
+    /// Returns the list that a row's key names.
+    fn list_of_row(&self, id: &RowId) -> Option<ListId> {
+        let mut digests = Vec::new();
+        for &index in &self.parent {
+            let signature = id.shape.columns.split(',').nth(index)?;
+            let value = id.values.get(index)?;
+            digests.push(parent_digest(signature, value.as_deref()));
+        }
+
+        let digests = digests.iter().map(String::as_str);
+        Some(ListId::new(&id.shape.table, &self.list, digests))
     }
 }
 
@@ -126,19 +135,24 @@ impl ListOwner {
 pub struct EntityOwner {
     /// What each key column holds.
     columns: Vec<KeyColumn>,
-    /// The entity's id, tenant, type and source, as far as no column holds them.
+    /// The [`parts`] that all owners have in common, because no key column holds them. A part that a column holds is empty here.
     fixed: [String; 4],
 }
 
+/// What one column of a table's key holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum KeyColumn {
     /// The part of the entity's key with this index in [`parts`].
     Part(usize),
+    /// A literal from the configuration.
     Constant(String),
 }
 
-/// Lists an entity's id, tenant, type and source.
+/// The index of the entity's id in [`parts`].
+const ID_PART: usize = 0;
+
+/// Lists an entity's id, tenant, type and source. Stored owners refer to these by index, so their order must not change.
 fn parts(entity: &EntityKey) -> [&str; 4] {
     [
         &entity.entity_id,
@@ -149,27 +163,45 @@ fn parts(entity: &EntityKey) -> [&str; 4] {
 }
 
 impl EntityOwner {
-    /// Finds the rule under which `entity` owns the row with this key, if there is one. `is_constant` has an entry for each
-    /// key column.
+    /// Finds the rule under which `entity` owns the row with this key, if there is one. `is_constant` has an entry for each key
+    /// column.
+    ///
+    /// Each column must be a literal or a part of the entity's key, and one of them must be the entity's id.
+    ///
+    /// Example: the order `7` of the tenant `a` writes the row with the key `(7, a)`. So the row `(8, b)` belongs to the order `8`
+    /// of the tenant `b`. If the key is only `7`, the tenant is fixed: orders of other tenants own no row, and the rows that they
+    /// write are shared.
     pub fn infer(entity: &EntityKey, key: &KeyValues, is_constant: &[bool]) -> Option<Self> {
         let parts = parts(entity);
+        let mut is_in_key = [false; 4];
+
         let mut columns = Vec::new();
         for (value, is_constant) in key.iter().zip(is_constant) {
             let value = value.as_deref()?;
-            let is_free = |part: usize| !columns.contains(&KeyColumn::Part(part));
-            columns.push(if *is_constant {
-                KeyColumn::Constant(value.to_owned())
-            } else {
-                KeyColumn::Part((0..4).find(|part| parts[*part] == value && is_free(*part))?)
-            });
+            if *is_constant {
+                columns.push(KeyColumn::Constant(value.to_owned()));
+                continue;
+            }
+
+            let part = (0..parts.len()).find(|&part| parts[part] == value && !is_in_key[part])?;
+            is_in_key[part] = true;
+            columns.push(KeyColumn::Part(part));
         }
-        let is_in_key = |part: usize| columns.contains(&KeyColumn::Part(part));
-        let fixed =
-            [0, 1, 2, 3].map(|part| if is_in_key(part) { "" } else { parts[part] }.to_owned());
-        is_in_key(0).then_some(Self { columns, fixed })
+        if !is_in_key[ID_PART] {
+            return None;
+        }
+
+        let fixed = std::array::from_fn(|part| {
+            if is_in_key[part] {
+                String::new()
+            } else {
+                parts[part].to_owned()
+            }
+        });
+        Some(Self { columns, fixed })
     }
 
-    /// Returns the entity that owns a row. It need not exist.
+    /// Returns the entity that owns a row. That entity need not have had any event.
     pub fn of_row(&self, key: &KeyValues) -> Option<EntityKey> {
         let [entity_id, scope, entity_type, source] = self.parts_of_row(key)?;
         Some(EntityKey {
@@ -180,7 +212,7 @@ impl EntityOwner {
         })
     }
 
-    /// Returns the [`parts`] of that entity.
+    /// Returns the [`parts`] of the entity that owns a row. Returns `None` if no entity can have this key.
     fn parts_of_row<'k>(&'k self, key: &'k KeyValues) -> Option<[&'k str; 4]> {
         let mut parts = self.fixed.each_ref().map(String::as_str);
         for (column, value) in self.columns.iter().zip(key.iter()) {
@@ -188,26 +220,35 @@ impl EntityOwner {
             match column {
                 KeyColumn::Part(part) if is_storable(value) => *parts.get_mut(*part)? = value,
                 KeyColumn::Constant(constant) if constant == value => {}
-                _ => return None,
+                KeyColumn::Part(_) | KeyColumn::Constant(_) => return None,
             }
         }
-        (!parts[0].is_empty()).then_some(parts)
+
+        if parts[ID_PART].is_empty() {
+            None
+        } else {
+            Some(parts)
+        }
     }
 
-    /// Returns the key of the row that an entity owns, if it is of the owners' kind.
+    /// Returns the key of the row that an entity owns. Returns `None` if the entity is not of the kind that owns the table's rows.
     pub fn row_of(&self, entity: &EntityKey) -> Option<KeyValues> {
-        let value = |column: &KeyColumn| match column {
-            KeyColumn::Part(part) => parts(entity).get(*part).map(|part| (*part).to_owned()),
+        let entity_parts = parts(entity);
+        let value_of = |column: &KeyColumn| match column {
+            KeyColumn::Part(part) => entity_parts.get(*part).map(|part| (*part).to_owned()),
             KeyColumn::Constant(constant) => Some(constant.clone()),
         };
-        let key: KeyValues = self.columns.iter().map(value).collect();
-        // See `EntityKey::parts` for why `==` is slow for empty parts.
-        let is_owner = self
-            .parts_of_row(&key)?
+        let key: KeyValues = self.columns.iter().map(value_of).collect();
+
+        // The key must lead back to this entity. It does not if a fixed part differs, as for the payment `8` in a table of orders.
+        //
+        // The parts are compared byte by byte. See `EntityKey::parts` for why `==` is slow for empty parts.
+        let owner_parts = self.parts_of_row(&key)?;
+        let is_owner = owner_parts
             .into_iter()
-            .zip(parts(entity))
+            .zip(entity_parts)
             .all(|(one, other)| one.bytes().eq(other.bytes()));
-        is_owner.then_some(key)
+        if is_owner { Some(key) } else { None }
     }
 }
 
