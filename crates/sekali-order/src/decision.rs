@@ -21,61 +21,65 @@ pub use effect::{AppliedStatus, EffectDecision};
 /// The decision about one event.
 #[derive(Debug)]
 pub struct Decision<'s> {
-    /// How it compares with its entity's last event.
+    /// How the event compares with its entity's last event.
     pub comparison: Comparison,
-    /// Whether it is applied now.
+    /// Whether the event is applied now, waits or fails.
     pub disposition: Disposition,
-    /// The decision about each of its plans, as the attempt records it.
+    /// The decision about each of the event's plans, as the attempt records it.
     pub effects: Vec<EffectDecision<'s>>,
-    /// What has to run, in this order, each with the index of its plan.
+    /// The writes to run, in this order, each with the index of its plan.
     ///
-    /// If the event is not applied, they are those that were decided until then. A value that does not fit its column fails it at once.
+    /// If the event waits or fails, this has the writes that were decided up to that point. They do not run. But if one of them has a
+    /// value that its column cannot hold, the event fails at once.
     pub writes: Vec<(usize, PlannedWrite<'s>)>,
-    /// What the snapshot [records](crate::Snapshot::record) once they have run.
+    /// What the caller has to [record](crate::Snapshot::record) in the snapshot once the writes have run.
     pub changes: OrderChanges,
-    /// Its sort key, if it needs one.
+    /// The event's sort key, if it needs one.
     pub placement: Option<Placement>,
-    /// The events whose rows have to be [written again](crate::DecisionMode::Rewrite), because this one shows that they are newer.
+    /// The events whose rows have to be [written again](crate::DecisionMode::Rewrite), because this event shows that a tie was
+    /// applied in the wrong order.
     pub successors: Vec<Successor>,
 }
 
-/// Whether an event is applied now.
+/// Whether an event is applied now, waits or fails.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Disposition {
-    /// Its writes run. It may have none.
+    /// The event's writes run. It may have none.
     Apply,
-    /// It waits until this time, unless another event wakes it.
+    /// The event waits until this time in milliseconds UTC, unless another event wakes it earlier.
     Wait(Reason, i64),
-    /// It is at fault, and becomes a dead letter.
+    /// The event cannot be applied as it is, and becomes a dead letter.
     Refuse(Failure),
-    /// The role may not use a table that an effect needs. The event becomes a dead letter with this message.
+    /// Sekali's database role may not use a table that an effect needs. The event becomes a dead letter with this message.
     LacksGrant(String),
 }
 
 /// The result of comparing an event with its entity, and any anomalies found.
 #[derive(Clone, Copy, Debug)]
 pub struct Comparison {
-    /// Whether it is newer than the entity's last event. Imported objects do not make a sent event stale.
+    /// Whether the event is newer than the entity's last event. An imported object does not make a sender's event stale.
     pub freshness: Freshness,
-    /// The same for its rows, which imported objects have written too.
+    /// Whether the event is newer for the purpose of writing rows. Imported objects count here, because they write rows too.
     pub row_freshness: Freshness,
     /// Whether another event has the same version and different content.
     pub has_version_conflict: bool,
-    /// Whether it has a lower version but a later time.
+    /// Whether the event has a lower version but a later time than the entity's last event.
     pub is_version_regressed: bool,
     /// Whether earlier versions did not arrive in time.
     pub gap_timed_out: bool,
-    /// Whether it is from before its entity's reset, and so older than all that came after, whatever its position is.
+    /// Whether the event belongs to the time before its entity's reset. It is then older than every event after the reset, whatever
+    /// its position is.
     pub precedes_reset: bool,
     /// The tie-breaker that was used, if the entity's last event has the same version, time and rank.
     pub tie: Option<TieRule>,
 }
 
 impl Comparison {
-    pub(crate) fn new(standing: Freshness) -> Self {
+    /// Creates a comparison that found no anomaly and no tie.
+    pub(crate) fn new(freshness: Freshness) -> Self {
         Self {
-            freshness: standing,
-            row_freshness: standing,
+            freshness,
+            row_freshness: freshness,
             has_version_conflict: false,
             is_version_regressed: false,
             gap_timed_out: false,
@@ -84,7 +88,7 @@ impl Comparison {
         }
     }
 
-    /// Returns whether a newer event of the entity was applied. An event that is applied again is still the newest.
+    /// Returns whether a newer event of the entity was applied. If the entity's last event is applied again, it is not late.
     pub fn is_late(&self) -> bool {
         !matches!(
             self.freshness,
@@ -114,12 +118,12 @@ impl Comparison {
     }
 }
 
-/// One thing to do. An effect may have several, or none.
+/// One step in carrying out an effect. An effect may have several steps, or none.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PlannedWrite<'s> {
     /// Upserts, updates or deletes one of the plan's rows.
     Row(RowWrite<'s>),
-    /// Deletes a row that has left a list, which need not be the plan's.
+    /// Deletes a row that has left a list. That may be another list than the plan's, such as one under a deleted parent.
     Leave(ListId, RowId),
     /// Runs the plan's statements.
     Statements(StatementsWrite<'s>),
@@ -132,15 +136,16 @@ pub enum PlannedWrite<'s> {
 /// A write of one row.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct RowWrite<'s> {
-    /// The index of the list's element that has its values. It is 0 for a single row.
+    /// The index of the list element that has the row's values. It is 0 for a single row.
     pub element: usize,
-    /// Whether it is an upsert of the columns of all effects on the table, instead of the effect's own statement.
+    /// Whether to run an upsert of the columns of all effects on the table, instead of the effect's own statement. A late delete
+    /// needs that to reset columns.
     pub is_widened: bool,
     /// The columns that do not get the event's own value.
     pub replaced: Vec<(&'s str, Replacement)>,
-    /// `None` if it creates a row that is absent.
+    /// What happens if the row is absent. `None` if the write does not need the row to exist, as an upsert that creates it.
     pub if_absent: Option<IfAbsent>,
-    /// Whether the row's version column may block it.
+    /// Whether the value in the row's version column may block the write.
     pub is_guarded: bool,
     /// Whether the version is only checked, and not written.
     pub keeps_version: bool,
@@ -149,9 +154,9 @@ pub struct RowWrite<'s> {
 /// What a column gets in place of the event's own value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Replacement {
-    /// The value that it has.
+    /// The value that the column already has.
     Keep,
-    /// Its default.
+    /// The column's default.
     Default,
     /// Null.
     Null,
@@ -166,7 +171,7 @@ pub enum Replacement {
 pub struct StatementsWrite<'s> {
     /// The parameters that get null, because the rows that they look up are deleted.
     pub nulls: Vec<&'s str>,
-    /// What it means if the row that they name is absent and the first statement changes nothing.
+    /// What happens if the first statement changes nothing, because the row that the statements name is absent.
     pub if_absent: IfAbsent,
 }
 
@@ -175,7 +180,7 @@ pub struct StatementsWrite<'s> {
 pub enum IfAbsent {
     /// The write changes no row.
     Skip,
-    /// The same, and the attempt says that Sekali had deleted the row.
+    /// The write changes no row, and the attempt records that Sekali had deleted the row.
     SkipDeleted,
     /// The event waits.
     Wait,
@@ -190,36 +195,37 @@ pub struct Placement {
     pub sort_key: SortKey,
     /// The other events that got a higher key.
     pub raised: Vec<(EventSummary, HandlerPosition)>,
-    /// The events that were forwarded before this untimed one, although they arrived later. They need new keys too.
+    /// If this event has no time: the events that were forwarded before it, although they arrived later. They need new keys too.
     ///
-    /// Say a restore was forwarded before the deletion that it undoes. Its key is then lower than the deletion's.
+    /// Example: a restore is forwarded before the deletion that it undoes. Without a new key, the restore would sort below the
+    /// deletion.
     pub forwarded_earlier: Vec<EventSummary>,
-    /// What replaces these keys for the destinations that follow states.
+    /// The keys that replace `sort_key` and `raised` for the destinations with `follow_states`.
     pub by_states: Vec<StatePlacement>,
 }
 
-/// An event's place for the handlers of one destination, which follow states.
+/// An event's sort key for one destination with `follow_states`.
 #[derive(Debug)]
 pub struct StatePlacement {
     /// The destination.
     pub destination: Arc<str>,
     /// The event's key, as its message stores it.
     pub sort_key: String,
-    /// The event that a row would now show, if `latest` has to run for it again.
+    /// The winning event of the order, if the `latest` handlers have to run for it again.
     pub resend: Option<LatestResend>,
 }
 
-/// An event that is due to be sent again, for `latest` only.
+/// An event that has to be sent again, to the `latest` handlers only.
 #[derive(Debug, PartialEq, Eq)]
 pub enum LatestResend {
-    /// It is sent.
+    /// The event can be sent.
     Event {
-        /// Its number in the inbox.
+        /// The event's number in the inbox.
         seq: i64,
-        /// Its new key.
+        /// The event's new key.
         sort_key: String,
     },
-    /// The event with this id cannot be sent: its body is gone, or the effect no longer sends it.
+    /// The event with this id cannot be sent, because its body is gone or the effect no longer sends it.
     Lost(String),
 }
 
@@ -228,6 +234,6 @@ pub enum LatestResend {
 pub struct Successor {
     /// The event.
     pub event: EventSummary,
-    /// How it compares with the entity's last event.
+    /// How the event compares with the entity's last event.
     pub freshness: Freshness,
 }

@@ -1,4 +1,6 @@
-//! An event and the plans of its effects, as the order sees them: rows and columns, and hardly any of their values.
+//! The input of a decision: an event and the plans of its effects.
+//!
+//! The engine builds these types from the configuration and the payload. They name rows and columns, and have hardly any values.
 
 use std::sync::Arc;
 
@@ -17,63 +19,76 @@ use crate::schema::{OrderedTable, SourceRules};
 use crate::stored::origin::Origin;
 use crate::stored::shared::Parents;
 
-/// One event. `'s` is the lifetime of the configuration.
+/// An event, with all that is needed to order it. `'s` is the lifetime of the configuration.
 #[derive(Clone, Debug)]
 pub struct OrderEvent<'s> {
-    /// The rules of its source.
+    /// The rules of the event's source.
     pub source: SourceRules<'s>,
-    /// Its entity. The id is empty if the source maps none.
+    /// The event's entity. Its id is empty if the source maps none.
     pub entity: EntityKey,
-    /// Its number in the inbox.
+    /// The event's number in the inbox.
     pub seq: i64,
-    /// Its position among its entity's events. An untimed event has the time of its arrival.
+    /// The event's position among its entity's events. An untimed event has the time of its arrival.
     pub position: Position,
-    /// When it arrived, in milliseconds UTC.
+    /// When the event arrived, in milliseconds UTC.
     pub received_at_ms: i64,
-    /// Its place in the sender's own sequence, if its sort key needs that.
+    /// The event's place in the sender's own sequence, if its sort key needs that.
     pub sequence: Option<SequenceValue>,
-    /// What its preset's rules say about it.
+    /// What the preset's rules say about the event.
     pub remapped: RemappedEvent,
-    /// Whether it is a variant that an operator accepted. Such an event is never ignored for its equal version.
+    /// Whether the event is a variant that an operator accepted. Such an event is never ignored for its equal version.
     pub is_accepted_variant: bool,
-    /// Whether nothing has tried to apply it before.
+    /// Whether this is the first attempt to apply the event.
     pub is_first_attempt: bool,
-    /// Whether its last attempt waited for a row.
+    /// Whether the event's last attempt waited for a row.
     pub has_waited_for_row: bool,
-    /// Whether an application or a route has answered it. It then counts as applied, whatever its effects do.
+    /// Whether an application or a route has answered the event. It then counts as applied, whatever its effects do.
     pub is_answered: bool,
-    /// Whether an application's handlers get it.
+    /// Whether the event is sent to an application's handlers, which order it by its sort key.
     pub needs_sort_key: bool,
-    /// What it reports to handlers that follow states. No destination is there twice.
+    /// The event's payment update for each destination with `follow_states`. No destination appears twice.
     pub handler_states: Vec<HandlerStateUpdate>,
-    /// The plans of the effects that match it, in their configured order.
+    /// The plans of the effects that handle the event, in their configured order.
     pub plans: Vec<Plan<'s>>,
 }
 
 impl OrderEvent<'_> {
-    /// Returns its entity, if it has one.
+    /// Returns the event's entity, if it has one.
     pub fn key(&self) -> Option<&EntityKey> {
-        (!self.entity.entity_id.is_empty()).then_some(&self.entity)
+        if self.entity.entity_id.is_empty() {
+            None
+        } else {
+            Some(&self.entity)
+        }
     }
 
-    /// Returns whether it has a time or version of its own.
+    /// Returns whether the sender gave the event a time or a version.
     pub fn is_timed(&self) -> bool {
         self.position.is_placed() && !self.remapped.is_untimed
     }
 
-    /// Returns its entity and the key of a plan, if that entity's origins can order the plan's write.
+    /// Returns the event's entity and the plan's key, if the plan's row could be that entity's own row.
+    ///
+    /// An entity's origins describe one row in each table, and compare events by position. So they cannot order the rows of a list,
+    /// or a write that goes by arrival.
     pub fn possible_owner<'e>(
         &'e self,
         plan: &'e Plan<'e>,
     ) -> Option<(&'e EntityKey, &'e EffectKey<'e>)> {
         let key = plan.key()?;
-        let may_own = self.source.table(key.table).is_some()
-            && plan.row_order() == EffectOrder::LatestWins
-            && !matches!(plan.action, PlanAction::List(_));
-        may_own.then_some((self.key()?, key))
+        let entity = self.key()?;
+
+        let is_table_ordered = self.source.table(key.table).is_some();
+        let goes_by_position = plan.row_order() == EffectOrder::LatestWins;
+        let is_list = matches!(plan.action, PlanAction::List(_));
+        if is_table_ordered && goes_by_position && !is_list {
+            Some((entity, key))
+        } else {
+            None
+        }
     }
 
-    /// Returns it as an origin, at its own position and before any reset.
+    /// Returns the event as an origin, with its unchanged position and without an epoch.
     pub fn origin(&self) -> Origin {
         Origin::new(&self.entity, &self.position, self.seq, self.received_at_ms)
     }
@@ -84,15 +99,16 @@ impl OrderEvent<'_> {
 pub struct RemappedEvent {
     /// Other keys under which earlier events of the same entity may be stored.
     pub former_entities: Vec<EntityKey>,
-    /// The entity key under the source's revision, or the second if that is the first, if it differs from the stored one.
+    /// The key of the event's entity under the source's current revision, if that differs from the stored key. A source on revision 1
+    /// uses revision 2 here, so that it can switch later.
     pub new_entity: Option<EntityKey>,
     /// Whether the event has no position of its own and is ordered after its entity's last event.
     pub is_untimed: bool,
-    /// Whether it deletes its entity.
+    /// Whether the event deletes its entity.
     pub deletes: bool,
-    /// Whether it undoes a deletion.
+    /// Whether the event undoes a deletion.
     pub restores: bool,
-    /// Whether earlier events of its entity have versions that no longer count.
+    /// Whether earlier events of the entity have versions that no longer count.
     pub drops_version: bool,
 }
 
@@ -101,11 +117,12 @@ pub struct RemappedEvent {
 pub struct Plan<'s> {
     /// The effect's name.
     pub name: &'s str,
-    /// Whether it follows the order of events.
+    /// Whether the effect follows the order of events.
     pub order: EffectOrder,
-    /// What it does.
+    /// What the effect does.
     pub action: PlanAction<'s>,
-    /// Set if its values cannot be read. The action then names no row, and has every column that the effect maps.
+    /// Set if the effect's values cannot be read from the event. The action then names no row, and has every column that the
+    /// effect maps.
     pub failure: Option<Failure>,
 }
 
@@ -127,7 +144,7 @@ pub enum PlanAction<'s> {
 }
 
 impl<'s> Plan<'s> {
-    /// Returns the key by which it names rows.
+    /// Returns the key by which the plan names rows.
     pub fn key(&self) -> Option<&EffectKey<'s>> {
         match &self.action {
             PlanAction::Row(row) => Some(&row.effect.key),
@@ -138,27 +155,28 @@ impl<'s> Plan<'s> {
         }
     }
 
-    /// Lists the rows that it names.
+    /// Lists the rows that the plan names.
     pub fn rows(&self) -> impl Iterator<Item = &RowId> {
-        let (one, list) = match &self.action {
-            PlanAction::Row(row) => (row.values.id.as_ref(), None),
-            PlanAction::List(list) => (None, list.values.as_ref()),
-            PlanAction::Statements(statements) => (
-                statements.row.as_ref().and_then(|row| row.id.as_ref()),
-                None,
-            ),
-            PlanAction::Transition(transition) => (
-                transition.row.as_ref().and_then(|row| row.id.as_ref()),
-                None,
-            ),
-            PlanAction::Message | PlanAction::Handler => (None, None),
+        let single_row = match &self.action {
+            PlanAction::Row(row) => row.values.id.as_ref(),
+            PlanAction::Statements(plan) => plan.row.as_ref().and_then(|row| row.id.as_ref()),
+            PlanAction::Transition(plan) => plan.row.as_ref().and_then(|row| row.id.as_ref()),
+            PlanAction::List(_) | PlanAction::Message | PlanAction::Handler => None,
         };
-        let elements = list.into_iter().flat_map(|list| &list.rows);
-        one.into_iter()
-            .chain(elements.filter_map(|row| row.id.as_ref()))
+
+        let list = match &self.action {
+            PlanAction::List(plan) => plan.values.as_ref(),
+            _ => None,
+        };
+        let rows_of_list = list
+            .into_iter()
+            .flat_map(|list| &list.rows)
+            .filter_map(|row| row.id.as_ref());
+
+        single_row.into_iter().chain(rows_of_list)
     }
 
-    /// Returns the row of its list's element with this index, or its one row.
+    /// Returns the row of the list element with this index. A plan that is not a list returns its single row.
     pub fn row(&self, element: usize) -> Option<&RowId> {
         match &self.action {
             PlanAction::List(list) => list.values.as_ref()?.rows.get(element)?.id.as_ref(),
@@ -166,7 +184,9 @@ impl<'s> Plan<'s> {
         }
     }
 
-    /// Returns the order in which its writes replace others in a shared row or a list. Only upserts, updates and deletes can go by arrival.
+    /// Returns the order in which the plan's writes replace others in a shared row or a list.
+    ///
+    /// Only upserts, updates and deletes can go by arrival. All other writes are recorded by their event's position.
     pub(crate) fn row_order(&self) -> EffectOrder {
         match self.action {
             PlanAction::Row(_) | PlanAction::List(_) => self.order,
@@ -180,20 +200,20 @@ impl<'s> Plan<'s> {
 pub struct EffectKey<'s> {
     /// The table as the effect names it.
     pub table: &'s str,
-    /// Its shape.
+    /// The key's normalized form, by which the rows of different effects are compared.
     pub shape: &'s KeyShape,
-    /// Its columns as the effect names them.
+    /// The key's columns as the effect names them.
     pub columns: &'s [String],
-    /// For each column of the shape, whether it is a literal. `None` if a column is looked up or comes from a list.
+    /// For each column of the shape, whether its value is a literal. `None` if a column is looked up or comes from a list.
     pub constants: Option<&'s [bool]>,
 }
 
-/// An upsert, update or delete, apart from any event.
+/// An upsert, update or delete as it is configured, without the values of any event.
 #[derive(Clone, Copy, Debug)]
 pub struct RowOperation<'s> {
-    /// The key of its rows.
+    /// The key by which the effect names rows.
     pub key: EffectKey<'s>,
-    /// What it does to them.
+    /// What the effect does to those rows.
     pub change: RowChange,
     /// The column that stores the entity's version.
     pub version_column: Option<&'s str>,
@@ -206,17 +226,18 @@ pub struct RowOperation<'s> {
 pub struct RowValues<'s> {
     /// The row. `None` if its whole key is null.
     pub id: Option<RowId>,
-    /// The ordered columns that get a value. For a delete, they are those that it resets if the row stays.
+    /// The ordered columns that get a value. For a delete, these are the columns that it resets if a newer upsert keeps the row.
     pub columns: Vec<&'s str>,
     /// The columns that get a value only in a new row.
     pub new_row_columns: Vec<&'s str>,
     /// The values that are looked up.
     pub lookups: Vec<Lookup<'s>>,
-    /// Each [guarded](RowPlan::guards) column that gets a text, with that text. They are the only values that the order sees.
+    /// Each [guarded](RowPlan::guards) column that gets a text, with that text. This crate sees no other column values.
     pub guarded: Vec<(&'s str, String)>,
 }
 
 impl RowValues<'_> {
+    /// Returns the text that the event gives a guarded column.
     pub(crate) fn guarded_text(&self, column: &str) -> Option<&str> {
         let (_, text) = self.guarded.iter().find(|(name, _)| *name == column)?;
         Some(text)
@@ -228,12 +249,12 @@ impl RowValues<'_> {
     }
 }
 
-/// A value that is replaced by a column of another row.
+/// A value that is found in another row, such as the primary key of the customer with a given Stripe id.
 #[derive(Clone, Debug)]
 pub struct Lookup<'s> {
-    /// The column or parameter that gets it.
+    /// The column or parameter that gets the value.
     pub name: &'s str,
-    /// The row that it searches for.
+    /// The row to search for.
     pub row: RowId,
     /// That row's table, as the effect names it.
     pub table: &'s str,
@@ -246,57 +267,65 @@ pub struct Lookup<'s> {
 pub struct RowPlan<'s> {
     /// The effect.
     pub effect: RowOperation<'s>,
-    /// Its values.
+    /// The event's values for the row.
     pub values: RowValues<'s>,
-    /// The digests of its values in columns that name the parent of some list.
+    /// The digests of the values in columns that name the parent of some list.
     pub parents: Parents,
-    /// The effect's `states`, and what the event reports.
+    /// The effect's `states`, and what the event says about its payment attempt.
     pub states: Option<(&'s States, PlannedState)>,
-    /// The guards of the columns that it may write.
+    /// The guards of the columns that the effect may write.
     pub guards: Vec<&'s Guard>,
 }
 
 impl RowPlan<'_> {
-    /// Returns whether its decision may need the values that its row has in guarded columns.
+    /// Returns whether the decision may need the values that the user's row has in its guarded columns.
     pub fn may_be_guarded(&self) -> bool {
         self.guards
             .iter()
             .any(|guard| !guard.keep.is_empty() || self.reports_no_money())
     }
 
-    /// Returns whether a value in a guard's column may change a decision that was made while the row was absent.
+    /// Returns whether `value` in a guard's column may change a decision that was made while the row was absent.
+    ///
+    /// Example: an "expired" event finds no row for its order, and so cannot lock one. Before the event inserts the row, the shop
+    /// creates it as PAID. The event has to be decided again, or it would overwrite that payment.
     pub fn may_be_stopped_by(&self, guard: &Guard, value: &str) -> bool {
-        self.values.guarded_text(&guard.column) != Some(value)
-            && (guard.keeps(value) || (self.reports_no_money() && guard.stops_unpaid(value)))
+        let writes_same_value = self.values.guarded_text(&guard.column) == Some(value);
+        if writes_same_value {
+            return false;
+        }
+        guard.keeps(value) || (self.reports_no_money() && guard.stops_unpaid(value))
     }
 
+    /// Returns whether the effect has `states`, and the event's state is neither paid nor refunded.
     fn reports_no_money(&self) -> bool {
-        self.states.as_ref().is_some_and(|(_, planned)| {
-            planned
-                .state
-                .as_ref()
-                .is_none_or(|(_, merit)| !merit.has_money())
-        })
+        let Some((_, planned)) = &self.states else {
+            return false;
+        };
+        match &planned.state {
+            Some((_, rank)) => !rank.has_money(),
+            None => true,
+        }
     }
 
-    /// Returns the report of the event `origin`, if the effect has `states`.
+    /// Returns the payment update of the event `origin`, if the effect has `states`.
     pub fn payment_update(&self, origin: &Arc<Origin>, is_timed: bool) -> Option<PaymentUpdate> {
         let (_, planned) = self.states.as_ref()?;
         Some(planned.report(origin.clone(), is_timed, &self.values.columns))
     }
 }
 
-/// What one event reports about a payment attempt.
+/// What one event says about a payment attempt, as it is read from the payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlannedState {
     /// A digest of the payment attempt's id. It is empty if a row has only one.
     pub attempt: String,
-    /// The state, if the event has one.
+    /// The name and the rank of the state, if the event has one.
     pub state: Option<(String, PaymentRank)>,
 }
 
 impl PlannedState {
-    /// Creates the report of the event `origin`, which gives a value to `columns`.
+    /// Creates the payment update of the event `origin`, which gives a value to `columns`.
     pub(crate) fn report(
         &self,
         origin: Arc<Origin>,
@@ -319,9 +348,9 @@ impl PlannedState {
 pub struct ListPlan<'s> {
     /// The upsert of each row.
     pub effect: RowOperation<'s>,
-    /// Every ordered column that it maps.
+    /// Every ordered column that the effect maps.
     pub columns: Vec<&'s str>,
-    /// `None` if the event has no list, which changes nothing.
+    /// `None` if the payload lacks the list. Unlike an empty list, that changes nothing.
     pub values: Option<ListValues<'s>>,
 }
 
@@ -330,15 +359,15 @@ pub struct ListPlan<'s> {
 pub struct ListValues<'s> {
     /// The list.
     pub id: ListId,
-    /// The digest of each of its parent's columns.
+    /// The digest of each column that names the parent.
     pub parents: Parents,
-    /// The row that its rows belong to.
+    /// The parent's row.
     pub parent: ParentReference<'s>,
-    /// The row of each element. One row may be there several times.
+    /// The row of each element. Several elements may name the same row.
     pub rows: Vec<RowValues<'s>>,
-    /// Whether the provider has more elements.
+    /// Whether the provider has more elements than the event lists. Such a list deletes no row.
     pub is_cut_short: bool,
-    /// Set if an element has no key, or two with one key differ.
+    /// Set if an element has no key, or two elements have the same key and different values.
     pub failure: Option<Failure>,
 }
 
@@ -347,7 +376,7 @@ pub struct ListValues<'s> {
 pub enum ParentReference<'s> {
     /// By values that are looked up.
     LookedUp(Vec<Lookup<'s>>),
-    /// By a foreign key to this row, in the table that the database names so.
+    /// By a foreign key to this row. The text is the name of the row's table, as the database spells it.
     ForeignKey(RowId, String),
     /// Nothing shows which table has the parent.
     Unknown,
@@ -356,13 +385,13 @@ pub enum ParentReference<'s> {
 /// The plan for the user's statements.
 #[derive(Clone, Debug)]
 pub struct StatementsPlan<'s> {
-    /// The row that they write, if the configuration names it.
+    /// The row that the statements write, if the configuration names it.
     pub row: Option<StatementRow<'s>>,
-    /// What they do to each ordered table that they may write.
+    /// What the statements do to each ordered table that they may write.
     pub writes: Vec<(&'s OrderedTable, TableWrite)>,
-    /// Whether `latest_wins` compares the columns that they write. Otherwise any newer event of the entity skips them.
+    /// Whether `latest_wins` compares the columns that the statements write. Otherwise any newer event of the entity skips them.
     pub compares_columns: bool,
-    /// How many columns they set, if they are a single update.
+    /// How many columns are set, if the only statement is an update.
     pub only_sets: Option<usize>,
     /// Whether the event waits if the first statement finds no row.
     pub waits_for_row: bool,
@@ -373,22 +402,22 @@ pub struct StatementsPlan<'s> {
 /// The row that statements name.
 #[derive(Clone, Debug)]
 pub struct StatementRow<'s> {
-    /// Its key.
+    /// The row's key.
     pub key: EffectKey<'s>,
-    /// `None` if that key is null, or its table has no order.
+    /// `None` if the key is null, or the table has no order.
     pub id: Option<RowId>,
     /// The values of the key that are looked up.
     pub lookups: Vec<Lookup<'s>>,
-    /// What the statements do to it, if they write it.
+    /// What the statements do to the row, if they write it.
     pub write: Option<TableWrite>,
 }
 
 /// What statements do to one table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableWrite {
-    /// [`RowChange::Replace`] if they insert, or if it is unknown.
+    /// The kind of change. It is [`RowChange::Replace`] if the statements insert, or if it is unknown what they do.
     pub change: RowChange,
-    /// The columns that their updates set, in lower case.
+    /// The columns that the `update` statements set, in lower case.
     pub columns: Vec<String>,
 }
 
@@ -399,15 +428,17 @@ impl TableWrite {
         columns: Vec::new(),
     };
 
-    /// Lists which of a table's columns it writes.
+    /// Lists those of a table's `columns` that the statements write. A delete or an insert counts as writing all of them.
     pub fn among<'c>(&self, columns: &'c [String]) -> Vec<&'c str> {
+        let writes_whole_row = matches!(self.change, RowChange::Delete | RowChange::Replace);
         let is_written = |name: &&str| {
-            matches!(self.change, RowChange::Delete | RowChange::Replace)
+            writes_whole_row
                 || self
                     .columns
                     .iter()
                     .any(|set| set.eq_ignore_ascii_case(name))
         };
+
         columns
             .iter()
             .map(String::as_str)
@@ -434,12 +465,12 @@ pub struct TransitionPlan<'s> {
 /// The row that has a state machine's state.
 #[derive(Clone, Debug)]
 pub struct StateRow<'s> {
-    /// Its key.
+    /// The row's key.
     pub key: EffectKey<'s>,
-    /// `None` if that key is null, or its table has no order.
+    /// `None` if the key is null, or the table has no order.
     pub id: Option<RowId>,
     /// The values of the key that are looked up.
     pub lookups: Vec<Lookup<'s>>,
-    /// The column.
+    /// The column that has the state.
     pub column: &'s str,
 }

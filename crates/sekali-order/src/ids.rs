@@ -1,4 +1,4 @@
-//! The identities of rows, lists and events. Those of rows and lists are known before any lookup.
+//! The identities of rows, lists and events. Rows and lists are identified without a query, even if their keys have lookups.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -16,26 +16,28 @@ pub struct KeyShape {
 }
 
 impl KeyShape {
-    /// Returns the digest under which the owner of its rows is stored.
+    /// Returns the digest under which the owner of the rows with this key is stored.
     pub fn digest(&self) -> String {
         digest([Some(&*self.columns)])
     }
 
-    /// Returns the index of a column, which is named with its lookup.
+    /// Returns the index of a column in the key. `signature` is the column's name with its lookup, as in [`Self::columns`].
     pub fn index_of(&self, signature: &str) -> Option<usize> {
-        self.columns.split(',').position(|own| own == signature)
+        self.columns
+            .split(',')
+            .position(|column| column == signature)
     }
 }
 
-/// The values of a row's key, each in the one spelling of its column's type.
+/// The values of a row's key. Each is normalized for its column's type, so that equal values have equal text.
 pub type KeyValues = Arc<[Option<String>]>;
 
 /// A row of a user's table.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RowId {
-    /// Its table and key columns.
+    /// The row's table and key columns.
     pub shape: Arc<KeyShape>,
-    /// Their values. For a column with a lookup, it is the value that is looked up.
+    /// The values of those columns. A column with a lookup has the value that is searched for, and not the result.
     pub values: KeyValues,
 }
 
@@ -46,7 +48,7 @@ impl Hash for RowId {
 }
 
 impl RowId {
-    /// Returns it as a table that ignores letter case sees it.
+    /// Returns this id with its values in lower case, to compare rows as a case-insensitive table does.
     pub fn in_lower_case(&self) -> Self {
         let values = self
             .values
@@ -58,14 +60,14 @@ impl RowId {
         }
     }
 
-    /// Returns the key of its stored origins. It is a digest, because a key may be long, and may be personal.
+    /// Returns the key under which the row's origins are stored. It is a digest, because a key may be long or hold personal data.
     pub fn digest(&self) -> String {
         let values = self.values.iter().map(Option::as_deref);
         digest([Some(&*self.shape.columns)].into_iter().chain(values))
     }
 }
 
-/// The rows that one list has for one parent.
+/// A list: the rows that an effect with `each` keeps for one parent, such as the items of one order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ListId {
     /// The identity of the rows' table.
@@ -95,9 +97,9 @@ impl ListId {
 /// A stored event, named by its id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EventRef {
-    /// An entity of its source and tenant.
+    /// An entity with the event's source and tenant. An event id is unique only within those.
     pub entity: EntityKey,
-    /// Its id.
+    /// The event's id.
     pub event_id: String,
 }
 
@@ -110,7 +112,7 @@ impl EventRef {
     }
 }
 
-/// Hashes values so that no two lists of them collide by joining differently.
+/// Hashes a sequence of values. Each value is preceded by its length, so `["ab", "c"]` and `["a", "bc"]` get different digests.
 pub fn digest<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> String {
     let mut digest = Sha256::new();
     for value in values {
@@ -121,12 +123,12 @@ pub fn digest<'v>(values: impl IntoIterator<Item = Option<&'v str>>) -> String {
     hex::encode(&digest.finalize()[..16])
 }
 
-/// Returns the digest by which a row remembers its value in a column that names its parent.
+/// Returns the digest of a row's value in a column that names its parent. The stored order keeps this in place of the value.
 pub fn parent_digest(signature: &str, value: Option<&str>) -> String {
     digest([Some(signature), value])[..16].to_owned()
 }
 
-/// Returns one name for the ways in which effects may write a table's: `Orders`, `orders` and `public.orders`.
+/// Normalizes a table's name, so that `Orders`, `orders` and `public.orders` all have the same order.
 pub fn table_identity(name: &str) -> String {
     let plain = name.strip_prefix("public.").or(name.strip_prefix("main."));
     plain.unwrap_or(name).to_ascii_lowercase()

@@ -1,4 +1,4 @@
-//! The decision about one effect, and the status that follows from those of an event.
+//! The decision about one effect, and the status that an event gets from the decisions about all of its effects.
 
 use sekali_model::order::{EffectOrder, TieRule};
 use sekali_model::reason::{Reason, Status};
@@ -10,15 +10,17 @@ use crate::rules::compare::Freshness;
 use crate::rules::row::{AllowedChanges, RowChange};
 use crate::stored::origin::Origin;
 
+/// What became of an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum DecisionKind {
+    /// The effect runs, in full or in part.
     Applied,
-    /// It ran, and changed no row.
+    /// The effect ran, and changed no row.
     Unchanged,
-    /// Newer events replaced all that it would write.
+    /// Newer events replaced all that the effect would write, or a row that it needs was deleted.
     Skipped,
-    /// Its state machine does not take the transition.
+    /// The effect's state machine does not take the transition.
     Ignored,
 }
 
@@ -40,19 +42,19 @@ pub struct EffectDecision<'s> {
     /// The columns that a late event writes or resets.
     #[serde(skip_serializing_if = "Option::is_none")]
     columns: Option<Vec<&'s str>>,
-    /// How many rows it changed. An upsert or delete of one row has no number.
+    /// How many rows the effect changed. It is left out for an upsert or delete of one row.
     #[serde(skip_serializing_if = "Option::is_none")]
     rows: Option<u64>,
-    /// The same for each statement that ran, if there are several.
+    /// How many rows each statement changed, if there are several or they belong to a transition.
     #[serde(skip_serializing_if = "Option::is_none")]
     statement_rows: Option<Vec<u64>>,
-    /// What else a reader should know. It quotes no value, because erasing an event leaves its decisions.
+    /// An explanation for operators. It must quote no value, because an event's decisions remain after the event is erased.
     #[serde(skip_serializing_if = "Option::is_none")]
     note: Option<String>,
-    /// Whether it was left out because it needs a row that Sekali deleted.
+    /// Whether the effect was left out because it needs a row that Sekali deleted.
     #[serde(skip)]
     lacks_row: bool,
-    /// Whether its row shows a payment that no event has reported, and therefore stays as it is.
+    /// Whether the effect's row stays as it is, because it shows a payment that no event has reported.
     #[serde(skip)]
     pub is_paid_elsewhere: bool,
 }
@@ -65,6 +67,7 @@ impl<'s> EffectDecision<'s> {
             Freshness::Newer => None,
         };
         let is_skipped = reason.is_some() && plan.order == EffectOrder::LatestWins;
+
         Self {
             effect: plan.name,
             decision: if is_skipped {
@@ -85,26 +88,32 @@ impl<'s> EffectDecision<'s> {
         }
     }
 
-    /// Decides a write by the events that wrote its row. `newer` is one of them.
+    /// Records how much of its row the effect may write. `newer` is a newer event that wrote the row, if one is known.
+    ///
+    /// Example: a late upsert has `name` and `email`, and a newer event has written `name`. The effect counts as applied, and the
+    /// decision lists only `email`.
     pub(crate) fn limit(
         &mut self,
-        extent: &AllowedChanges<'s>,
+        allowed: &AllowedChanges<'s>,
         newer: Option<&Origin>,
         order: EffectOrder,
     ) {
-        let is_whole = match extent.change {
-            RowChange::Update => extent.is_whole,
-            RowChange::Delete => extent.decides_presence,
-            RowChange::Upsert | RowChange::Replace => extent.decides_presence && extent.is_whole,
+        let writes_everything = match allowed.change {
+            RowChange::Update => allowed.is_whole,
+            RowChange::Delete => allowed.decides_presence,
+            RowChange::Upsert | RowChange::Replace => allowed.decides_presence && allowed.is_whole,
         };
+
         self.decision = DecisionKind::Applied;
-        if !is_whole {
-            self.columns = Some(extent.columns.clone());
+        if !writes_everything {
+            self.columns = Some(allowed.columns.clone());
             self.blame(newer, order);
         }
     }
 
-    /// Decides statements by the events that wrote what they write. `newer` is one of them.
+    /// Records whether the effect's statements may run. They run in full or not at all.
+    ///
+    /// `newer` is a newer event that wrote their row, if one is known.
     pub(crate) fn allow_if(&mut self, is_allowed: bool, newer: Option<&Origin>) {
         if is_allowed {
             self.decision = DecisionKind::Applied;
@@ -114,29 +123,32 @@ impl<'s> EffectDecision<'s> {
         }
     }
 
-    /// Records that newer events have replaced all of it.
+    /// Records that newer events have replaced everything that the effect would write.
     pub(crate) fn skip(&mut self) {
         self.decision = DecisionKind::Skipped;
         self.columns = None;
         self.reason.get_or_insert(Reason::OlderTime);
     }
 
-    /// Names the newer event, unless the entity's own order explains the decision.
+    /// Names the newer event that limited the effect, unless the comparison with the entity already gave a reason.
     pub(crate) fn blame(&mut self, newer: Option<&Origin>, order: EffectOrder) {
         let Some(newer) = newer else { return };
-        let (reason, is) = match order {
-            EffectOrder::LatestWins if self.reason.is_some() => return,
+        if order == EffectOrder::LatestWins && self.reason.is_some() {
+            return;
+        }
+
+        let (reason, why_it_wins) = match order {
             EffectOrder::LatestWins => (Reason::OlderTime, "is newer"),
             EffectOrder::None => (Reason::EarlierArrival, "was received later"),
         };
         self.reason = Some(reason);
         self.note(format!(
-            "the event {} of {} wrote the row, and {is}",
+            "the event {} of {} wrote the row, and {why_it_wins}",
             newer.position.event_id, newer.entity.source
         ));
     }
 
-    /// Records that another event has the same time or none, and a later state.
+    /// Records that the event `later` wins by its state, because times could not order the two events.
     pub(crate) fn precedes_by_state(&mut self, later: &Origin) {
         self.reason = Some(Reason::EarlierInSequence);
         self.note(format!(
@@ -145,7 +157,7 @@ impl<'s> EffectDecision<'s> {
         ));
     }
 
-    /// Records that it is left out, because the row that it needs in a table was deleted.
+    /// Records that the effect is left out, because the row that it needs in `table` was deleted.
     pub fn lacks_deleted_row(&mut self, table: &str) {
         self.decision = DecisionKind::Skipped;
         self.columns = None;
@@ -154,7 +166,7 @@ impl<'s> EffectDecision<'s> {
         self.note(format!("the row in {table} that it needs was deleted"));
     }
 
-    /// Records how many rows it changes.
+    /// Records how many rows the effect changes.
     pub(crate) fn count_rows(&mut self, rows: u64) {
         self.rows = Some(rows);
         self.decision = if rows == 0 {
@@ -164,7 +176,7 @@ impl<'s> EffectDecision<'s> {
         };
     }
 
-    /// Records that one of the rows that it was to change is not there.
+    /// Records that one of the rows that the effect was to change turned out to be absent.
     pub fn miss_row(&mut self) {
         if self.runs() {
             self.count_rows(self.rows.unwrap_or(1).saturating_sub(1));
@@ -173,18 +185,26 @@ impl<'s> EffectDecision<'s> {
 
     /// Records how many rows each statement changed.
     pub fn count_statements(&mut self, rows: Vec<u64>) {
-        // A transition has changed a state, whatever its statements do.
-        if self.step.is_none() {
+        // A transition has changed a state, so it counts as applied even if its statements change no row.
+        let is_transition = self.step.is_some();
+        if !is_transition {
             self.count_rows(rows.iter().sum());
         }
-        self.statement_rows = (rows.len() > 1 || self.step.is_some()).then_some(rows);
+
+        // For a single statement outside of a transition, the total says it all.
+        self.statement_rows = if is_transition || rows.len() > 1 {
+            Some(rows)
+        } else {
+            None
+        };
     }
 
+    /// Sets the note, and replaces any earlier one.
     pub(crate) fn note(&mut self, note: impl Into<String>) {
         self.note = Some(note.into());
     }
 
-    /// Adds to its note. The rows of one list may each have something to say.
+    /// Appends to the note, unless it already has this text. Several rows of one list may each add a note.
     pub(crate) fn add_note(&mut self, note: impl Into<String>) {
         let note = note.into();
         match &mut self.note {
@@ -194,16 +214,17 @@ impl<'s> EffectDecision<'s> {
         }
     }
 
-    /// Returns its note, after the effect's name.
+    /// Returns the note, preceded by the effect's name.
     pub fn explanation(&self) -> Option<String> {
         Some(format!("{}: {}", self.effect, self.note.as_ref()?))
     }
 
-    /// Returns whether a newer event has limited it.
+    /// Returns whether a newer event has limited what the effect writes.
     pub fn is_late(&self) -> bool {
         self.reason.is_some() && self.decision != DecisionKind::Unchanged
     }
 
+    /// Returns whether the effect runs, even if it changes no row.
     pub(crate) fn runs(&self) -> bool {
         matches!(
             self.decision,
@@ -211,6 +232,7 @@ impl<'s> EffectDecision<'s> {
         )
     }
 
+    /// Records that the state machine does not take the transition.
     pub(crate) fn ignore(&mut self, reason: Reason) {
         self.decision = DecisionKind::Ignored;
         self.reason = Some(reason);
@@ -223,11 +245,11 @@ impl<'s> EffectDecision<'s> {
     /// Returns the new state, if a transition is taken.
     pub fn new_state(&self) -> Option<&str> {
         let [_, to] = self.step.as_ref()?;
-        self.runs().then_some(to)
+        if self.runs() { Some(to) } else { None }
     }
 }
 
-/// The status of an event that was applied, and why it has that.
+/// The status of an event that was applied, with its reason.
 #[derive(Debug, PartialEq, Eq)]
 pub struct AppliedStatus<'d> {
     /// The status.
@@ -239,45 +261,59 @@ pub struct AppliedStatus<'d> {
 }
 
 impl<'d> AppliedStatus<'d> {
-    /// Derives it from the decisions about an event's effects. The cases are in order of precedence.
+    /// Derives an event's status from the decisions about its effects. The cases are in order of precedence.
+    ///
+    /// Example: an event with a name and an email address arrives late. If no newer event has an email address, the event writes it
+    /// and is `processed`, with the reason `older_time`. If newer events have both, it is `ignored_out_of_order`.
     pub fn of(
         effects: &'d [EffectDecision<'_>],
         comparison: &Comparison,
         is_answered: bool,
     ) -> Self {
-        let find = |wanted| effects.iter().find(|effect| effect.decision == wanted);
-        let outcome = |status, reason| Self {
+        let first_with = |kind| effects.iter().find(|effect| effect.decision == kind);
+
+        if first_with(DecisionKind::Applied).is_some() || is_answered {
+            return Self::new(Status::Processed, comparison.reason());
+        }
+
+        // An effect had its turn, and found no row to change.
+        let ran_without_change = first_with(DecisionKind::Unchanged).is_some();
+        if ran_without_change || effects.iter().any(|effect| effect.lacks_row) {
+            let reason = comparison.anomaly().unwrap_or(Reason::Unchanged);
+            return Self::new(Status::Processed, Some(reason));
+        }
+
+        if effects.is_empty() {
+            return Self::new(Status::IgnoredUnmatched, Some(Reason::NoEffect));
+        }
+
+        if let Some(ignored) = first_with(DecisionKind::Ignored) {
+            return match &ignored.step {
+                Some(step) => Self {
+                    status: Status::IgnoredTransition,
+                    reason: ignored.reason,
+                    ignored_step: Some(step),
+                },
+                // The payload names no state of the machine.
+                None => Self::new(Status::IgnoredUnmatched, ignored.reason),
+            };
+        }
+
+        // All effects were skipped. If the entity's last event is this very event, it is a repeat and not out of order.
+        if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
+            return Self::new(Status::Processed, Some(Reason::AlreadyApplied));
+        }
+
+        // The event may be the newest of its entity, and have lost to another entity's event. Then only the effect knows the reason.
+        let reason = comparison.reason().or(effects[0].reason);
+        Self::new(Status::IgnoredOutOfOrder, reason)
+    }
+
+    fn new(status: Status, reason: Option<Reason>) -> Self {
+        Self {
             status,
             reason,
             ignored_step: None,
-        };
-        if find(DecisionKind::Applied).is_some() || is_answered {
-            outcome(Status::Processed, comparison.reason())
-        } else if find(DecisionKind::Unchanged).is_some()
-            || effects.iter().any(|effect| effect.lacks_row)
-        {
-            outcome(
-                Status::Processed,
-                comparison.anomaly().or(Some(Reason::Unchanged)),
-            )
-        } else if effects.is_empty() {
-            outcome(Status::IgnoredUnmatched, Some(Reason::NoEffect))
-        } else if let Some(ignored) = find(DecisionKind::Ignored) {
-            match &ignored.step {
-                Some(step) => Self {
-                    ignored_step: Some(step),
-                    ..outcome(Status::IgnoredTransition, ignored.reason)
-                },
-                // The payload names no state of the machine.
-                None => outcome(Status::IgnoredUnmatched, ignored.reason),
-            }
-        } else if comparison.freshness == Freshness::Stale(Reason::AlreadyApplied) {
-            outcome(Status::Processed, Some(Reason::AlreadyApplied))
-        } else {
-            outcome(
-                Status::IgnoredOutOfOrder,
-                comparison.reason().or(effects[0].reason),
-            )
         }
     }
 }
