@@ -1,8 +1,11 @@
 //! Admission: the group commit that stores verified events in the inbox.
 //!
-//! Each transaction takes the deliveries that queued during the previous commit. There is no timer, so an idle receiver
-//! answers after one insert, and a busy one gets full batches. If the queue is full, a delivery is refused at once. A
-//! delivery gets its receipt only after the commit. The events of one request are stored together or not at all.
+//! Each transaction takes the deliveries that were queued during the previous commit. There is no timer, so an idle receiver
+//! answers after one insert, and a busy one gets full batches. If the queue is full, a delivery is refused at once. On PostgreSQL
+//! and MySQL, admission has its own connections, so no other work delays a delivery. On SQLite it has priority over other writes.
+//!
+//! A delivery gets its receipt only after the commit, so a 2xx means that it is on disk. That holds for duplicates too: there is
+//! no cache of known ids. The events of one request are stored together or not at all.
 
 use std::sync::Arc;
 
@@ -23,14 +26,18 @@ mod rejected;
 /// A handle for storing deliveries in the inbox. Clones share it.
 #[derive(Clone)]
 pub struct Admission {
-    queue: mpsc::Sender<QueuedRequest>,
-    rejected: mpsc::Sender<Rejected>,
+    requests: mpsc::Sender<QueuedRequest>,
+    rejections: mpsc::Sender<Rejected>,
+    /// Counts the rejections for which `rejections` has no room.
     overflow: Arc<rejected::RejectionOverflow>,
     releaser: batch::LeaseReleaser,
     compression: Compression,
 }
 
 /// Releases the leases in a request's receipts if the request is cancelled before it reads them.
+///
+/// Example: a synchronous sender disconnects just after its event was committed with a lease. Without the release, no worker could
+/// apply the event until that lease expired.
 struct ReceiptGuard {
     receipts: oneshot::Receiver<Result<Vec<Receipt>>>,
     releaser: batch::LeaseReleaser,
@@ -38,6 +45,7 @@ struct ReceiptGuard {
 
 impl Drop for ReceiptGuard {
     fn drop(&mut self) {
+        // If the receipts are not here yet, `close` makes the writer's send fail, and the writer releases the leases.
         self.receipts.close();
         if let Ok(Ok(receipts)) = self.receipts.try_recv() {
             self.releaser.release(receipts);
@@ -59,58 +67,61 @@ pub struct AdmissionTasks {
 impl Admission {
     /// Starts the tasks that write deliveries and rejections.
     pub(crate) fn start(claims: QueueConsumer, grants: Grants) -> (Self, AdmissionTasks) {
-        let (store, limits) = (claims.store.clone(), claims.limits);
-        let (queue, waiting) = mpsc::channel(limits.admission_queue_len);
-        let (rejected, refused) = mpsc::channel(limits.rejected_queue_len);
-        let overflow = Arc::new(rejected::RejectionOverflow::default());
-        // SQLite has only one writer.
+        let store = claims.store.clone();
+        let limits = claims.limits;
+        let supervisor = store.supervisor().clone();
+        let compression = store.compression();
+        let (requests, request_receiver) = mpsc::channel(limits.admission_queue_len);
+        let (rejections, rejection_receiver) = mpsc::channel(limits.rejected_queue_len);
+
+        // Each task commits one batch at a time. SQLite has only one writer.
         let batches_at_once = if store.is_alone() {
             1
         } else {
             limits.admission_batches_at_once
         };
         let releaser = batch::LeaseReleaser(Arc::new(claims.clone()));
-        let batches = batch::BatchWriter {
+        let batch_writer = batch::BatchWriter {
             releaser: releaser.clone(),
-            // It reads the marks of erasures.
+            // The fast path's statements read the erasure marks, so the database role must be allowed to.
             has_fast_path: grants.erasures,
             claims,
             in_flight: InFlight::default(),
         };
-        let (supervisor, compression) = (store.supervisor().clone(), store.compression());
-        let rows = rejected::RejectionWriter::new(
-            store,
-            limits.rejected_rows_per_minute,
-            overflow.clone(),
-        );
-        let requests = Arc::new(Mutex::new(batch::AdmissionQueue::new(waiting)));
+        let queue = Arc::new(Mutex::new(batch::AdmissionQueue::new(request_receiver)));
         let mut tasks: Vec<_> = (0..batches_at_once)
             .map(|_| {
                 supervisor.vital().spawn(
                     "admission",
-                    (batches.clone(), requests.clone()),
-                    |(batches, requests)| batches.run(requests),
+                    (batch_writer.clone(), queue.clone()),
+                    |(batch_writer, queue)| batch_writer.run(queue),
                 )
             })
             .collect();
+
+        let overflow = Arc::new(rejected::RejectionOverflow::default());
+        let rejection_writer = rejected::RejectionWriter::new(
+            store,
+            limits.rejected_rows_per_minute,
+            overflow.clone(),
+        );
         tasks.push(supervisor.spawn(
             "refusals",
-            Arc::new(Mutex::new((rows, refused))),
+            Arc::new(Mutex::new((rejection_writer, rejection_receiver))),
             |state| async move {
-                let (rows, refused) = &mut *state.lock().await;
-                rows.run(refused).await;
+                let (writer, receiver) = &mut *state.lock().await;
+                writer.run(receiver).await;
             },
         ));
-        (
-            Self {
-                queue,
-                rejected,
-                overflow,
-                releaser,
-                compression,
-            },
-            AdmissionTasks { tasks },
-        )
+
+        let admission = Self {
+            requests,
+            rejections,
+            overflow,
+            releaser,
+            compression,
+        };
+        (admission, AdmissionTasks { tasks })
     }
 
     /// Stores a delivery, and returns its receipt once it is on disk.
@@ -122,24 +133,27 @@ impl Admission {
 
     /// Stores the events of one request in one transaction, and returns their receipts in the same order.
     ///
-    /// If one cannot be stored, all fail, and the sender repeats the whole request. If two have the same id, the second
-    /// is treated as if it had come in a later request.
+    /// If one event cannot be stored, all fail, and the sender repeats the whole request. If two events have the same id, the
+    /// second is treated as if it had come in a later request.
     #[doc(hidden)]
     pub async fn submit_all(&self, mut deliveries: Vec<Delivery>) -> Result<Vec<Receipt>> {
         if deliveries.is_empty() {
             return Ok(Vec::new());
         }
-        // Here it runs on the request's own task, and delays no commit.
+
+        // Compressing here uses the request's own task, so it delays no commit.
         for delivery in &mut deliveries {
             payloads::compress(&mut delivery.event, self.compression);
         }
+
         let (answer, receipts) = oneshot::channel();
-        self.queue
+        self.requests
             .try_send(QueuedRequest { deliveries, answer })
             .map_err(|error| match error {
                 mpsc::error::TrySendError::Full(_) => Error::Busy { queue: "admission" },
                 mpsc::error::TrySendError::Closed(_) => Error::Closed,
             })?;
+
         let mut guard = ReceiptGuard {
             receipts,
             releaser: self.releaser.clone(),
@@ -147,16 +161,16 @@ impl Admission {
         (&mut guard.receipts).await.map_err(|_| Error::Closed)?
     }
 
-    /// Records a rejected delivery in the background. Above the limits it is only counted.
+    /// Records a rejected delivery in the background. Above the limits on queue length and rows per minute, it is only counted.
     pub fn reject(&self, rejected: Rejected) {
-        if let Err(mpsc::error::TrySendError::Full(rejected)) = self.rejected.try_send(rejected) {
+        if let Err(mpsc::error::TrySendError::Full(rejected)) = self.rejections.try_send(rejected) {
             self.overflow.count(&rejected);
         }
     }
 }
 
 impl AdmissionTasks {
-    /// Waits until everything that queued is written, at most until `end`.
+    /// Waits until everything in the queues is written, but no longer than until `end`.
     pub async fn finish(self, end: Instant) {
         for task in self.tasks {
             // A sender that is still waiting gets no answer, and retries.

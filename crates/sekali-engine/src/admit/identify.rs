@@ -2,6 +2,10 @@
 //!
 //! This module finds each event's id, entity and position, or the [`Reason`] why the delivery is unusable. It decides
 //! nothing about duplicates or order. Numbers are taken as written and never pass through a float.
+//!
+//! [`identify`] is the entry point for a webhook. It parses the body once, splits it if it is a batch, and maps each event. The
+//! submodule `usable` decides whether an event that lacks something is refused or stored. `side_paths` has the events that do
+//! not come from an ordinary webhook.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -36,9 +40,10 @@ pub use sekali_verify::parse_time;
 pub use side_paths::notices::announced_event;
 pub use side_paths::objects::{ObjectEvent, ObjectPurpose};
 pub(crate) use side_paths::reread::{RereadResult, reread};
-use usable::{AdmissionVerdict, RequiredFields, initial_state};
+use usable::{AdmissionVerdict, RequiredFields, decide_initial_state};
 
-/// A larger document is parsed again by the worker. Otherwise queued requests could take many times the memory of their bodies.
+/// The largest parsed body that is kept for the worker, which parses a larger one again. Without this limit, queued events could
+/// take many times the memory of their bodies.
 const MAX_KEPT_TREE_BYTES: usize = 64 * 1024;
 
 /// Why a verified delivery is not an event.
@@ -71,18 +76,21 @@ pub struct Arrival<'a> {
 }
 
 /// Identifies the events that a verified delivery carries: one, or each element of a batch.
+///
+/// If any element is refused, the whole delivery is.
 pub fn identify(
     source: &Source,
     verified: &Verified,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    let mut events = read(
+    let mut events = read_events(
         source,
         verified.body(),
         Some(verified),
         arrival,
         NoticeHandling::Recognised,
     )?;
+    // A source that fetches may accept a notice without a signature, although it has a secret.
     if source.fetch().is_some() {
         for event in &mut events {
             event.is_signed &= verified.is_signed();
@@ -97,7 +105,7 @@ pub fn identify_sample(
     verified: &Verified,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    read(
+    read_events(
         source,
         verified.body(),
         Some(verified),
@@ -106,20 +114,22 @@ pub fn identify_sample(
     )
 }
 
-/// Whether a delivery can be a notice.
+/// Whether a delivery to a source with `fetch = true` may become a notice, or is always read as an ordinary event.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum NoticeHandling {
     Recognised,
     Ignored,
 }
 
-/// Identifies the events of a delivery outside of the time window, only to look them up among the known ones.
+/// Identifies the events of a delivery that is correctly signed, but whose signed time is outside the window.
+///
+/// They must be admitted with [`Delivery::only_if_known`], so that they can only be duplicates of stored events.
 pub fn identify_late(
     source: &Source,
     stale: &Stale,
     arrival: Arrival<'_>,
 ) -> Result<Vec<NewEvent>, Refusal> {
-    read(
+    read_events(
         source,
         stale.body(),
         None,
@@ -128,27 +138,35 @@ pub fn identify_late(
     )
 }
 
-/// Whom an event in an unverified request claims to concern. Unlike an event, it cannot be stored.
+/// The entity and customer that an event in an unverified request claims to be about. Unlike an event, this cannot be stored.
 #[derive(Clone, Debug)]
 pub struct ClaimedSubject {
     /// Its entity, whose id is empty if it has none.
     pub entity: EntityKey,
     /// Its customer's id.
     pub customer_id: Option<String>,
-    /// Its own part of the body.
+    /// The event's part of the body.
     pub body: Bytes,
 }
 
-/// Reads whom each event of an unverified request concerns. Returns `None` if the mapping cannot read the request.
+/// Reads the entity and customer of each event in an unverified request. Returns `None` if the mapping cannot read every event.
 pub fn subjects(
     source: &Source,
     body: &Bytes,
     arrival: Arrival<'_>,
 ) -> Option<Vec<ClaimedSubject>> {
-    let subject = |event: NewEvent| {
-        let is_unread =
+    let events = read_events(source, body, None, arrival, NoticeHandling::Ignored).ok()?;
+    if events.is_empty() {
+        return None;
+    }
+
+    let subject_of = |event: NewEvent| {
+        let is_unreadable =
             event.problem.is_some() && event.scope.is_empty() && event.entity_id.is_empty();
-        (!is_unread).then(|| ClaimedSubject {
+        if is_unreadable {
+            return None;
+        }
+        Some(ClaimedSubject {
             entity: EntityKey {
                 source: source.id.clone(),
                 scope: event.scope,
@@ -159,77 +177,93 @@ pub fn subjects(
             body: event.body,
         })
     };
-    let events = read(source, body, None, arrival, NoticeHandling::Ignored)
-        .ok()
-        .filter(|events| !events.is_empty())?;
-    events.into_iter().map(subject).collect()
+    events.into_iter().map(subject_of).collect()
 }
 
-/// Restores a variant as a delivery of its own, `<id>#<first 16 hex digits of its hash>`.
+/// Turns a stored variant into a delivery of a separate event, because an operator has accepted it.
 ///
-/// It was verified when it arrived; an operator vouches for it now.
+/// Its signature is not checked again: it was verified when it arrived. Its id is usually `<id>#<first 16 hex digits of its hash>`.
 pub fn restore(source: &Arc<Source>, variant: &VariantRow, clock: &Clock) -> Result<Delivery> {
-    let gone = || Error::Conflict {
+    let erased = || Error::Conflict {
         problem: "the content of the variant was erased".into(),
     };
-    let body = Bytes::from(variant.body.clone().ok_or_else(gone)?);
+    let body = Bytes::from(variant.body.clone().ok_or_else(erased)?);
     let headers = sekali_model::headers::read(&variant.headers);
-    let received_at = clock.now_ms();
+    let now_ms = clock.now_ms();
     let arrival = Arrival {
         headers: &headers,
         url: None,
-        now_ms: received_at,
+        now_ms,
     };
+
     // A stored variant is always one event, even if it came in a batch.
-    let event = source.mapping.look(&headers, &body, |lookup| {
-        map_event(source, lookup, arrival, EventBytes::of(&body))
-    });
-    let mut event = event.map_err(|refusal| Error::Conflict {
-        problem: refusal.reason.sentence().into(),
-    })?;
+    let mut event = source
+        .mapping
+        .look(&headers, &body, |reader| {
+            map_event(source, reader, arrival, EventBytes::of(&body))
+        })
+        .map_err(|refusal| Error::Conflict {
+            problem: refusal.reason.sentence().into(),
+        })?;
     if hex::decode(&variant.payload_hash).is_ok_and(|hash| hash != event.payload_hash) {
         return Err(Error::Conflict {
             problem: "the stored body of this variant is damaged".into(),
         });
     }
+
+    // No request waits for the event, so a worker applies it.
     if matches!(event.initial_state, InitialState::Leased(_)) {
-        // No request waits for it, so a worker applies it.
         event.initial_state = InitialState::Due;
     }
-    // If it has an id of its own by now, it keeps that, because the provider may have sent it again.
-    if variant.decision.as_deref() == Some("reconciled") {
-        event.event_id = webhook_id(&variant.event_id);
-        event.position.event_id.clone_from(&event.event_id);
-    } else if event
-        .event_id
-        .rsplit_once('@')
-        .is_none_or(|(former, _)| former != variant.event_id)
-    {
-        event.event_id = variant_id(&variant.event_id, &event.payload_hash);
-        event.position.event_id.clone_from(&event.event_id);
+    if let Some(id) = id_for_accepted_variant(variant, &event) {
+        event.position.event_id.clone_from(&id);
+        event.event_id = id;
     }
+
     Ok(Delivery {
         source: source.sender.clone(),
         event,
-        received_at,
+        received_at: now_ms,
         started: Instant::now(),
         remote_address: None,
         only_if_known: None,
     })
 }
 
-/// One event's bytes, before the mapping is applied.
+/// Returns the id under which an accepted variant is stored, or `None` if it keeps the id that the mapping has read for `event`.
+fn id_for_accepted_variant(variant: &VariantRow, event: &NewEvent) -> Option<String> {
+    // This is the id that admission gives to a webhook that replaces a reconciled event.
+    if variant.decision.as_deref() == Some("reconciled") {
+        return Some(webhook_id(&variant.event_id));
+    }
+
+    // The preset may add a suffix that it did not add when the variant arrived. The provider may have sent the event again since,
+    // and that delivery got the suffix. With the same id, the two are one event.
+    //
+    // Example: the variant arrived as `e1`, and is now read as `e1@order:7`. It keeps `e1@order:7`.
+    let has_gained_suffix = event
+        .event_id
+        .rsplit_once('@')
+        .is_some_and(|(former_id, _)| former_id == variant.event_id);
+    if has_gained_suffix {
+        None
+    } else {
+        Some(variant_id(&variant.event_id, &event.payload_hash))
+    }
+}
+
+/// One event's bytes, and what else is known about it before the mapping is applied.
 struct EventBytes<'a> {
     body: &'a Bytes,
-    /// The request from which its replay key is computed, if it gets one.
-    guarded: Option<&'a Verified>,
+    /// The request from which its replay key is computed. `None` if it gets no replay key.
+    guarded_request: Option<&'a Verified>,
     /// Why the body as a whole cannot be read.
-    problem: Option<Reason>,
-    /// The event as it was stored, if it is read again.
+    body_problem: Option<Reason>,
+    /// The event as it was stored, if it is a dead letter that is read again.
     stored: Option<&'a ClaimedEvent>,
-    /// What is known of it, if it was made of an object.
+    /// What is known about it, if it was made from a provider's object.
     object: Option<&'a ObjectEvent>,
-    /// Whether it runs nothing, and so needs nothing.
+    /// Whether it is a notice. A notice runs no effects, so it needs no entity or position.
     is_notice: bool,
 }
 
@@ -237,11 +271,22 @@ impl<'a> EventBytes<'a> {
     fn of(body: &'a Bytes) -> Self {
         Self {
             body,
-            guarded: None,
-            problem: None,
+            guarded_request: None,
+            body_problem: None,
             stored: None,
             object: None,
             is_notice: false,
+        }
+    }
+
+    /// Computes the replay key, which is the SHA-256 of the signed bytes. `payload_hash` is that of the event's body.
+    fn replay_key(&self, payload_hash: [u8; 32]) -> Option<[u8; 32]> {
+        let verified = self.guarded_request?;
+        // If the signed bytes are just this body, they need not be hashed a second time.
+        if verified.signs_only_body() && verified.body() == self.body {
+            Some(payload_hash)
+        } else {
+            Some(verified.signed_digest())
         }
     }
 }
@@ -251,13 +296,16 @@ struct ParsedDelivery<'a> {
     source: &'a Source,
     notices: NoticeHandling,
     arrival: Arrival<'a>,
+    /// The raw body.
     body: &'a Bytes,
+    /// The body after decoding. Its document is the whole body, or was taken from a form field or a token.
     decoded: &'a Opening<'a>,
     json: Result<&'a Json<'a>, &'a JsonError>,
     view: View<'a>,
 }
 
-fn read(
+/// Parses a body and maps its events. `verified` is the request from which a single event may get a replay key.
+fn read_events(
     source: &Source,
     body: &Bytes,
     verified: Option<&Verified>,
@@ -268,11 +316,12 @@ fn read(
         .url
         .unwrap_or_else(|| Request::post(arrival.headers, body));
     let decoded = source.mapping.open(&request);
-    let document = Document::parse(match decoded.document() {
-        whole if whole == body => body.clone(),
-        part => Bytes::copy_from_slice(part),
-    })
-    .map(Arc::new);
+    let document_bytes = if decoded.document() == body {
+        body.clone()
+    } else {
+        Bytes::copy_from_slice(decoded.document())
+    };
+    let document = Document::parse(document_bytes).map(Arc::new);
     let delivery = ParsedDelivery {
         source,
         notices,
@@ -282,20 +331,24 @@ fn read(
         json: document.as_deref().map(Document::json),
         view: View::whole(arrival.headers, arrival.url, &decoded, body),
     };
-    match delivery.batch_elements(&request)? {
-        None => {
-            let guarded = verified.filter(|_| source.has_replay_guard());
-            let mut event = delivery.map_single(delivery.raw_single(guarded))?;
-            event.document = document
-                .ok()
-                .filter(|document| document.tree_bytes() <= MAX_KEPT_TREE_BYTES);
-            Ok(vec![event])
-        }
-        Some((document, elements)) => elements
+
+    // The events of a batch get no replay key. They share one signature, so all but one would count as replays.
+    if let Some((json, elements)) = delivery.batch_elements(&request)? {
+        return elements
             .iter()
-            .map(|element| delivery.read_element(document, element))
-            .collect(),
+            .map(|element| delivery.map_element(json, element))
+            .collect();
     }
+
+    let mut raw = delivery.whole_body();
+    if source.has_replay_guard() {
+        raw.guarded_request = verified;
+    }
+    let mut event = delivery.map_single(raw)?;
+    event.document = document
+        .ok()
+        .filter(|document| document.tree_bytes() <= MAX_KEPT_TREE_BYTES);
+    Ok(vec![event])
 }
 
 impl ParsedDelivery<'_> {
@@ -316,34 +369,41 @@ impl ParsedDelivery<'_> {
         Ok(found.map(|elements| (document, elements)))
     }
 
-    fn raw_single<'r>(&'r self, guarded: Option<&'r Verified>) -> EventBytes<'r> {
-        let mapping = &self.source.mapping;
+    /// Returns the whole body as the bytes of one event.
+    fn whole_body(&self) -> EventBytes<'_> {
+        // A form or XML need not be JSON. Nor need an empty body, if the mapping does not read the body.
         let expects_json = !self.decoded.is_no_json_by_right()
-            && (mapping.reads_the_body() || !self.body.is_empty());
+            && (self.source.mapping.reads_the_body() || !self.body.is_empty());
+        let body_problem = match self.json {
+            Err(error) if expects_json => Some(json_reason(error)),
+            _ => None,
+        };
         EventBytes {
-            guarded,
-            problem: self.json.err().filter(|_| expects_json).map(json_reason),
+            body_problem,
             ..EventBytes::of(self.body)
         }
     }
 
-    fn map(&self, lookup: FieldReader<'_>, raw: EventBytes<'_>) -> Result<NewEvent, Refusal> {
+    /// Maps one event, as a notice if it is one.
+    fn map(&self, reader: FieldReader<'_>, raw: EventBytes<'_>) -> Result<NewEvent, Refusal> {
         if self.notices == NoticeHandling::Recognised && self.source.fetch().is_some() {
-            side_paths::notices::map(self.source, lookup, self.arrival, raw)
+            side_paths::notices::map_event_or_notice(self.source, reader, self.arrival, raw)
         } else {
-            map_event(self.source, lookup, self.arrival, raw)
+            map_event(self.source, reader, self.arrival, raw)
         }
     }
 
+    /// Maps the only event of a delivery that is no batch.
     fn map_single(&self, raw: EventBytes<'_>) -> Result<NewEvent, Refusal> {
         self.source
             .mapping
-            .with_inner(self.view, self.json.ok().as_slice(), |lookup| {
-                self.map(lookup, raw)
+            .with_inner(self.view, self.json.ok().as_slice(), |reader| {
+                self.map(reader, raw)
             })
     }
 
-    fn read_element(&self, document: &Json<'_>, element: &Element) -> Result<NewEvent, Refusal> {
+    /// Maps one element of a batch. The event's body is only that element.
+    fn map_element(&self, document: &Json<'_>, element: &Element) -> Result<NewEvent, Refusal> {
         let mapping = &self.source.mapping;
         let range = element.bytes.clone();
         let body = if mapping.decode.document.is_none() && mapping.signed_payload.is_none() {
@@ -352,102 +412,102 @@ impl ParsedDelivery<'_> {
             // The document was decoded from a form field or a token, so it is not a slice of the body.
             Bytes::copy_from_slice(&self.decoded.document()[range])
         };
+
         let raw = EventBytes::of(&body);
         let view = self.view.of_element(element, &body);
-        mapping.with_inner(view, &element.lineage(document), |lookup| {
-            self.map(lookup, raw)
+        mapping.with_inner(view, &element.lineage(document), |reader| {
+            self.map(reader, raw)
         })
     }
 }
 
+/// Applies the source's mapping to one event. An unusable event is refused, or returned as a dead letter.
 fn map_event(
     source: &Source,
-    lookup: FieldReader<'_>,
+    reader: FieldReader<'_>,
     arrival: Arrival<'_>,
     raw: EventBytes<'_>,
 ) -> Result<NewEvent, Refusal> {
-    let (mapping, body) = (&source.mapping, raw.body);
-    let rules = mapping.rules.matched(&lookup, mapping.rules.revision);
-    let event_id = match (raw.stored, event_id(mapping, &rules, &lookup, raw.problem)) {
-        _ if let Some(id) = raw.object.and_then(|object| object.event_id.clone()) => id,
-        (Some(stored), read) if read.is_err() || mapping.may_lose_id() => {
-            stored.position.event_id.clone()
-        }
-        (_, read) => read?,
-    };
-    let refusal = |reason| Refusal {
+    let mapping = &source.mapping;
+    let rules = mapping.rules.matched(&reader, mapping.rules.revision);
+    let event_id = choose_event_id(mapping, &rules, &reader, &raw)?;
+
+    let (mut fields, verdict) = map_fields(source, reader, &rules, &raw, arrival);
+    let AdmissionVerdict { state, fault } = verdict.map_err(|reason| Refusal {
         reason,
         event_id: Some(event_id.clone()),
-    };
-    let (mut found, verdict) = map_fields(source, lookup, &rules, &raw, arrival);
-    let (state, fault) = verdict.map_err(refusal)?;
-    let initial_state = match (state, source.sync_lease) {
-        (InitialState::Due, Some(lease)) => {
+    })?;
+
+    // The request of a synchronous source applies a due event itself, so the event is stored with a lease.
+    let initial_state = match source.sync_lease {
+        Some(lease) if state == InitialState::Due => {
             InitialState::Leased(i64::try_from(lease.as_millis()).unwrap_or(i64::MAX))
         }
-        (state, _) => state,
+        _ => state,
     };
-    let event_type = found
+
+    let event_type = fields
         .event_type
         .take()
         .unwrap_or_else(|| "unknown".to_owned());
-    let payload_hash = payload_hash(body);
+    let payload_hash = payload_hash(raw.body);
     let position = Position {
-        version: found.version,
-        occurred_at: found.occurred_at,
+        version: fields.version,
+        occurred_at: fields.occurred_at,
         rank: mapping.rank_of(&event_type),
         event_id: event_id.clone(),
     };
-    let customer_id = match mapping.customer_id(&lookup) {
-        // A corrected configuration may find a customer in an unusable event.
-        None if mapping.has_customers() && fault.is_none() => Some(String::new()),
-        id => id,
-    };
+
+    // An empty customer id means "none", and `None` means that only the body can tell. An unusable event keeps `None`, because a
+    // corrected configuration may find a customer in it.
+    let mut customer_id = mapping.customer_id(&reader);
+    if customer_id.is_none() && mapping.has_customers() && fault.is_none() {
+        customer_id = Some(String::new());
+    }
+
     let event = NewEvent {
         customer_id,
         zstd_body: None,
         document: None,
-        scope: found.scope.take().unwrap_or_default(),
+        scope: fields.scope.take().unwrap_or_default(),
         event_id,
         event_type,
-        entity_type: found.entity_type.take().unwrap_or_default(),
-        entity_id: found.entity_id.take().unwrap_or_default(),
+        entity_type: fields.entity_type.take().unwrap_or_default(),
+        entity_id: fields.entity_id.take().unwrap_or_default(),
         position,
-        provenance: std::mem::take(&mut found.provenance),
+        provenance: std::mem::take(&mut fields.provenance),
         payload_hash,
         fingerprint: source
             .sender
             .fingerprinter
-            .of(lookup.view.json(), payload_hash),
-        replay_key: raw.guarded.map(|verified| {
-            if verified.signs_only_body() && verified.body() == body {
-                payload_hash
-            } else {
-                verified.signed_digest()
-            }
-        }),
+            .of(reader.view.json(), payload_hash),
+        replay_key: raw.replay_key(payload_hash),
         origin: EventOrigin::Webhook,
         is_signed: source.is_signed(),
         allowed_effects: AllowedEffects::All,
         key_form: source.key_form,
         headers: source.kept_headers.write(arrival.headers),
-        context: source.context.capture(&lookup),
-        body: Bytes::clone(body),
+        context: source.context.capture(&reader),
+        body: Bytes::clone(raw.body),
         traceparent: traceparent(arrival.headers),
         initial_state,
         problem: fault.map(|fault| mapping.explain(fault, &rules)),
         detail: None,
     };
-    Ok(match mapping.contradiction(&lookup) {
-        None => event,
-        Some(problem) => contradicted(event, problem),
-    })
+
+    match mapping.contradiction(&reader) {
+        None => Ok(event),
+        Some(problem) => Ok(into_contradicted(event, problem)),
+    }
 }
 
-/// Makes a dead letter of an event that contradicts its signature.
+/// Turns an event into a dead letter, because an unsigned field says what a signed field rules out.
 ///
-/// It gives up its id and its replay key, because the genuine event may still come with them.
-fn contradicted(mut event: NewEvent, problem: String) -> NewEvent {
+/// It gets another id and no replay key. Otherwise the genuine event, which may still come, could count as a repeat of the forgery.
+///
+/// Example: Midtrans signs `status_code`, but not `transaction_status`. A forger changes a pending payment with the code 201 to
+/// `settlement`, which needs 200. That is stored as the dead letter `<id>@contradicted`, and runs nothing.
+fn into_contradicted(mut event: NewEvent, problem: String) -> NewEvent {
     event.event_id = with_suffix(event.event_id, "contradicted");
     event.position.event_id.clone_from(&event.event_id);
     NewEvent {
@@ -459,109 +519,163 @@ fn contradicted(mut event: NewEvent, problem: String) -> NewEvent {
     }
 }
 
-/// Finds an event's entity and position, and decides its initial state.
+/// Finds an event's entity and position, and decides its initial state. The error is the reason to refuse the event.
 fn map_fields<'l>(
     source: &Source,
-    lookup: FieldReader<'l>,
+    reader: FieldReader<'l>,
     rules: &MatchedRules<'_>,
     raw: &EventBytes<'_>,
     arrival: Arrival<'_>,
 ) -> (MappedFields<'l>, Result<AdmissionVerdict, Reason>) {
-    let (mapping, now_ms) = (&source.mapping, arrival.now_ms);
-    let find = |rules: &MatchedRules<'_>| {
-        let mut found = mapping.find(lookup, rules);
-        found
-            .faults
-            .splice(..0, raw.problem.map(|reason| MappedKey::Body.fault(reason)));
-        found.has_nul =
-            !found.faults.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
-        found.may_be_opaque =
-            lookup.view.json().is_none() && mapping.may_be_opaque(arrival.headers);
-        if let Some(object) = raw.object {
-            object.complete(source, &mut found);
-        }
-        if let Some(stored) = raw.stored {
-            mapping.keep_lost(&mut found, rules, stored);
-        }
-        found
-    };
-    let if_complete = |found: &MappedFields<'_>| {
-        let verdict = initial_state(
-            source,
-            found,
-            RequiredFields::of_mapping(source, found),
-            now_ms,
-        )
-        .ok()?;
-        verdict.1.is_none().then_some(verdict)
-    };
-    let found = find(rules);
+    let mapping = &source.mapping;
+    let fields = find_fields(source, reader, rules, raw, arrival);
     if raw.is_notice {
-        return (found, Ok((InitialState::Due, None)));
+        return (fields, Ok(AdmissionVerdict::DUE));
     }
-    if let Some(verdict) = if_complete(&found) {
-        return (found, Ok(verdict));
+
+    // The usual event has everything that the mapping promises.
+    if let Some(verdict) = verdict_if_complete(source, &fields, arrival.now_ms) {
+        return (fields, Ok(verdict));
     }
-    // If the source's revision cannot map an event, no user depends on its key. So a later revision may map it.
+
+    // A source stays with its revision of the preset, because later revisions change the keys of entities. But if that revision
+    // cannot map an event, no user depends on the event's key. So a later revision may map it. The event keeps its type.
     for revision in [Revision::Second, Revision::Third, Revision::Fourth] {
         if revision > mapping.rules.revision {
-            let rescued = MappedFields {
-                event_type: found.event_type.clone(),
-                ..find(&mapping.rules.matched(&lookup, revision))
+            let later_rules = mapping.rules.matched(&reader, revision);
+            let later_fields = MappedFields {
+                event_type: fields.event_type.clone(),
+                ..find_fields(source, reader, &later_rules, raw, arrival)
             };
-            if let Some(verdict) = if_complete(&rescued) {
-                return (rescued, Ok(verdict));
+            if let Some(verdict) = verdict_if_complete(source, &later_fields, arrival.now_ms) {
+                return (later_fields, Ok(verdict));
             }
         }
     }
+
+    // An event of an environment that the source excludes runs nothing, so it needs no fields.
     let context = raw.stored.and_then(|stored| stored.context.as_deref());
-    let verdict = match source.excluded_environment(&lookup, context) {
-        // It runs nothing, so it needs nothing.
-        Some(_) => Ok((InitialState::Due, None)),
-        None => initial_state(
-            source,
-            &found,
-            RequiredFields::of_effects(source, &found),
-            now_ms,
-        ),
-    };
-    (found, verdict)
+    if source.excluded_environment(&reader, context).is_some() {
+        return (fields, Ok(AdmissionVerdict::DUE));
+    }
+
+    // The event is incomplete. It is still usable if the effects that match it do not need what it lacks.
+    let required = RequiredFields::of_effects(source, &fields);
+    let verdict = decide_initial_state(source, &fields, required, arrival.now_ms);
+    (fields, verdict)
 }
 
-fn event_id(
+/// Reads an event's fields by `rules`, and notes those that cannot be read.
+fn find_fields<'l>(
+    source: &Source,
+    reader: FieldReader<'l>,
+    rules: &MatchedRules<'_>,
+    raw: &EventBytes<'_>,
+    arrival: Arrival<'_>,
+) -> MappedFields<'l> {
+    let mapping = &source.mapping;
+    let mut fields = mapping.find(reader, rules);
+
+    // The first fault that matters is the one reported, and an unreadable body explains the others.
+    if let Some(reason) = raw.body_problem {
+        fields.faults.insert(0, MappedKey::Body.fault(reason));
+    }
+    // The body is searched only if something is wrong.
+    fields.has_nul =
+        !fields.faults.is_empty() && raw.body.windows(6).any(|text| text == br"\u0000");
+    fields.may_be_opaque = reader.view.json().is_none() && mapping.may_be_opaque(arrival.headers);
+
+    if let Some(object) = raw.object {
+        object.complete(source, &mut fields);
+    }
+    if let Some(stored) = raw.stored {
+        mapping.keep_lost(&mut fields, rules, stored);
+    }
+    fields
+}
+
+/// Returns an event's verdict by all that the mapping promises, unless that would refuse it or make it a dead letter.
+fn verdict_if_complete(
+    source: &Source,
+    fields: &MappedFields<'_>,
+    now_ms: i64,
+) -> Option<AdmissionVerdict> {
+    let required = RequiredFields::of_mapping(source, fields);
+    decide_initial_state(source, fields, required, now_ms)
+        .ok()
+        .filter(|verdict| verdict.fault.is_none())
+}
+
+/// Returns an event's id. That is the id which the mapping reads, except for objects and for events that are read again.
+fn choose_event_id(
     mapping: &Mapping,
     rules: &MatchedRules<'_>,
-    lookup: &FieldReader<'_>,
-    problem: Option<Reason>,
+    reader: &FieldReader<'_>,
+    raw: &EventBytes<'_>,
 ) -> Result<String, Refusal> {
-    let has_no_id = rules
+    let mapped_id = read_event_id(mapping, rules, reader, raw.body_problem);
+    if let Some(id) = raw.object.and_then(|object| object.event_id.clone()) {
+        return Ok(id);
+    }
+    // The id of a stored event may have come from a part of the request that is not stored, such as the URL.
+    if let Some(stored) = raw.stored
+        && (mapped_id.is_err() || mapping.may_lose_id())
+    {
+        return Ok(stored.position.event_id.clone());
+    }
+    mapped_id
+}
+
+/// Reads an event's id from the request, and appends the suffixes that the preset's rules ask for.
+///
+/// Example: all of Shopify's deliveries for one action of a merchant have the same id, `e1`. With their suffixes they are separate
+/// events, such as `e1@orders/create:7` and `e1@orders/paid:7`.
+fn read_event_id(
+    mapping: &Mapping,
+    rules: &MatchedRules<'_>,
+    reader: &FieldReader<'_>,
+    body_problem: Option<Reason>,
+) -> Result<String, Refusal> {
+    // If a retry cannot be told from a new event, every delivery gets a random id, and none is ever a duplicate.
+    let repeats_without_id = rules
         .iter()
         .any(|rule| rule.repeats == Some(Repeats::WithoutId));
-    let (EventIds::From(id_sources), false) = (&mapping.event_id, has_no_id) else {
-        return Ok(IdGenerator::mint());
+    let id_sources = match &mapping.event_id {
+        EventIds::From(id_sources) if !repeats_without_id => id_sources,
+        _ => return Ok(IdGenerator::mint()),
     };
-    let reads_body = |value_source: &ValueSource| matches!(value_source, ValueSource::Body(_));
-    let Some(id) = lookup.id(&id_sources.0).map_err(Refusal::of)? else {
+
+    let Some(mut id) = reader.id(&id_sources.0).map_err(Refusal::of)? else {
         // If the id is missing because the body is unreadable, report that cause.
-        let reason = problem.filter(|_| id_sources.all().any(reads_body));
-        return Err(Refusal::of(reason.unwrap_or(Reason::EventIdMissing)));
+        let is_in_body = |id_source: &ValueSource| matches!(id_source, ValueSource::Body(_));
+        let reason = match body_problem {
+            Some(reason) if id_sources.all().any(is_in_body) => reason,
+            _ => Reason::EventIdMissing,
+        };
+        return Err(Refusal::of(reason));
     };
-    for value_source in &mapping.event_id_same_as {
-        let other = lookup
-            .scalar_at(value_source)
+
+    // A request may have the id in several places. Those that are present must agree.
+    for other_source in &mapping.event_id_same_as {
+        let other_id = reader
+            .scalar_at(other_source)
             .map_err(|_| Refusal::of(Reason::EventIdInvalid))?;
-        if other.is_some_and(|other| other.as_text() != id) {
+        if other_id.is_some_and(|other_id| other_id.as_text() != id) {
             return Err(Refusal::of(Reason::IdMismatch));
         }
     }
-    let suffixes = [
+
+    // A suffix that is absent or unreadable is left out.
+    let suffix_sources = [
         rules.places(|rule| &rule.event_id_suffix, &[]),
         rules.places(|rule| &rule.delivery_id, &[]),
     ];
-    Ok(suffixes
-        .into_iter()
-        .filter_map(|places| lookup.scalar(places).ok()?)
-        .fold(id, |id, suffix| with_suffix(id, suffix.as_text())))
+    for sources in suffix_sources {
+        if let Ok(Some(suffix)) = reader.scalar(sources) {
+            id = with_suffix(id, suffix.as_text());
+        }
+    }
+    Ok(id)
 }
 
 fn json_reason(error: &JsonError) -> Reason {

@@ -1,4 +1,7 @@
-//! Redrives dead letters that admission made. A plain redrive cannot help them, because they lack an id, an entity or a time.
+//! Redrives events that were unusable on arrival.
+//!
+//! A plain redrive cannot help them, because they were stored without a usable id, entity or time. Their stored payload is
+//! identified again, under the current configuration.
 
 use sekali_db::error::{Error, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
@@ -7,7 +10,7 @@ use super::identify::{RereadResult, reread};
 use crate::sources::source::Sources;
 use crate::store::read_event;
 pub use crate::store::readmit::ReadmissionResult;
-use crate::store::readmit::{as_delivery, origin_if_dead, replace, split};
+use crate::store::readmit::{as_delivery, origin_if_dead, requeue_as, split_batch};
 
 /// Reads a dead letter again under the current configuration, and queues it. Fails with a conflict if it is still unusable.
 #[derive(Clone, Debug)]
@@ -26,10 +29,9 @@ impl Transaction for Readmit {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<ReadmissionResult> {
         conn.wake_nodes().await?;
-        let (now, stored) = (
-            conn.now_ms().await.step(Self::STEP)?,
-            read_event(conn, self.seq).await?,
-        );
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let stored = read_event(conn, self.seq).await?;
+
         let refused = |why: &str| Error::Conflict {
             problem: format!("{} cannot be applied: {why}", stored.position.event_id),
         };
@@ -40,19 +42,15 @@ impl Transaction for Readmit {
             .sources
             .get(&stored.source)
             .ok_or_else(|| refused("its source is no longer configured"))?;
-        let delivery = |event| as_delivery(&source.sender, event, now);
-        match reread(source, &stored, origin, now).map_err(|why| refused(&why))? {
+
+        let to_delivery = |event| as_delivery(&source.sender, event, now_ms);
+        match reread(source, &stored, origin, now_ms).map_err(|why| refused(&why))? {
             RereadResult::One(event) => {
-                replace(conn, &stored, delivery(*event), &self.note, now).await
+                requeue_as(conn, &stored, to_delivery(*event), &self.note, now_ms).await
             }
             RereadResult::Several(events) => {
-                split(
-                    conn,
-                    &stored,
-                    events.into_iter().map(delivery).collect(),
-                    now,
-                )
-                .await
+                let deliveries = events.into_iter().map(to_delivery).collect();
+                split_batch(conn, &stored, deliveries, now_ms).await
             }
         }
     }

@@ -1,10 +1,52 @@
-//! Admission into the inbox: every delivery of a batch becomes an event, a duplicate, a variant or a replay.
+//! Stores a batch of deliveries in the inbox, and decides the outcome of each. [`Admit`] handles every case, and is called the
+//! slow path. [`FastAdmit`] handles the usual cases in one round trip.
 //!
-//! The order of the checks matters. The insert checks the unique key `(source, scope, event_id)` first, so a known id
-//! is a duplicate or a variant, never a replay. Only new ids reach the replay guard.
+//! Two unique indexes of `webhook_inbox` detect repeats, so nodes need no other coordination:
 //!
-//! Rows are written in key order so that two nodes cannot deadlock. If a batch contains an event twice, the delivery
-//! that arrived first is stored.
+//! - The **event key** is `(source, scope, event_id)`. `scope` is the tenant.
+//! - The **replay key** is a hash of the signed bytes, and is unique within a source. It is the replay guard. A delivery has one
+//!   only if its signature covers the body but not the event id, so that an attacker could resend the body under a new id.
+//!
+//! A known id takes precedence: such a delivery is a duplicate or a variant, never a replay.
+//!
+//! | id | and | outcome | stored |
+//! | --- | --- | --- | --- |
+//! | new | the replay key is new, or there is none | `Accepted` | the event and its payload |
+//! | new | another event has the replay key | `Replay` | a variant of that event, which is not applied |
+//! | known | the content is the same | `Duplicate` | |
+//! | known | the content differs | `InconsistentDuplicate` | a variant, which waits for an operator's review |
+//!
+//! Content is the same if the bytes or the fingerprints are equal. Every delivery also gets a row in `webhook_deliveries`.
+//! [`known`] has the special cases: events from a provider's API, erased events, and synchronous requests.
+//!
+//! # Within one batch
+//!
+//! If several deliveries have the same new id, the one that arrived first is stored, and the others are compared with it. If two
+//! new ids have the same replay key, the one whose event key sorts first is stored. That is because rows are inserted in key
+//! order, so that two nodes cannot deadlock. Workers still get the new events in arrival order.
+//!
+//! Example: a source with a replay guard has stored the id `a` with the body X. This batch arrives:
+//!
+//! | id | body | outcome |
+//! | --- | --- | --- |
+//! | `b` | Y | `Accepted` |
+//! | `b` | Y | `Duplicate` of `b` |
+//! | `b` | X | `InconsistentDuplicate` of `b`. It is no replay of `a`, because its id is known. |
+//! | `a` | X | `Duplicate` of `a` |
+//! | `c` | X | `Replay` of `a` |
+//!
+//! # Expired times
+//!
+//! A delivery that is correctly signed, but whose signed time is outside the window, has [`Delivery::only_if_known`] set. It is
+//! never inserted. It is a `Duplicate` if an event with the same id and the same bytes is stored, or is inserted by another
+//! delivery of the batch. Otherwise it is refused with `Timestamp`, and no variant is stored.
+//!
+//! # Statements
+//!
+//! On PostgreSQL, MySQL and MariaDB, a batch of new events and duplicates takes a handful of statements, whatever its size.
+//! Only rare cases, such as variants and replays, take statements for each delivery. PostgreSQL gets one array per column.
+//! MySQL and MariaDB get new rows as literals, and other rows as one JSON document. The writes in [`write_batch`] are
+//! independent of each other, so they share a round trip. MariaDB gets a short packet as one block, which has one answer.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +62,7 @@ use sekali_model::reason::{Outcome, Reason, Status};
 
 use super::chunks::{EncodedChunk, Lease, NewChunk};
 use super::{deliveries, details, markers, payloads, positions, queue};
-use columns::{event_columns, facts, has_facts, identity, shared_len};
+use columns::{event_columns, has_facts, shared_len, shared_values};
 
 mod codes;
 mod columns;
@@ -36,7 +78,7 @@ pub use erased::erased_at;
 pub use fast_path::FastAdmit;
 pub use reconciled::discard_reconciled;
 
-use known::{ExistingEvent, admit_existing, find_known};
+use known::{ExistingEvent, admit_not_inserted, find_known};
 
 /// Timeout for an admission transaction.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -45,18 +87,21 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(8);
 pub struct Admit {
     /// The deliveries, in arrival order.
     pub deliveries: Arc<[Delivery]>,
-    /// Set if an idle worker takes the new events at once. All deliveries are then due and have one source.
+    /// Set if a worker is reserved for the new events, so that their chunk is written with that worker's lease. All deliveries
+    /// are then due and have the same source.
     pub lease: Option<WorkerLease>,
 }
 
-/// The lease under which a new chunk is written, because a worker or the relay waits for it.
+/// The lease with which a new chunk is written, because a worker or the relay is waiting to take it over in memory.
 #[derive(Clone)]
 pub struct WorkerLease {
     pub(crate) token: String,
+    /// How long the lease lasts, in milliseconds.
     pub(crate) ms: i64,
 }
 
 impl WorkerLease {
+    /// Returns the lease as it is stored if it begins at `now_ms`.
     pub(super) fn starting(&self, now_ms: i64) -> Lease<'_> {
         Lease {
             until: now_ms.saturating_add(self.ms),
@@ -67,16 +112,26 @@ impl WorkerLease {
 
 /// The result of an admission.
 pub struct AdmissionResult<R> {
-    /// One for each delivery.
+    /// One receipt for each delivery, in arrival order.
     pub receipts: Vec<R>,
     /// The id of the chunk that was written under the [`WorkerLease`].
     pub(crate) leased: Option<i64>,
-    /// Whether a new event is queued under another id than its delivery has. Workers must then read it back.
+    /// Whether a new event was queued under an id that differs from its delivery's. The copy in memory is then outdated, so
+    /// workers must read the event from the database.
     pub(crate) has_renamed: bool,
 }
 
 /// An event's unique key: `(source, scope, event_id)`.
 type EventKey<'d> = (&'d str, &'d str, &'d str);
+
+/// An event that this batch has inserted.
+#[derive(Clone, Copy)]
+struct InsertedEvent {
+    /// Its number in the inbox.
+    seq: i64,
+    /// The index of its delivery in the batch.
+    index: usize,
+}
 
 impl Transaction for Admit {
     type Output = AdmissionResult<Receipt>;
@@ -86,64 +141,59 @@ impl Transaction for Admit {
         ADMIT_TIMEOUT
     }
 
+    /// On MySQL, this saves the savepoint that detects a commit by a user's statement. A member of a cluster still sets it.
     fn runs_only_own_statements(&self) -> bool {
         true
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         // Use the database's clock. A node whose own clock is ahead would delay its events.
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut all = exceptions::restore_former_ids(conn, &self.deliveries).await?;
-        codes::adopt_stored(conn, &mut all).await?;
-        reconciled::redirect(conn, &mut all).await?;
-        erased::screen(conn, &mut all).await?;
-        let all = &all[..];
-        let mut order: Vec<usize> = (0..all.len()).collect();
-        order.sort_by_key(|index| key(&all[*index]));
-        let mut firsts = order.clone();
-        firsts.retain(|index| all[*index].only_if_known.is_none());
-        firsts.dedup_by_key(|index| key(&all[*index]));
-        let events: Vec<&Delivery> = firsts.iter().map(|index| &all[*index]).collect();
-        let mut seqs = insert_events(conn, &events, now).await?;
-        for (seq, delivery) in seqs.iter_mut().zip(&events) {
-            if seq.is_none()
-                && let Some(repeated) = exceptions::exempt_from_replay_guard(conn, delivery).await?
-            {
-                *seq = insert_events(conn, &[&repeated], now)
-                    .await?
-                    .pop()
-                    .flatten();
-            }
-        }
-        let new: Vec<(i64, usize)> = seqs
-            .into_iter()
-            .zip(firsts)
-            .filter_map(|(seq, index)| Some((seq?, index)))
-            .collect();
-        name_problems(conn, all, &new).await?;
-        let mut receipts = receipts(conn, all, order, &new, now).await?;
-        // An event that is stored under another id than its delivery has must be read back.
-        let (mut has_renamed, mut renamed) = (false, Vec::new());
-        for &(_, index) in &new {
-            let event = &all[index].event;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
+        // An event may be stored under an id that differs from its delivery's. Each of these steps handles one cause of that,
+        // and changes the delivery's id, so that the event key finds the stored event. Most batches pass unchanged.
+        let mut batch = exceptions::restore_former_ids(conn, &self.deliveries).await?;
+        codes::adopt_stored_ids(conn, &mut batch).await?;
+        reconciled::redirect_replacements(conn, &mut batch).await?;
+        erased::erase_on_arrival(conn, &mut batch).await?;
+        let batch = &batch[..];
+
+        // The sort is stable, so deliveries with the same key stay in arrival order.
+        let mut in_key_order: Vec<usize> = (0..batch.len()).collect();
+        in_key_order.sort_by_key(|index| event_key(&batch[*index]));
+
+        let inserted = insert_first_deliveries(conn, batch, &in_key_order, now_ms).await?;
+        store_problems(conn, batch, &inserted).await?;
+        let mut receipts = decide_outcomes(conn, batch, in_key_order, &inserted, now_ms).await?;
+
+        // The caller's copy of an event has the id that it arrived with. If it was stored under another id, that copy must not
+        // be applied. So the chunk is written without the worker's lease, and a worker claims it from the database.
+        let mut renamed_indexes = Vec::new();
+        let mut has_renamed = false;
+        for &InsertedEvent { index, .. } in &inserted {
+            let event = &batch[index].event;
             if event.event_id != self.deliveries[index].event.event_id {
                 has_renamed |= event.initial_state == InitialState::Due;
-                renamed.push(index);
+                renamed_indexes.push(index);
             }
         }
-        let lease = self
-            .lease
-            .as_ref()
-            .filter(|_| !has_renamed)
-            .map(|lease| lease.starting(now));
-        let leased = write(conn, all, &new, &receipts, lease, now)
+        let chunk_lease = match &self.lease {
+            Some(lease) if !has_renamed => Some(lease.starting(now_ms)),
+            _ => None,
+        };
+
+        let leased = write_batch(conn, batch, &inserted, &receipts, chunk_lease, now_ms)
             .await
             .step(Self::STEP)?;
-        for index in renamed {
+
+        // A synchronous request must read its renamed event back too. This comes after `write_batch`, which stores only those
+        // leases that have `is_new`.
+        for index in renamed_indexes {
             if let Some(lease) = &mut receipts[index].lease {
                 lease.is_new = false;
             }
         }
+
         Ok(AdmissionResult {
             receipts,
             leased,
@@ -152,109 +202,154 @@ impl Transaction for Admit {
     }
 }
 
-/// Stores what is wrong with each new dead letter. They are rare, so the insert has no column for it.
-async fn name_problems(conn: &mut Conn<'_>, all: &[Delivery], new: &[(i64, usize)]) -> Result<()> {
-    const NAME: &str = "update webhook_inbox set error_message = ? where seq = ? and processing_status = 'dead_letter'";
-    let mut codes = Vec::new();
-    for (seq, index) in new {
-        let event = &all[*index].event;
+/// Tries to insert the first delivery of each event key. Returns those that were new, in key order.
+async fn insert_first_deliveries(
+    conn: &mut Conn<'_>,
+    batch: &[Delivery],
+    in_key_order: &[usize],
+    now_ms: i64,
+) -> Result<Vec<InsertedEvent>> {
+    // A delivery with an expired time may not create an event, so it does not count as the first one.
+    let mut first_indexes = in_key_order.to_vec();
+    first_indexes.retain(|index| batch[*index].only_if_known.is_none());
+    first_indexes.dedup_by_key(|index| event_key(&batch[*index]));
+
+    let candidates: Vec<&Delivery> = first_indexes.iter().map(|index| &batch[*index]).collect();
+    let mut seqs = insert_events(conn, &candidates, now_ms).await?;
+
+    // Some providers send the same body for distinct events, and their presets exempt those from the replay guard. Such a
+    // delivery is inserted again, with another replay key or none. If its id is known, that insert conflicts too.
+    for (seq, delivery) in seqs.iter_mut().zip(&candidates) {
+        if seq.is_none()
+            && let Some(exempted) = exceptions::exempt_from_replay_guard(conn, delivery).await?
+        {
+            let mut second_try = insert_events(conn, &[&exempted], now_ms).await?;
+            *seq = second_try.pop().flatten();
+        }
+    }
+
+    Ok(seqs
+        .into_iter()
+        .zip(first_indexes)
+        .filter_map(|(seq, index)| Some(InsertedEvent { seq: seq?, index }))
+        .collect())
+}
+
+/// Stores the error message and the detail code of each new dead letter. Those are rare, so the insert has no columns for them.
+async fn store_problems(
+    conn: &mut Conn<'_>,
+    batch: &[Delivery],
+    inserted: &[InsertedEvent],
+) -> Result<()> {
+    const SET_MESSAGE: &str = "update webhook_inbox set error_message = ? where seq = ? and processing_status = 'dead_letter'";
+
+    let mut detail_codes = Vec::new();
+    for &InsertedEvent { seq, index } in inserted {
+        let event = &batch[index].event;
         if event.detail.is_some() {
-            codes.push((*seq, event.detail));
+            detail_codes.push((seq, event.detail));
         }
         if let Some(problem) = &event.problem {
-            conn.execute(NAME, &[Value::Text(problem), (*seq).into()])
+            conn.execute(SET_MESSAGE, &[Value::Text(problem), seq.into()])
                 .await
                 .step(Admit::STEP)?;
         }
     }
-    details::save(conn, &codes).await
+    details::save(conn, &detail_codes).await
 }
 
-/// Determines the outcome of each delivery. `new` holds the `seq` and delivery index of each inserted event.
-async fn receipts(
+/// Decides the outcome of each delivery, and stores variants. Returns the receipts in arrival order.
+async fn decide_outcomes(
     conn: &mut Conn<'_>,
-    all: &[Delivery],
-    order: Vec<usize>,
-    new: &[(i64, usize)],
+    batch: &[Delivery],
+    in_key_order: Vec<usize>,
+    inserted: &[InsertedEvent],
     now_ms: i64,
 ) -> Result<Vec<Receipt>> {
-    let new: HashMap<EventKey<'_>, (i64, usize)> = new
+    let inserted_by_key: HashMap<EventKey<'_>, InsertedEvent> = inserted
         .iter()
-        .map(|(seq, index)| (key(&all[*index]), (*seq, *index)))
+        .map(|event| (event_key(&batch[event.index]), *event))
         .collect();
-    let is_old = |index: &&usize| !new.contains_key(&key(&all[**index]));
-    let old = order.iter().filter(is_old).map(|index| key(&all[*index]));
-    let known = find_known(conn, old).await?;
-    let mut receipts = vec![None; all.len()];
-    for index in order {
-        let delivery = &all[index];
-        let receipt = match new.get(&key(delivery)) {
-            Some((seq, first)) if *first == index => accepted(*seq, delivery),
-            // An earlier delivery in this batch inserted the event.
-            Some((seq, first)) => {
-                admit_existing(
-                    conn,
-                    delivery,
-                    Some(&ExistingEvent::of(*seq, &all[*first])),
-                    now_ms,
-                )
-                .await?
+    let other_keys = in_key_order
+        .iter()
+        .map(|index| event_key(&batch[*index]))
+        .filter(|key| !inserted_by_key.contains_key(key));
+    let stored_earlier = find_known(conn, other_keys).await?;
+
+    // Storing a variant locks its event, so this loop runs in key order too.
+    let mut receipts = vec![None; batch.len()];
+    for index in in_key_order {
+        let delivery = &batch[index];
+        let key = event_key(delivery);
+        let receipt = match inserted_by_key.get(&key) {
+            // This delivery inserted the event.
+            Some(event) if event.index == index => accepted_receipt(event.seq, delivery),
+            // Another delivery of this batch did. This one is a duplicate or a variant of it, unless it is refused for its time.
+            Some(event) => {
+                let existing = ExistingEvent::just_inserted(event.seq, &batch[event.index]);
+                admit_not_inserted(conn, delivery, Some(&existing), now_ms).await?
             }
-            None => admit_existing(conn, delivery, known.get(&key(delivery)), now_ms).await?,
+            // The id was stored earlier. If it was not, the delivery is a replay, or its time has expired.
+            None => admit_not_inserted(conn, delivery, stored_earlier.get(&key), now_ms).await?,
         };
         receipts[index] = Some(receipt);
     }
     Ok(receipts.into_iter().flatten().collect())
 }
 
-/// Stores the new events' payloads, queues those that are due, and records the deliveries. Returns the id of the leased
-/// chunk, if any.
-async fn write(
+/// Stores the payloads of the new events, queues those that are due, and records every delivery.
+///
+/// Returns the chunk's id if the due events form exactly one chunk, and it was written with `chunk_lease`.
+async fn write_batch(
     conn: &mut Conn<'_>,
-    all: &[Delivery],
-    new: &[(i64, usize)],
+    batch: &[Delivery],
+    inserted: &[InsertedEvent],
     receipts: &[Receipt],
-    lease: Option<Lease<'_>>,
+    chunk_lease: Option<Lease<'_>>,
     now_ms: i64,
 ) -> Result<Option<i64>, DbError> {
-    let mut stored: Vec<(i64, &Delivery)> = new
-        .iter()
-        .map(|(seq, index)| (*seq, &all[*index]))
-        .collect();
-    let headers: Vec<_> = stored
+    let with_delivery = |event: &InsertedEvent| (event.seq, &batch[event.index]);
+    let in_key_order: Vec<_> = inserted.iter().map(with_delivery).collect();
+    let headers: Vec<_> = in_key_order
         .iter()
         .map(|(_, delivery)| markers::headers(&delivery.event))
         .collect();
-    let payloads = payloads(&stored, &headers);
-    let settled = settled(&stored);
-    let mut arrived = new.to_vec();
-    arrived.sort_unstable_by_key(|(_, index)| *index);
-    stored = arrived
-        .iter()
-        .map(|(seq, index)| (*seq, &all[*index]))
-        .collect();
-    let chunks = chunks_of(&stored);
+    let payloads = payload_rows(&in_key_order, &headers);
+    let settled = settled_positions(&in_key_order);
+
+    // A chunk lists its events in arrival order.
+    let mut sorted = inserted.to_vec();
+    sorted.sort_unstable_by_key(|event| event.index);
+    let in_arrival_order: Vec<_> = sorted.iter().map(with_delivery).collect();
+    let chunks = chunks_of(&in_arrival_order);
+
     let mut changes = vec![
         payloads,
         positions::record(
             settled
                 .iter()
-                .map(|(key, version, seq)| (key, *version, *seq)),
+                .map(|(entity, version, seq)| (entity, *version, *seq)),
         ),
-        lease_to_requests(all, receipts, now_ms),
-        deliveries::record(all.iter().zip(receipts)),
+        lease_to_requests(batch, receipts, now_ms),
+        deliveries::record(batch.iter().zip(receipts)),
     ];
-    if let (Some(lease), [chunk]) = (lease, &chunks[..]) {
-        let queued = queue::EVENTS
+
+    if let Some(lease) = chunk_lease
+        && let [chunk] = &chunks[..]
+    {
+        let (_, chunk_id) = queue::EVENTS
             .chunks
-            .queue_leased(conn, &changes, chunk, &lease);
-        return Ok(queued.await?.1);
+            .queue_leased(conn, &changes, chunk, &lease)
+            .await?;
+        return Ok(chunk_id);
     }
+
     changes.push(queue::EVENTS.chunks.queue(&chunks));
-    conn.change_all(&changes).await.map(|_| None)
+    conn.change_all(&changes).await?;
+    Ok(None)
 }
 
-fn key(delivery: &Delivery) -> EventKey<'_> {
+fn event_key(delivery: &Delivery) -> EventKey<'_> {
     (
         &delivery.source.id,
         &delivery.event.scope,
@@ -262,31 +357,33 @@ fn key(delivery: &Delivery) -> EventKey<'_> {
     )
 }
 
-fn accepted(seq: i64, delivery: &Delivery) -> Receipt {
-    let reason = match delivery.event.initial_state {
-        InitialState::Settled(_, reason) => Some(reason),
-        InitialState::ScheduledAt(_) => Some(Reason::WaitingForTime),
-        InitialState::Due | InitialState::Leased(_) => None,
+/// Creates the receipt of a delivery that inserted its event. It is `Accepted` even if the event is a dead letter or erased.
+fn accepted_receipt(seq: i64, delivery: &Delivery) -> Receipt {
+    let (reason, lease) = match delivery.event.initial_state {
+        InitialState::Due => (None, None),
+        InitialState::Leased(_) => (None, Some(first_request_lease())),
+        InitialState::ScheduledAt(_) => (Some(Reason::WaitingForTime), None),
+        InitialState::Settled(_, reason) => (Some(reason), None),
     };
-    let is_leased = matches!(delivery.event.initial_state, InitialState::Leased(_));
     Receipt {
-        lease: is_leased.then(|| request_lease(true)),
+        lease,
         ..Receipt::new(Outcome::Accepted, reason, Some(seq))
     }
 }
 
-fn request_lease(is_new: bool) -> RequestLease {
+/// Creates the lease of a synchronous request on the event that it has just inserted.
+fn first_request_lease() -> RequestLease {
     RequestLease {
         token: request_token().to_owned(),
-        is_new,
+        is_new: true,
         was_taken_over: false,
     }
 }
 
 /// Returns the lease token for synchronous requests.
 ///
-/// All requests of a process share one token so that their events can be batched. This is safe because an event in
-/// processing has one holder, and a late holder finds it settled.
+/// All requests of a process share one token, so that their events can be applied in one batch. That is safe because an event
+/// in `processing` has only one lease holder, and a request that is late to apply its event finds it already finished.
 fn request_token() -> &'static str {
     static TOKEN: OnceLock<String> = OnceLock::new();
     TOKEN.get_or_init(|| format!("request-{:032x}", fastrand::u128(..)))
@@ -316,62 +413,82 @@ macro_rules! insert_events {
 static EVENTS: Insert = insert_events!(plain);
 static EVENTS_WITH_FACTS: Insert = insert_events!(with_facts);
 
-/// Inserts events and returns the `seq` of each, or `None` if it conflicts with a stored event.
+/// How many leading columns of the insert are the event key.
+const KEY_LEN: usize = 3;
+/// How many columns the insert has after the shared ones of [`columns`].
+const STATE_LEN: usize = 7;
+
+/// Inserts events and returns the `seq` of each, or `None` if another event has its event key or its replay key.
 async fn insert_events(
     conn: &mut Conn<'_>,
     deliveries: &[&Delivery],
     now_ms: i64,
 ) -> Result<Vec<Option<i64>>> {
     const STEP: &str = "store events";
-    // If the database does not return inserted rows, a marker in `lease_token` identifies them. A claim overwrites it.
-    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
-    let mark = mark.as_deref();
+
+    // MySQL does not report which rows an insert has added. There they get a random tag in `lease_token`, by which they are found
+    // again. The event's first real lease overwrites the tag.
+    let tag = if conn.reports_new_rows() {
+        None
+    } else {
+        Some(format!("new-{:032x}", fastrand::u128(..)))
+    };
+
     let fingerprints: Vec<_> = deliveries
         .iter()
         .map(|delivery| delivery.event.fingerprint.to_bytes())
         .collect();
-    let has_facts = deliveries.iter().any(|delivery| has_facts(delivery));
-    let insert = if has_facts {
+    let with_facts = deliveries.iter().any(|delivery| has_facts(delivery));
+    let insert = if with_facts {
         &EVENTS_WITH_FACTS
     } else {
         &EVENTS
     };
-    let mut rows = ValueRows::with_capacity(shared_len(has_facts) + 7, deliveries.len());
+
+    let mut rows = ValueRows::with_capacity(shared_len(with_facts) + STATE_LEN, deliveries.len());
     for (delivery, fingerprint) in deliveries.iter().zip(&fingerprints) {
-        rows.push_values(
-            identity(delivery, fingerprint)
-                .into_iter()
-                .chain(facts(delivery).into_iter().filter(|_| has_facts))
-                .chain(initial_state(delivery, mark, now_ms)),
-        );
+        let state = state_values(delivery, tag.as_deref(), now_ms);
+        rows.push_values(shared_values(delivery, fingerprint, with_facts).chain(state));
     }
-    conn.insert_new(insert, 3, &rows).await.step(STEP)
+    conn.insert_new(insert, KEY_LEN, &rows).await.step(STEP)
 }
 
-/// Returns the values for the remaining columns, which hold the event's initial state.
-fn initial_state<'r>(delivery: &'r Delivery, mark: Option<&'r str>, now_ms: i64) -> [Value<'r>; 7] {
+/// Returns the values for the last columns of the insert, which hold the event's initial state.
+fn state_values<'r>(
+    delivery: &'r Delivery,
+    tag: Option<&'r str>,
+    now_ms: i64,
+) -> [Value<'r>; STATE_LEN] {
     let event = &delivery.event;
-    let (status, reason, due_at, done_at) = match event.initial_state {
-        InitialState::Due | InitialState::Leased(_) => (Status::Received, None, None, None),
-        InitialState::ScheduledAt(at) => (
-            Status::Received,
-            Some(Reason::WaitingForTime),
-            Some(at),
-            None,
-        ),
-        InitialState::Settled(status, reason) => {
-            let due_at = (status == Status::DeadLetter).then_some(NEVER_MS);
-            (status, Some(reason), due_at, Some(now_ms))
+    let mut status = Status::Received;
+    let mut reason = None;
+    let mut next_attempt_at_ms = None;
+    let mut processed_at_ms = None;
+    match event.initial_state {
+        // `write_batch` puts a due event into a chunk, and leases the other kind to its request.
+        InitialState::Due | InitialState::Leased(_) => {}
+        InitialState::ScheduledAt(due_ms) => {
+            reason = Some(Reason::WaitingForTime);
+            next_attempt_at_ms = Some(due_ms);
         }
-    };
+        InitialState::Settled(final_status, final_reason) => {
+            status = final_status;
+            reason = Some(final_reason);
+            processed_at_ms = Some(now_ms);
+            if status == Status::DeadLetter {
+                next_attempt_at_ms = Some(NEVER_MS);
+            }
+        }
+    }
+
     [
         Value::Text(status.code()),
         reason.map(Reason::code).into(),
         i64::from(delivery.source.answers.status(Outcome::Accepted)).into(),
-        due_at.into(),
-        done_at.into(),
+        next_attempt_at_ms.into(),
+        processed_at_ms.into(),
         event.traceparent.as_deref().into(),
-        mark.into(),
+        tag.into(),
     ]
 }
 
@@ -388,9 +505,10 @@ static PAYLOADS: Insert = Insert::new(
     OnConflict::Fail,
 );
 
-fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
-    let mut rows = ValueRows::with_capacity(6, stored.len());
-    for ((seq, delivery), headers) in stored.iter().zip(headers) {
+/// Builds the insert for the payloads of new events. An event that was erased on arrival gets none.
+fn payload_rows<'d>(events: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> BulkWrite<'d> {
+    let mut rows = ValueRows::with_capacity(6, events.len());
+    for ((seq, delivery), headers) in events.iter().zip(headers) {
         if known::is_erased(delivery) {
             continue;
         }
@@ -403,41 +521,50 @@ fn payloads<'d>(stored: &[(i64, &'d Delivery)], headers: &'d [Cow<'_, str>]) -> 
     BulkWrite::insert(&PAYLOADS, rows)
 }
 
-/// Returns the positions of events settled at admission. No worker sees them, and later versions must not wait for
-/// them.
-fn settled(stored: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
-    stored
+/// Returns the entity, version and `seq` of each new event that is a dead letter or erased from the start.
+///
+/// Workers record the positions of events, but no worker sees these. Admission records them, so that later versions of the
+/// entity do not wait for them.
+///
+/// Example: a source waits for gaps in versions, and version 2 is stored as a dead letter. Version 3 does not wait for it.
+fn settled_positions(events: &[(i64, &Delivery)]) -> Vec<(EntityKey, Option<i64>, i64)> {
+    events
         .iter()
+        .filter(|(_, delivery)| matches!(delivery.event.initial_state, InitialState::Settled(..)))
         .filter_map(|(seq, delivery)| {
-            let is_settled = matches!(delivery.event.initial_state, InitialState::Settled(..));
-            let entity = delivery.entity().filter(|_| is_settled)?;
-            Some((entity, delivery.event.position.version, *seq))
+            Some((delivery.entity()?, delivery.event.position.version, *seq))
         })
         .collect()
 }
 
-/// Leases new events to the synchronous requests that will apply them.
-fn lease_to_requests<'r>(all: &[Delivery], receipts: &'r [Receipt], now_ms: i64) -> BulkWrite<'r> {
-    let held = all.iter().zip(receipts).filter_map(|(delivery, receipt)| {
-        let (InitialState::Leased(lease_ms), Some(token)) = (
-            delivery.event.initial_state,
-            receipt.lease.as_ref().filter(|lease| lease.is_new),
-        ) else {
-            return None;
-        };
-        let lease = Lease {
-            until: now_ms.saturating_add(lease_ms),
-            token: &token.token,
-        };
-        Some((receipt.seq?, lease))
-    });
-    queue::EVENTS.scheduled.take(held)
+/// Builds the update that leases new events to the synchronous requests that will apply them.
+fn lease_to_requests<'r>(
+    batch: &[Delivery],
+    receipts: &'r [Receipt],
+    now_ms: i64,
+) -> BulkWrite<'r> {
+    let leases = batch
+        .iter()
+        .zip(receipts)
+        .filter_map(|(delivery, receipt)| {
+            let InitialState::Leased(lease_ms) = delivery.event.initial_state else {
+                return None;
+            };
+            // If the lease is for retrying an older event, `known` has stored it already.
+            let request_lease = receipt.lease.as_ref().filter(|lease| lease.is_new)?;
+            let lease = Lease {
+                until: now_ms.saturating_add(lease_ms),
+                token: &request_lease.token,
+            };
+            Some((receipt.seq?, lease))
+        });
+    queue::EVENTS.scheduled.take(leases)
 }
 
-/// Groups the due events into one chunk per source.
-fn chunks_of<'d>(arrived: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
+/// Groups the due events into one chunk per source. Events that are scheduled, leased to a request or settled are in no chunk.
+fn chunks_of<'d>(in_arrival_order: &[(i64, &'d Delivery)]) -> Vec<EncodedChunk<'d>> {
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
-    for (seq, delivery) in arrived {
+    for (seq, delivery) in in_arrival_order {
         if delivery.event.initial_state != InitialState::Due {
             continue;
         }

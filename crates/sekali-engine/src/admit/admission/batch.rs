@@ -1,9 +1,15 @@
 //! Forms and commits batches of queued requests, within the limits on rows and bytes.
 //!
-//! A request is never split, so its events commit together. One that exceeds the limits is a batch of its own. If the
-//! database allows concurrent writes, one batch fills while another commits. It starts once the other is on disk, or
-//! once it is just as large. Full batches cost less per event, and at low load no request waits. Only one task at a
-//! time reads the queue.
+//! A request is never split, so its events commit together. A request that exceeds the limits is a batch by itself. If a batch
+//! fails, its requests are retried one by one, so that only the faulty request fails. If the database is unavailable, the whole
+//! batch fails at once.
+//!
+//! If the database allows concurrent writes, one batch fills while others commit. It starts its commit once it is full, or once
+//! the queue is empty and it has as many events as all running commits together. Full batches cost less per event, and at low load
+//! no request waits. Only one task at a time reads the queue.
+//!
+//! Example: a batch of 10 events is being committed, and 3 more arrive. They wait until that commit ends, or until 7 more have
+//! arrived. If no commit is running, a single event is committed at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -22,9 +28,44 @@ use super::QueuedRequest;
 use crate::queue::claims::{QueueConsumer, Reservation};
 use crate::store::{AdmissionResult, Admit, FastAdmit, Leases};
 
-/// The range of a request's deliveries in a batch, and the channel for their receipts.
-type BatchSlot = (Range<usize>, ReceiptSender);
 type ReceiptSender = oneshot::Sender<Result<Vec<Receipt>>>;
+
+/// The requests that are to be committed together.
+#[derive(Default)]
+struct AdmissionBatch {
+    /// The deliveries of all requests, in arrival order.
+    deliveries: Vec<Delivery>,
+    /// One for each request.
+    slots: Vec<BatchSlot>,
+}
+
+/// One request's part of a batch.
+struct BatchSlot {
+    /// The indexes of its deliveries.
+    range: Range<usize>,
+    answer: ReceiptSender,
+}
+
+impl AdmissionBatch {
+    fn of(requests: Vec<QueuedRequest>) -> Self {
+        let mut batch = Self {
+            deliveries: Vec::with_capacity(requests.len()),
+            slots: Vec::with_capacity(requests.len()),
+        };
+        for request in requests {
+            batch.push(request.deliveries, request.answer);
+        }
+        batch
+    }
+
+    /// Adds the deliveries of one request.
+    fn push(&mut self, deliveries: impl IntoIterator<Item = Delivery>, answer: ReceiptSender) {
+        let start = self.deliveries.len();
+        self.deliveries.extend(deliveries);
+        let range = start..self.deliveries.len();
+        self.slots.push(BatchSlot { range, answer });
+    }
+}
 
 /// Releases the leases of synchronous requests that were cancelled.
 #[derive(Clone)]
@@ -40,22 +81,25 @@ impl LeaseReleaser {
             let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) else {
                 continue;
             };
-            let taken = Leases {
+            let leases = Leases {
                 token: lease.token,
                 scheduled: vec![seq],
                 ..Leases::default()
             };
             let claims = self.0.clone();
-            runtime.spawn(async move { claims.release(taken).await });
+            runtime.spawn(async move { claims.release(leases).await });
         }
     }
 }
 
+/// Commits batches, and sends each request its receipts. Every admission task has a clone.
 #[derive(Clone)]
 pub(super) struct BatchWriter {
     pub(super) claims: QueueConsumer,
     pub(super) releaser: LeaseReleaser,
+    /// Counts the events in the running commits of all tasks.
     pub(super) in_flight: InFlight,
+    /// Whether the database role has the privileges that [`FastAdmit`] needs.
     pub(super) has_fast_path: bool,
 }
 
@@ -81,132 +125,141 @@ impl AdmissionQueue {
         in_flight: &InFlight,
     ) -> Option<Vec<QueuedRequest>> {
         let first = match self.carried_over.take() {
-            Some(pending) => pending,
+            Some(request) => request,
             None => self.waiting.recv().await?,
         };
-        let mut others = in_flight.subscribe();
-        let (mut rows, mut bytes) = (first.deliveries.len(), first.bytes());
-        let mut batch = vec![first];
-        while rows < limits.admission_batch_len {
+        let mut events_in_flight = in_flight.subscribe();
+        let mut events = first.deliveries.len();
+        let mut bytes = first.bytes();
+        let mut requests = vec![first];
+
+        while events < limits.admission_batch_len {
             let next = match self.waiting.try_recv() {
-                Ok(next) => Some(next),
-                Err(_) if rows >= *others.borrow_and_update() => None,
+                Ok(next) => next,
+                // The queue is empty, and this batch is as large as the running commits, if there are any.
+                Err(_) if events >= *events_in_flight.borrow_and_update() => break,
+                // Wait for another request, or for a commit to end.
                 Err(_) => tokio::select! {
-                    next = self.waiting.recv() => next,
+                    next = self.waiting.recv() => match next {
+                        Some(next) => next,
+                        None => break,
+                    },
                     // This cannot fail, because `in_flight` owns the channel's sender.
-                    _ = others.changed() => continue,
+                    _ = events_in_flight.changed() => continue,
                 },
             };
-            let Some(next) = next else { break };
-            rows += next.deliveries.len();
+
+            events += next.deliveries.len();
             bytes += next.bytes();
-            if bytes > limits.admission_batch_bytes || rows > limits.admission_batch_len {
+            if bytes > limits.admission_batch_bytes || events > limits.admission_batch_len {
                 self.carried_over = Some(next);
                 break;
             }
-            batch.push(next);
+            requests.push(next);
         }
-        Some(batch)
+        Some(requests)
     }
 }
 
 impl BatchWriter {
-    pub(super) async fn run(self, queue: Arc<Mutex<AdmissionQueue>>) {
+    /// Commits one batch after another, until the queue is closed and empty.
+    pub(super) async fn run(self, shared_queue: Arc<Mutex<AdmissionQueue>>) {
         loop {
-            let mut turn = queue.lock().await;
-            let Some(batch) = turn.next_batch(&self.claims.limits, &self.in_flight).await else {
+            let mut queue = shared_queue.lock().await;
+            let Some(requests) = queue.next_batch(&self.claims.limits, &self.in_flight).await
+            else {
                 return;
             };
-            let events = batch.iter().map(|pending| pending.deliveries.len()).sum();
-            let _guard = self.in_flight.enter(events);
-            drop(turn);
-            let (requests, began) = (batch.len(), Instant::now());
-            self.commit(batch).await;
+
+            // The batch is counted before the lock is released, so that the next task sees it when it sizes its batch.
+            let events = requests
+                .iter()
+                .map(|request| request.deliveries.len())
+                .sum();
+            let _in_flight = self.in_flight.enter(events);
+            drop(queue);
+
+            let request_count = requests.len();
+            let began = Instant::now();
+            self.commit(requests).await;
             let congestion = &self.claims.congestion;
-            congestion.record(requests, began.elapsed(), Instant::now());
+            congestion.record(request_count, began.elapsed(), Instant::now());
         }
     }
 
-    async fn commit(&self, batch: Vec<QueuedRequest>) {
-        let mut deliveries = Vec::with_capacity(batch.len());
-        let mut waiting = Vec::with_capacity(batch.len());
-        for pending in batch {
-            let start = deliveries.len();
-            deliveries.extend(pending.deliveries);
-            waiting.push((start..deliveries.len(), pending.answer));
-        }
-        // The single statement may leave deliveries for a later commit, which would split a request with several
-        // events.
-        let has_one_event_each = waiting.len() == deliveries.len();
+    /// Stores the requests and answers each of them. It tries the fast path first, and the slow path for whatever is left.
+    async fn commit(&self, requests: Vec<QueuedRequest>) {
+        let mut batch = AdmissionBatch::of(requests);
+
+        // The fast path may leave deliveries for a later commit, which would split a request with several events.
+        let has_one_event_each = batch.slots.len() == batch.deliveries.len();
         if has_one_event_each
             && self.has_fast_path
-            && FastAdmit::suits(&self.claims.store, &deliveries)
+            && FastAdmit::suits(&self.claims.store, &batch.deliveries)
         {
-            (deliveries, waiting) = self.commit_at_once(deliveries.into(), waiting).await;
+            batch = self.commit_on_fast_path(batch).await;
         }
-        if waiting.is_empty() {
+        if batch.slots.is_empty() {
             return;
         }
-        let deliveries: Arc<[Delivery]> = deliveries.into();
+
+        let deliveries: Arc<[Delivery]> = batch.deliveries.into();
+        let slots = batch.slots;
         match self.write(deliveries.clone()).await {
             Ok(mut receipts) => {
-                for (range, answer) in waiting.into_iter().rev() {
-                    self.answer(answer, receipts.split_off(range.start));
+                // Going backwards, each request's receipts are the end of the list.
+                for slot in slots.into_iter().rev() {
+                    self.answer(slot.answer, receipts.split_off(slot.range.start));
                 }
             }
             // Retry each request alone, so that only the faulty one fails.
-            Err(error) if waiting.len() > 1 && !fails_all(&error) => {
-                self.write_each(&deliveries, waiting).await;
+            Err(error) if slots.len() > 1 && !is_database_failure(&error) => {
+                self.write_each(&deliveries, slots).await;
             }
-            Err(error) => fail(error, waiting.into_iter().map(|(_, answer)| answer)),
+            Err(error) => fail_all(error, slots),
         }
     }
 
-    /// The fast path: admits and answers the deliveries that a single statement can store. Returns the others.
-    async fn commit_at_once(
-        &self,
-        deliveries: Arc<[Delivery]>,
-        waiting: Vec<BatchSlot>,
-    ) -> (Vec<Delivery>, Vec<BatchSlot>) {
+    /// Stores and answers the requests that the fast path can handle. Returns the others. Each request must have one event.
+    async fn commit_on_fast_path(&self, batch: AdmissionBatch) -> AdmissionBatch {
+        let deliveries: Arc<[Delivery]> = batch.deliveries.into();
+        let slots = batch.slots;
         let worker = self.claims.reserve(&deliveries);
-        let at_once = FastAdmit {
+        let admit = FastAdmit {
             lease: worker.as_ref().map(|worker| worker.lease.clone()),
             deliveries: deliveries.clone(),
         };
-        match self.claims.store.write_autocommit(at_once).await {
-            Ok(AdmissionResult {
-                receipts,
-                leased,
-                has_renamed,
-            }) => {
-                let stored = deliveries
-                    .iter()
-                    .zip(&receipts)
-                    .filter_map(|(delivery, receipt)| Some((delivery, receipt.as_ref()?)));
-                self.admitted(stored, worker.zip(leased), has_renamed);
-                let mut left = (Vec::new(), Vec::new());
-                for ((delivery, (_, answer)), receipt) in
-                    deliveries.iter().zip(waiting).zip(receipts)
-                {
-                    match receipt {
-                        Some(receipt) => self.answer(answer, vec![receipt]),
-                        None => {
-                            let index = left.0.len();
-                            left.0.push(delivery.clone());
-                            left.1.push((index..index + 1, answer));
-                        }
-                    }
-                }
-                left
+
+        let result = match self.claims.store.write_autocommit(admit).await {
+            Ok(result) => result,
+            Err(error) if is_database_failure(&error) => {
+                self.report_failure(deliveries.len(), &error);
+                fail_all(error, slots);
+                return AdmissionBatch::default();
             }
-            Err(error) if fails_all(&error) => {
-                self.failed(deliveries.len(), &error);
-                fail(error, waiting.into_iter().map(|(_, answer)| answer));
-                (Vec::new(), Vec::new())
+            // The slow path finds the faulty request. On MySQL, every duplicate comes this way too.
+            Err(_) => {
+                return AdmissionBatch {
+                    deliveries: deliveries.to_vec(),
+                    slots,
+                };
             }
-            // The slow path finds the faulty request.
-            Err(_) => (deliveries.to_vec(), waiting),
+        };
+
+        let stored = deliveries
+            .iter()
+            .zip(&result.receipts)
+            .filter_map(|(delivery, receipt)| Some((delivery, receipt.as_ref()?)));
+        self.notify_workers(stored, worker.zip(result.leased), result.has_renamed);
+
+        let mut remaining = AdmissionBatch::default();
+        for ((delivery, slot), receipt) in deliveries.iter().zip(slots).zip(result.receipts) {
+            match receipt {
+                Some(receipt) => self.answer(slot.answer, vec![receipt]),
+                None => remaining.push([delivery.clone()], slot.answer),
+            }
         }
+        remaining
     }
 
     /// Sends a request its receipts. A sender that has disconnected will retry, and be answered as a duplicate.
@@ -217,27 +270,31 @@ impl BatchWriter {
     }
 
     /// Writes each request in its own transaction. Fails the rest if the database becomes unavailable.
-    async fn write_each(&self, deliveries: &[Delivery], waiting: Vec<BatchSlot>) {
-        let mut waiting = waiting.into_iter();
-        while let Some((range, answer)) = waiting.next() {
+    async fn write_each(&self, deliveries: &[Delivery], slots: Vec<BatchSlot>) {
+        let mut slots = slots.into_iter();
+        while let Some(BatchSlot { range, answer }) = slots.next() {
             match self.write(deliveries[range].into()).await {
-                Err(error) if fails_all(&error) => {
-                    let _ = answer.send(Err(error));
-                    let answers = waiting.map(|(_, answer)| answer);
-                    return fail(Error::Busy { queue: "database" }, answers);
-                }
                 Ok(receipts) => self.answer(answer, receipts),
-                Err(error) => drop(answer.send(Err(error))),
+                Err(error) if is_database_failure(&error) => {
+                    let _ = answer.send(Err(error));
+                    fail_all(Error::Busy { queue: "database" }, slots);
+                    return;
+                }
+                Err(error) => {
+                    let _ = answer.send(Err(error));
+                }
             }
         }
     }
 
+    /// Stores deliveries in one transaction on the slow path, and passes the new events on to the workers.
     async fn write(&self, deliveries: Arc<[Delivery]>) -> Result<Vec<Receipt>> {
         let worker = self.claims.reserve(&deliveries);
         let admit = Admit {
             deliveries: deliveries.clone(),
             lease: worker.as_ref().map(|worker| worker.lease.clone()),
         };
+
         let AdmissionResult {
             receipts,
             leased,
@@ -247,58 +304,66 @@ impl BatchWriter {
             .store
             .write_with_priority(admit)
             .await
-            .inspect_err(|error| self.failed(deliveries.len(), error))?;
-        self.admitted(
-            deliveries.iter().zip(&receipts),
-            worker.zip(leased),
-            has_renamed,
-        );
+            .inspect_err(|error| self.report_failure(deliveries.len(), error))?;
+
+        let stored = deliveries.iter().zip(&receipts);
+        self.notify_workers(stored, worker.zip(leased), has_renamed);
         Ok(receipts)
     }
 
-    /// Hands the new events to the worker that holds their chunk, or wakes one.
-    fn admitted<'r>(
+    /// Hands the new events to the worker whose lease is on their chunk. If there is none, wakes a worker to claim them.
+    ///
+    /// `handover` has the reserved worker and the chunk's id.
+    fn notify_workers<'r>(
         &self,
         stored: impl Iterator<Item = (&'r Delivery, &'r Receipt)> + Clone,
-        leased: Option<(Reservation, i64)>,
+        handover: Option<(Reservation, i64)>,
         has_renamed: bool,
     ) {
-        if let len @ 1.. = stored.clone().count() {
-            self.claims.observer.admitted_batch(len);
+        let stored_count = stored.clone().count();
+        if stored_count > 0 {
+            self.claims.observer.admitted_batch(stored_count);
         }
+
         // A request that holds a lease applies its event itself.
-        let new = stored
+        let new_events = stored
             .filter(|(_, receipt)| receipt.outcome == Outcome::Accepted && receipt.lease.is_none());
-        if let Some((worker, chunk)) = leased {
-            let events = new.filter_map(|(delivery, receipt)| {
+
+        if let Some((worker, chunk_id)) = handover {
+            let events = new_events.filter_map(|(delivery, receipt)| {
                 Some(ClaimedEvent {
                     waited_ms: i64::try_from(delivery.started.elapsed().as_millis())
                         .unwrap_or(i64::MAX),
                     ..ClaimedEvent::accepted(delivery, receipt)?
                 })
             });
-            worker.hand_over(chunk, events.collect());
-        } else if new.clone().next().is_some() {
-            if let Some(recent) = &self.claims.recent
-                && !has_renamed
-            {
-                let queued =
-                    new.filter(|(delivery, _)| delivery.event.initial_state == InitialState::Due);
-                recent.add(
-                    queued.filter_map(|(delivery, receipt)| {
-                        ClaimedEvent::accepted(delivery, receipt)
-                    }),
-                    Instant::now(),
-                );
-            }
-            // Before the sender is answered, so that its next event is not handed over ahead of this one.
-            self.claims.scheduler.mark_all_pending();
-            self.claims.wake.announce();
+            worker.hand_over(chunk_id, events.collect());
+            return;
         }
+        if new_events.clone().next().is_none() {
+            return;
+        }
+
+        // The cache of recent events saves the worker from reading them back. It must not get an event that was stored under
+        // another id than its delivery's.
+        if let Some(recent) = &self.claims.recent
+            && !has_renamed
+        {
+            let queued = new_events
+                .filter(|(delivery, _)| delivery.event.initial_state == InitialState::Due)
+                .filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt));
+            recent.add(queued, Instant::now());
+        }
+
+        // No events are handed over while others of their source are pending. That is marked before the sender is answered, so
+        // that its next event cannot overtake this one.
+        self.claims.scheduler.mark_all_pending();
+        self.claims.wake.announce();
     }
 
-    fn failed(&self, len: usize, error: &Error) {
-        // The commit may have succeeded although its answer was lost.
+    /// Logs and counts a batch that could not be stored.
+    fn report_failure(&self, len: usize, error: &Error) {
+        // The commit may have succeeded although its answer was lost, so workers should look for its events.
         self.claims.wake.announce_scheduled();
         self.claims.observer.store_failed("admit deliveries");
         self.claims.observer.admission_failed(error);
@@ -313,7 +378,7 @@ impl BatchWriter {
 }
 
 /// Returns whether the database itself failed, so that any other transaction would fail too.
-fn fails_all(error: &Error) -> bool {
+fn is_database_failure(error: &Error) -> bool {
     match error {
         Error::Closed | Error::Busy { .. } => true,
         Error::Store { source, .. } => matches!(
@@ -324,11 +389,14 @@ fn fails_all(error: &Error) -> bool {
     }
 }
 
-fn fail(error: Error, answers: impl Iterator<Item = ReceiptSender>) {
-    let mut error = Some(error);
-    for answer in answers {
-        let error = error.take();
-        let _ = answer.send(Err(error.unwrap_or(Error::Busy { queue: "database" })));
+/// Fails requests. An error cannot be cloned, so the first request gets `error`, and the others get `Busy`.
+fn fail_all(error: Error, slots: impl IntoIterator<Item = BatchSlot>) {
+    let mut first_error = Some(error);
+    for slot in slots {
+        let error = first_error
+            .take()
+            .unwrap_or(Error::Busy { queue: "database" });
+        let _ = slot.answer.send(Err(error));
     }
 }
 

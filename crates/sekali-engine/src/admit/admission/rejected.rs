@@ -1,6 +1,6 @@
 //! Records rejected deliveries in the background. Above a limit per source and minute, they are only counted.
 //!
-//! Those that cannot be written are counted in memory, and recorded when the database is back.
+//! Rejections that cannot be written are counted in memory too. The counts are stored when the database is back.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,12 +17,13 @@ use crate::store::{ReadWrongSignatures, WriteRejected, WrongSignatures};
 /// How many rows one transaction writes.
 const BATCH_LEN: usize = 128;
 /// The pause between writes, in which rows accumulate. No request waits for them.
-const GATHER: Duration = Duration::from_millis(200);
+const GATHER_PAUSE: Duration = Duration::from_millis(200);
 /// The pause before counts that could not be written are tried again.
-const RETRY: Duration = Duration::from_secs(2);
-/// Checks for a wrong secret, per source and minute. Anyone can send wrong signatures, so this bounds the log.
-const SECRET_CHECKS: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// How often a source is checked for a wrong secret per minute. Anyone can send wrong signatures, so the warnings need a limit.
+const MAX_SECRET_CHECKS: u32 = 5;
 
+/// The minute since 1970, the source and the outcome.
 type RejectionKey = (i64, Arc<str>, Outcome);
 
 /// Counts the rejections that get no row, by minute, source and outcome. The number of sources bounds its size.
@@ -46,12 +47,17 @@ impl RejectionOverflow {
     }
 }
 
+/// The task that stores rejections, with its budgets for the current minute.
 pub(super) struct RejectionWriter {
     store: Store,
+    /// The most rows that one source gets in a minute.
     per_minute: u32,
     overflow: Arc<RejectionOverflow>,
+    /// The minute since 1970 for which the next two fields count.
     minute: i64,
+    /// How many rows each source has got.
     written: HashMap<Arc<str>, u32>,
+    /// How often each source was due to be checked for a wrong secret.
     secret_checks: HashMap<Arc<str>, u32>,
 }
 
@@ -67,84 +73,89 @@ impl RejectionWriter {
         }
     }
 
+    /// Stores rejections in batches, until the queue is closed and empty.
     pub(super) async fn run(&mut self, queue: &mut mpsc::Receiver<Rejected>) {
         let mut batch = Vec::with_capacity(BATCH_LEN);
         loop {
+            // Counts that are still in memory must be written even if no further rejection arrives.
             let has_counts = !self.overflow.lock().is_empty();
             tokio::select! {
                 len = queue.recv_many(&mut batch, BATCH_LEN) => if len == 0 { break },
-                () = tokio::time::sleep(RETRY), if has_counts => {}
+                () = tokio::time::sleep(RETRY_PAUSE), if has_counts => {}
             }
+
             let rows: Vec<_> = batch
                 .drain(..)
-                .filter(|rejected| self.has_room(rejected))
+                .filter(|rejected| self.charge_row(rejected))
                 .collect();
-            let unverified = rows
+            let with_wrong_signatures = rows
                 .iter()
                 .filter(|row| row.outcome == Outcome::Signature)
                 .map(|row| row.source.clone())
                 .collect();
             self.write(rows).await;
-            self.log_wrong_secrets(unverified).await;
+            self.log_wrong_secrets(with_wrong_signatures).await;
+
             if !queue.is_closed() {
-                tokio::time::sleep(GATHER).await;
+                tokio::time::sleep(GATHER_PAUSE).await;
             }
         }
+
+        // Write the last counts.
         self.write(Vec::new()).await;
     }
 
+    /// Warns about each of these sources whose stored deliveries suggest that its secret is wrong.
     async fn log_wrong_secrets(&mut self, mut sources: HashSet<Arc<str>>) {
         sources.retain(|source| {
             let checks = self.secret_checks.entry(source.clone()).or_default();
             *checks += 1;
-            *checks <= SECRET_CHECKS
+            *checks <= MAX_SECRET_CHECKS
         });
         if sources.is_empty() {
             return;
         }
-        // If the store fails, writing the rows has just logged that.
-        for suspect in self
-            .store
-            .read(ReadWrongSignatures)
-            .await
-            .unwrap_or_default()
-        {
-            if sources.contains(&*suspect.source) {
+
+        // An error is ignored. If the database is down, `write` has just logged that.
+        let findings = self.store.read(ReadWrongSignatures).await;
+        for finding in findings.unwrap_or_default() {
+            if sources.contains(&*finding.source) {
                 tracing::warn!(
                     target: "sekali::admission::rejected",
                     event = "source.secret_suspected",
-                    source = suspect.source,
-                    "{suspect}; {}",
+                    source = finding.source,
+                    "{finding}; {}",
                     WrongSignatures::ADVICE
                 );
             }
         }
     }
 
-    /// Charges a row to its source's budget for this minute. If that is used up, counts the rejection and returns
-    /// `false`.
-    fn has_room(&mut self, rejected: &Rejected) -> bool {
+    /// Charges a row to its source's budget for this minute. If that is used up, counts the rejection and returns `false`.
+    fn charge_row(&mut self, rejected: &Rejected) -> bool {
         let minute = rejected.received_at / 60_000;
         if minute != self.minute {
             self.minute = minute;
             self.written.clear();
             self.secret_checks.clear();
         }
+
         let written = self.written.entry(rejected.source.clone()).or_default();
-        let has_room = *written < self.per_minute;
-        if has_room {
-            *written += 1
-        } else {
-            self.overflow.count(rejected)
+        if *written >= self.per_minute {
+            self.overflow.count(rejected);
+            return false;
         }
-        has_room
+        *written += 1;
+        true
     }
 
+    /// Stores `rows` and all counts. If that fails, both are added to the counts in memory.
     async fn write(&self, rows: Vec<Rejected>) {
         let counts = std::mem::take(&mut *self.overflow.lock());
         if rows.is_empty() && counts.is_empty() {
             return;
         }
+
         let write = WriteRejected {
             rows: rows.clone(),
             counted: counts
@@ -162,7 +173,9 @@ impl RejectionWriter {
                 error = chain(&error),
                 "could not record rejected deliveries; they are counted in memory until the database is back"
             );
-            rows.iter().for_each(|row| self.overflow.count(row));
+            for row in &rows {
+                self.overflow.count(row);
+            }
             for (key, count) in counts {
                 *self.overflow.lock().entry(key).or_default() += count;
             }

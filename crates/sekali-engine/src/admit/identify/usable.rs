@@ -1,6 +1,7 @@
-//! Checks whether an identified event is usable.
+//! Decides whether an identified event is usable, and in which state it enters the inbox.
 //!
-//! An event needs an entity, a time or a JSON body only if an effect that matches it does.
+//! An event needs an entity, a time or a JSON body only if an effect that matches it does. If it lacks something that it needs, the
+//! source's setting `unusable` decides: `refuse` answers 400, and `store` keeps the event, usually as a dead letter.
 
 use sekali_model::event::InitialState;
 use sekali_model::limits::MAX_HOLD_MS;
@@ -11,22 +12,25 @@ use crate::sources::effect::{Effect, EventField};
 use crate::sources::mapping::{MappedFields, MappedKey, UnusableField};
 use crate::sources::source::Source;
 
-/// What an event must have.
+/// What an event must have to be usable.
 #[derive(Clone, Copy)]
 pub(super) struct RequiredFields {
+    /// Whether it must have an entity, if the source maps one.
     entity: bool,
+    /// Whether it must have a version or a time.
     position: bool,
     /// Whether its time must be readable, if it has one.
     valid_time: bool,
+    /// Whether its body must be JSON.
     json: bool,
-    /// Whether no effect matches it.
+    /// Whether no effect matches its type.
     is_unmatched: bool,
 }
 
 impl RequiredFields {
-    /// Returns all that the source's mapping promises, whichever effects match.
-    pub(super) fn of_mapping(source: &Source, found: &MappedFields<'_>) -> Self {
-        let mut effects = source.effects_for(found.type_name()).peekable();
+    /// Returns the strict requirements: a JSON body and an entity for every event, and a position if a matching effect needs one.
+    pub(super) fn of_mapping(source: &Source, fields: &MappedFields<'_>) -> Self {
+        let mut effects = source.effects_for(fields.type_name()).peekable();
         let is_unmatched = effects.peek().is_none();
         let position = effects.any(Effect::needs_position);
         Self {
@@ -39,25 +43,30 @@ impl RequiredFields {
         }
     }
 
-    /// Returns what the effects that match an event need.
-    pub(super) fn of_effects(source: &Source, found: &MappedFields<'_>) -> Self {
-        let all = Self::of_mapping(source, found);
-        let any = |needs: fn(&Effect) -> bool| source.effects_for(found.type_name()).any(needs);
-        let json = !found.may_be_opaque || any(Effect::reads_json);
-        // If nothing would run, nothing is stranded, and the sender should learn that its event does not fit.
-        if all.is_unmatched && source.forward.is_none() {
-            return Self { json, ..all };
+    /// Returns the lenient requirements: only what the effects that match the event need.
+    pub(super) fn of_effects(source: &Source, fields: &MappedFields<'_>) -> Self {
+        let strict = Self::of_mapping(source, fields);
+        let any_effect =
+            |needs: fn(&Effect) -> bool| source.effects_for(fields.type_name()).any(needs);
+        let json = !fields.may_be_opaque || any_effect(Effect::reads_json);
+
+        // If neither an effect nor a forward would run, refusing the event loses no work. So the strict requirements stay, and the
+        // sender learns that its event does not match the mapping.
+        if strict.is_unmatched && source.forward.is_none() {
+            return Self { json, ..strict };
         }
+
+        let reads_time = |effect: &Effect| effect.reads(EventField::OccurredAt);
         Self {
-            entity: source.ordering.contiguous || any(Effect::needs_entity),
-            valid_time: all.position
-                || (all.valid_time && any(|effect| effect.reads(EventField::OccurredAt))),
+            entity: source.ordering.contiguous || any_effect(Effect::needs_entity),
+            valid_time: strict.position || (strict.valid_time && any_effect(reads_time)),
             json,
-            ..all
+            ..strict
         }
     }
 
-    fn is_hindered_by(&self, fault: &UnusableField) -> bool {
+    /// Returns whether an unreadable field makes the event unusable.
+    fn is_violated_by(&self, fault: &UnusableField) -> bool {
         match fault.key {
             MappedKey::Body => self.json,
             MappedKey::EntityType | MappedKey::EntityId => self.entity,
@@ -70,103 +79,161 @@ impl RequiredFields {
     }
 }
 
-/// An event's state on entering the inbox, and its fault if it is a dead letter.
-pub(super) type AdmissionVerdict = (InitialState, Option<UnusableField>);
+/// How an event enters the inbox.
+pub(super) struct AdmissionVerdict {
+    pub(super) state: InitialState,
+    /// The field that makes the event a dead letter, if it is one.
+    pub(super) fault: Option<UnusableField>,
+}
 
-/// Returns the state in which an event enters the inbox, or the reason to refuse it.
-pub(super) fn initial_state(
-    source: &Source,
-    found: &MappedFields<'_>,
-    needs: RequiredFields,
-    now_ms: i64,
-) -> Result<AdmissionVerdict, Reason> {
-    let dead = |fault: UnusableField| {
-        Ok((
-            InitialState::Settled(Status::DeadLetter, fault.reason),
-            Some(fault),
-        ))
+impl AdmissionVerdict {
+    /// The event is queued for a worker at once.
+    pub(super) const DUE: Self = Self {
+        state: InitialState::Due,
+        fault: None,
     };
-    let first = found
-        .faults
-        .iter()
-        .copied()
-        .find(|fault| needs.is_hindered_by(fault));
-    let fault = first.or_else(|| missing(source, found, needs));
-    // A customer can put a NUL into a text, and no retry would be different.
-    let is_nul = |fault: &UnusableField| fault.reason == Reason::FieldInvalid && found.has_nul;
-    if let Some(fault) = fault.filter(|fault| source.unusable == Unusable::Refuse && !is_nul(fault))
-    {
-        return Err(fault.reason);
-    }
-    // A body that cannot be read has no type, so "no effect matches" would hide the cause.
-    if needs.is_unmatched
-        && needs.json
-        && !source.needs_raw_payload()
-        && let Some(fault) = unreadable(source, found)
-    {
-        return dead(fault);
-    }
-    match fault {
-        // The worker records `no_effect`.
-        Some(_) if needs.is_unmatched && source.unusable == Unusable::Store => {
-            return Ok((InitialState::Due, None));
+
+    fn dead_letter(fault: UnusableField) -> Self {
+        Self {
+            state: InitialState::Settled(Status::DeadLetter, fault.reason),
+            fault: Some(fault),
         }
-        Some(fault) => return dead(fault),
-        None if source.require_version && found.version.is_none() => {
-            return dead(MappedKey::Version.fault(Reason::VersionMissing));
-        }
-        None => {}
-    }
-    let ahead_ms = found
-        .occurred_at
-        .map_or(0, |at| (at / 1_000_000).saturating_sub(now_ms));
-    let time_decides = found.version.is_none()
-        && source
-            .effects_for(found.type_name())
-            .any(Effect::is_ordered);
-    if !time_decides || ahead_ms <= source.mapping.max_future_ms {
-        return Ok((InitialState::Due, None));
-    }
-    match source.unusable {
-        Unusable::Refuse => Err(Reason::OccurredAtInFuture),
-        Unusable::Store => Ok((
-            InitialState::ScheduledAt(now_ms.saturating_add(ahead_ms.min(MAX_HOLD_MS))),
-            None,
-        )),
     }
 }
 
-/// Returns why the body cannot be read as what the source expects. A source that only reads headers expects nothing.
-fn unreadable(source: &Source, found: &MappedFields<'_>) -> Option<UnusableField> {
-    let (mapping, view) = (&source.mapping, found.lookup.view);
+/// Returns the state in which an event enters the inbox, or the reason to refuse it.
+///
+/// Example: an event lacks the entity's id, which is required. With `unusable = "refuse"` it is refused. With `"store"` it becomes
+/// a dead letter if an effect matches it, and is due if none does.
+pub(super) fn decide_initial_state(
+    source: &Source,
+    fields: &MappedFields<'_>,
+    required: RequiredFields,
+    now_ms: i64,
+) -> Result<AdmissionVerdict, Reason> {
+    let unreadable_field = fields
+        .faults
+        .iter()
+        .copied()
+        .find(|fault| required.is_violated_by(fault));
+    let fault = unreadable_field.or_else(|| missing_field(source, fields, required));
+
+    if let Some(fault) = fault
+        && source.unusable == Unusable::Refuse
+    {
+        // A customer can put a NUL into a text. Every retry would have it too, so that event is kept as a dead letter.
+        let is_caused_by_nul = fault.reason == Reason::FieldInvalid && fields.has_nul;
+        if !is_caused_by_nul {
+            return Err(fault.reason);
+        }
+    }
+
+    // A body that cannot be read has no type, so "no effect matches" would hide the cause.
+    if required.is_unmatched
+        && required.json
+        && !source.needs_raw_payload()
+        && let Some(body_fault) = unreadable_body(source, fields)
+    {
+        return Ok(AdmissionVerdict::dead_letter(body_fault));
+    }
+
+    if let Some(fault) = fault {
+        // An event that no effect matches is not worth a dead letter. The worker records `no_effect` for it.
+        if required.is_unmatched && source.unusable == Unusable::Store {
+            return Ok(AdmissionVerdict::DUE);
+        }
+        return Ok(AdmissionVerdict::dead_letter(fault));
+    }
+
+    // This is a dead letter with either setting of `unusable`.
+    if source.require_version && fields.version.is_none() {
+        let fault = MappedKey::Version.fault(Reason::VersionMissing);
+        return Ok(AdmissionVerdict::dead_letter(fault));
+    }
+
+    check_future_time(source, fields, now_ms)
+}
+
+/// Delays or refuses an otherwise usable event if it is ordered by its time, and that is more than `max_future` ahead.
+///
+/// If such an event were applied at once, every event of its entity until that time would count as older.
+///
+/// Example: at 10:00 an event without a version arrives, stamped 12:00. With `unusable = "refuse"` it is refused. With `"store"` it
+/// waits until 12:00. No event waits for longer than [`MAX_HOLD_MS`].
+fn check_future_time(
+    source: &Source,
+    fields: &MappedFields<'_>,
+    now_ms: i64,
+) -> Result<AdmissionVerdict, Reason> {
+    let ahead_ms = fields
+        .occurred_at
+        .map_or(0, |time_ns| (time_ns / 1_000_000).saturating_sub(now_ms));
+    let is_ordered_by_time = fields.version.is_none()
+        && source
+            .effects_for(fields.type_name())
+            .any(Effect::is_ordered);
+    if !is_ordered_by_time || ahead_ms <= source.mapping.max_future_ms {
+        return Ok(AdmissionVerdict::DUE);
+    }
+
+    match source.unusable {
+        Unusable::Refuse => Err(Reason::OccurredAtInFuture),
+        Unusable::Store => {
+            let due_ms = now_ms.saturating_add(ahead_ms.min(MAX_HOLD_MS));
+            Ok(AdmissionVerdict {
+                state: InitialState::ScheduledAt(due_ms),
+                fault: None,
+            })
+        }
+    }
+}
+
+/// Returns the fault of a body that is not in the format that the source expects. A source that only reads headers expects none.
+fn unreadable_body(source: &Source, fields: &MappedFields<'_>) -> Option<UnusableField> {
+    let mapping = &source.mapping;
+    let view = fields.lookup.view;
     if view.json().is_some() || !(mapping.reads_the_body() || mapping.reads_forms()) {
         return None;
     }
-    let of_body = found
+
+    let noted_fault = fields
         .faults
         .iter()
-        .copied()
         .find(|fault| fault.key == MappedKey::Body);
-    // Any text passes as a form, and many clients call their body one by default.
-    let is_no_form = view.body().is_empty() || !mapping.reads_forms();
-    of_body.or(is_no_form.then_some(MappedKey::Body.fault(Reason::BodyNotJson)))
+    if let Some(fault) = noted_fault {
+        return Some(*fault);
+    }
+
+    // Any text can be parsed as a form, and many clients send the content type of a form by default. So a form is acceptable only
+    // if the source reads forms.
+    let is_expected_form = !view.body().is_empty() && mapping.reads_forms();
+    if is_expected_form {
+        None
+    } else {
+        Some(MappedKey::Body.fault(Reason::BodyNotJson))
+    }
 }
 
-fn missing(
+/// Returns the first required field that the event does not have at all.
+fn missing_field(
     source: &Source,
-    found: &MappedFields<'_>,
-    needs: RequiredFields,
+    fields: &MappedFields<'_>,
+    required: RequiredFields,
 ) -> Option<UnusableField> {
     let mapping = &source.mapping;
-    let needs_entity = needs.entity && mapping.has_entity();
-    let lacks_position =
-        found.version.is_none() && found.occurred_at.is_none() && !found.is_untimed;
-    if needs_entity && found.entity_id.is_none() {
-        Some(MappedKey::EntityId.fault(Reason::EntityMissing))
-    } else if needs_entity && !mapping.entity_type.is_empty() && found.entity_type.is_none() {
-        Some(MappedKey::EntityType.fault(Reason::EntityMissing))
-    } else {
-        (needs.position && lacks_position && !source.require_version)
-            .then_some(MappedKey::OccurredAt.fault(Reason::PositionMissing))
+    let needs_entity = required.entity && mapping.has_entity();
+    if needs_entity && fields.entity_id.is_none() {
+        return Some(MappedKey::EntityId.fault(Reason::EntityMissing));
     }
+    if needs_entity && !mapping.entity_type.is_empty() && fields.entity_type.is_none() {
+        return Some(MappedKey::EntityType.fault(Reason::EntityMissing));
+    }
+
+    // With `require_version`, the caller reports the missing version instead.
+    let lacks_position =
+        fields.version.is_none() && fields.occurred_at.is_none() && !fields.is_untimed;
+    if required.position && lacks_position && !source.require_version {
+        return Some(MappedKey::OccurredAt.fault(Reason::PositionMissing));
+    }
+    None
 }

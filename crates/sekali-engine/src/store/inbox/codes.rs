@@ -1,6 +1,10 @@
-//! Makes one event of one state, although a webhook and the API end its id in different codes.
+//! Recognises an event whose id ends in one status code in its webhook, and in another in the provider's API.
 //!
-//! Midtrans notifies `tx:expire:202`, and its API says `tx:expire:407`. Whichever comes second takes the id of the first.
+//! Example: Midtrans' webhook for an expired payment has the id `tx:expire:202`, but its API reports `tx:expire:407`. Whichever
+//! arrives second is given the id of the first, so that the expiry is stored and applied once.
+//!
+//! This applies only to a source with an API whose description has `coded_types`. For the types listed there, another code is
+//! another event: Midtrans' `capture` has 201 while it is challenged, and 200 once it is accepted.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,26 +15,29 @@ use sekali_model::event::{Delivery, NewEvent, Sender};
 
 use crate::store::erasures::ErasureKey;
 
-/// Gives each delivery the id under which its event is stored, if that has another code.
-pub(super) async fn adopt_stored(conn: &mut Conn<'_>, all: &mut Cow<'_, [Delivery]>) -> Result<()> {
-    for index in 0..all.len() {
-        let Delivery { source, event, .. } = &all[index];
-        if let Some(id) = with_other_code(
+/// Gives a delivery the id of a stored event if the two ids differ only in their code.
+pub(super) async fn adopt_stored_ids(
+    conn: &mut Conn<'_>,
+    batch: &mut Cow<'_, [Delivery]>,
+) -> Result<()> {
+    for index in 0..batch.len() {
+        let Delivery { source, event, .. } = &batch[index];
+        let stored_id = find_id_with_other_code(
             conn,
             source,
             &event.scope,
             &event.event_type,
             &event.event_id,
         )
-        .await?
-        {
-            all.to_mut()[index].event.event_id = id;
+        .await?;
+        if let Some(stored_id) = stored_id {
+            batch.to_mut()[index].event.event_id = stored_id;
         }
     }
     Ok(())
 }
 
-/// Reads whether the inbox has an event: under its id, with another code, or masked.
+/// Reads whether the inbox has an event: under its id, under that id's mask, or under the same id with another code.
 pub struct IsStored {
     pub(crate) source: Arc<Sender>,
     pub(crate) scope: String,
@@ -39,7 +46,7 @@ pub struct IsStored {
 }
 
 impl IsStored {
-    /// Asks for an event that is about to be admitted.
+    /// Creates the query for an event that is about to be admitted.
     pub fn of(source: &Arc<Sender>, event: &NewEvent) -> Self {
         Self {
             source: source.clone(),
@@ -63,6 +70,7 @@ impl Transaction for IsStored {
             event_type,
             event_id,
         } = self;
+
         let mask = ErasureKey::read(conn)
             .await?
             .map(|key| key.event(&source.id, scope, event_id));
@@ -77,14 +85,17 @@ impl Transaction for IsStored {
             .query_column::<i64>(FIND, &values)
             .await
             .step(Self::STEP)?;
-        Ok(!found.is_empty()
-            || with_other_code(conn, source, scope, event_type, event_id)
-                .await?
-                .is_some())
+        if !found.is_empty() {
+            return Ok(true);
+        }
+
+        let other_id = find_id_with_other_code(conn, source, scope, event_type, event_id).await?;
+        Ok(other_id.is_some())
     }
 }
 
-async fn with_other_code(
+/// Finds a stored id that differs from `event_id` only in its code. Returns `None` if `event_id` itself is stored.
+async fn find_id_with_other_code(
     conn: &mut Conn<'_>,
     source: &Sender,
     scope: &str,
@@ -92,19 +103,23 @@ async fn with_other_code(
     event_id: &str,
 ) -> Result<Option<String>> {
     const SIMILAR: &str = "select event_id from webhook_inbox where source = ? and scope = ? and event_id > ? and event_id < ?";
-    let Some(parts) = source.around_code(event_type, event_id) else {
+    let Some((stem, suffix)) = source.around_code(event_type, event_id) else {
         return Ok(None);
     };
-    let [from, to] = [':', ';'].map(|end| format!("{}{end}", parts.0));
+
+    // `;` follows `:` in ASCII, so this range has the ids that continue the stem with `:` and a code.
+    let from = format!("{stem}:");
+    let to = format!("{stem};");
     let values = [&*source.id, scope, &from, &to].map(Value::Text);
-    let ids: Vec<String> = conn
+    let similar_ids: Vec<String> = conn
         .query_column(SIMILAR, &values)
         .await
         .step("find an event by its state")?;
-    if ids.iter().any(|id| id == event_id) {
+
+    if similar_ids.iter().any(|id| id == event_id) {
         return Ok(None);
     }
-    Ok(ids
+    Ok(similar_ids
         .into_iter()
-        .find(|id| source.around_code(event_type, id) == Some(parts)))
+        .find(|id| source.around_code(event_type, id) == Some((stem, suffix))))
 }

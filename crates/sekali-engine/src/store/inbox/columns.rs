@@ -1,14 +1,17 @@
 //! The columns of `webhook_inbox` that every path of admission fills alike.
 //!
 //! The slow path and the fast paths of PostgreSQL and MySQL each have their own insert, and all three get these columns from
-//! here. To add one, put it in the list, and its value at the same place in [`identity`] or [`facts`].
+//! here. To add a column, put it in the macro's list, and its value at the same index in [`plain_values`] or [`fact_values`].
+//!
+//! The *facts* are an event's origin, its allowed effects and the form of its idempotency key. Their usual values are stored as
+//! null, so most batches can use a statement without these three columns.
 
 use sekali_db::{Kind, Value};
 use sekali_model::event::Delivery;
 
 use crate::store::markers;
 
-/// Writes the columns, either `plain` or `with_facts`, in one of three forms:
+/// Expands to the columns, either `plain` or `with_facts`, in one of three forms:
 ///
 /// | form | result |
 /// | --- | --- |
@@ -56,21 +59,34 @@ pub(super) use event_columns;
 const PLAIN_LEN: usize = event_columns!(plain, typed []).len();
 const FACTS_LEN: usize = event_columns!(with_facts, typed []).len() - PLAIN_LEN;
 
-/// Returns how many of the columns a statement has.
-pub(super) fn shared_len(has_facts: bool) -> usize {
-    if has_facts {
+/// Returns how many of these shared columns a statement has.
+pub(super) fn shared_len(with_facts: bool) -> usize {
+    if with_facts {
         PLAIN_LEN + FACTS_LEN
     } else {
         PLAIN_LEN
     }
 }
 
+/// Returns the values for the shared columns, with or without the facts.
+pub(super) fn shared_values<'r>(
+    delivery: &'r Delivery,
+    fingerprint: &'r [u8],
+    with_facts: bool,
+) -> impl Iterator<Item = Value<'r>> {
+    plain_values(delivery, fingerprint)
+        .into_iter()
+        .chain(fact_values(delivery))
+        .take(shared_len(with_facts))
+}
+
 /// Returns the values for the `plain` columns.
-pub(super) fn identity<'r>(
+pub(super) fn plain_values<'r>(
     delivery: &'r Delivery,
     fingerprint: &'r [u8],
 ) -> [Value<'r>; PLAIN_LEN] {
-    let (event, provenance) = (&delivery.event, &delivery.event.provenance);
+    let event = &delivery.event;
+    let provenance = &event.provenance;
     [
         Value::Text(&delivery.source.id),
         Value::Text(&event.scope),
@@ -95,7 +111,7 @@ pub(super) fn identity<'r>(
 }
 
 /// Returns the values for the columns that `with_facts` adds.
-pub(super) fn facts(delivery: &Delivery) -> [Value<'static>; FACTS_LEN] {
+pub(super) fn fact_values(delivery: &Delivery) -> [Value<'static>; FACTS_LEN] {
     let event = &delivery.event;
     [
         event.origin.column().into(),
@@ -104,10 +120,10 @@ pub(super) fn facts(delivery: &Delivery) -> [Value<'static>; FACTS_LEN] {
     ]
 }
 
-/// Returns whether any of the [`facts`] is set. A batch without any takes a statement without their columns.
+/// Returns whether any of the [`fact_values`] is not null.
 pub(super) fn has_facts(delivery: &Delivery) -> bool {
     !matches!(
-        facts(delivery),
+        fact_values(delivery),
         [Value::Null(_), Value::Null(_), Value::Null(_)]
     )
 }

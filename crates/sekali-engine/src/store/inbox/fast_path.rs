@@ -1,9 +1,18 @@
-//! The fast path of admission. PostgreSQL stores and commits a batch, its chunks and its deliveries in one statement.
-//! [MySQL](mysql) takes one round trip for a single new event.
+//! The fast path of admission, which stores and commits the usual deliveries in one round trip.
 //!
-//! It handles new events and byte-identical duplicates. Everything else is left untouched for the slow path,
-//! [`super::Admit`]: variants, replays, late retries, delayed or unusable events, events with a context, events of erased entities or customers, ids whose former id is stored, and keys that another node inserted
-//! concurrently. Only single-event requests use the fast path, so the events of a request still commit together.
+//! PostgreSQL admits a batch of new events and byte-identical duplicates in one statement. [MySQL and MariaDB](mysql) admit a single
+//! new event with one packet. SQLite has no round trips, and so no fast path.
+//!
+//! Any other delivery is left untouched and gets no receipt. The caller passes it on to the slow path, [`super::Admit`]:
+//!
+//! - what [`FastAdmit::is_eligible`] excludes, such as expired times and delayed or unusable events
+//! - variants, replays, and duplicates whose bytes differ
+//! - synchronous duplicates, and duplicates of an event that did not come as a webhook
+//! - new events whose tenant, entity or customer has an erasure mark, or whose former id is stored
+//! - keys that another node inserted concurrently
+//!
+//! So one batch may take two commits. The events of a request must commit together, so the fast path is used only if each request
+//! has one event.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,28 +24,64 @@ use sekali_db::{Conn, Kind, Store, Transaction, Value};
 use sekali_model::event::{Delivery, InitialState, Receipt};
 use sekali_model::reason::Outcome;
 
-use super::columns::{event_columns, facts, has_facts, identity, shared_len};
-use super::{ADMIT_TIMEOUT, AdmissionResult, WorkerLease, key, request_lease, request_token};
+use super::columns::{event_columns, has_facts, shared_len, shared_values};
+use super::{
+    ADMIT_TIMEOUT, AdmissionResult, WorkerLease, event_key, first_request_lease, request_token,
+};
 use crate::store::erasures::mask_sql;
 use crate::store::markers::{self, is_webhook};
 use crate::store::payloads;
 
 mod mysql;
 
-/// The longest body for the fast path on MySQL. Its packet has twice as many bytes, and servers limit those.
+/// The longest body for the fast path on MySQL. A body takes twice its size in the packet, and servers limit the size of packets.
 const MAX_MYSQL_BODY_BYTES: usize = 256 << 10;
+
+/// How many columns [`extra_values`] fills.
+const EXTRA_LEN: usize = 14;
+/// How many columns [`payloads::columns`] fills.
+const PAYLOAD_LEN: usize = 3;
 
 /// Admits those single-event requests that the fast path can handle.
 pub struct FastAdmit {
     /// The deliveries, in arrival order.
     pub(crate) deliveries: Arc<[Delivery]>,
+    /// Set if a worker is reserved for the new events, so that their chunk is written with that worker's lease.
     pub(crate) lease: Option<WorkerLease>,
 }
 
-/// Builds the statement, with the columns `plain` or `with_facts`.
+/// A delivery that is sent to the statement for PostgreSQL.
+#[derive(Clone, Copy)]
+struct EligibleDelivery {
+    /// Its index in the batch.
+    index: usize,
+    /// Whether it is the first eligible delivery of its event. Only that one may insert the event.
+    is_first: bool,
+}
+
+/// Builds the statement for PostgreSQL, with the columns `plain` or `with_facts`.
 ///
-/// `is_first` marks each event's first delivery in the batch. `place` is the delivery's index in arrival order.
-/// The ids from `former_id` to `former_id$` include that id's accepted variants, which continue with `#`.
+/// Its input is the table `v`, with one row per delivery in key order. Some of the columns need an explanation:
+///
+/// | column | holds |
+/// | --- | --- |
+/// | `if_new`, `if_known` | the HTTP status to record for a new event, and for a duplicate |
+/// | `is_first` | 1 for the first delivery of an event in the batch |
+/// | `place` | the delivery's index in arrival order |
+/// | `lease_ms`, `token` | the lease of a synchronous request on its event, or null |
+/// | `worker_ms`, `worker_token` | the lease of the reserved worker on the chunk, or null |
+/// | `now_ms` | the time of a test's clock, or null for the server's time |
+///
+/// The statement has five steps, and returns a row for each delivery that it has admitted:
+///
+/// 1. `new` inserts the events, except those with an erasure mark or a stored former id. The range from `former_id` to
+///    `former_id$` includes the accepted variants of that id, which continue with `#`.
+/// 2. `met` finds each delivery's `seq`: that of the new event, or of a stored webhook with the same id and the same bytes.
+/// 3. `payloads` stores the bodies of the new events.
+/// 4. `parcels` queues one chunk per source, without the events that are leased to their requests.
+/// 5. `deliveries` records each delivery that has a `seq`.
+///
+/// `offset 0` keeps the planner from flattening a subquery into the query around it.
 macro_rules! admit {
     ($columns:ident) => { NativeStatement::new(
         event_columns!($columns, typed [
@@ -119,49 +164,63 @@ impl Transaction for FastAdmit {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let all = &self.deliveries[..];
-        if let (Conn::MySql { .. }, [delivery]) = (&conn, all) {
-            return mysql::admit(conn, delivery, self.lease.as_ref()).await;
+        let batch = &self.deliveries[..];
+        let worker_lease = self.lease.as_ref();
+        if matches!(conn, Conn::MySql { .. })
+            && let [delivery] = batch
+        {
+            return mysql::admit(conn, delivery, worker_lease).await;
         }
-        let (eligible, now) = (self.eligible(), conn.manual_time());
+
+        let eligible = self.eligible_in_key_order();
+        let test_time_ms = conn.manual_time();
+        let with_facts = batch.iter().any(has_facts);
+        let statement = if with_facts {
+            &ADMIT_WITH_FACTS
+        } else {
+            &ADMIT
+        };
+
+        // The rows borrow their values, so whatever has to be encoded is encoded first.
         let encoded: Vec<_> = eligible
             .iter()
-            .map(|(index, _)| &all[*index].event)
+            .map(|entry| &batch[entry.index].event)
             .map(|event| (event.fingerprint.to_bytes(), markers::headers(event)))
             .collect();
-        let has_facts = all.iter().any(has_facts);
-        let statement = if has_facts { &ADMIT_WITH_FACTS } else { &ADMIT };
-        let mut rows = ValueRows::with_capacity(shared_len(has_facts) + 17, eligible.len());
-        for ((index, is_first), (fingerprint, headers)) in eligible.iter().zip(&encoded) {
-            let (delivery, lease) = (&all[*index], self.lease.as_ref());
+        let width = shared_len(with_facts) + EXTRA_LEN + PAYLOAD_LEN;
+        let mut rows = ValueRows::with_capacity(width, eligible.len());
+        for (entry, (fingerprint, headers)) in eligible.iter().zip(&encoded) {
+            let delivery = &batch[entry.index];
+            let extra = extra_values(delivery, headers, *entry, worker_lease, test_time_ms);
             rows.push_values(
-                identity(delivery, fingerprint)
-                    .into_iter()
-                    .chain(facts(delivery).into_iter().filter(|_| has_facts))
-                    .chain(extra_values(
-                        delivery, headers, *index, *is_first, lease, now,
-                    ))
+                shared_values(delivery, fingerprint, with_facts)
+                    .chain(extra)
                     .chain(payloads::columns(&delivery.event)),
             );
         }
+
+        // Every row of the result has the same `leased_chunk`.
         let mut leased = None;
-        let done = conn.run_native(statement, &rows, |row| {
-            leased = row.get("leased_chunk")?;
-            let index = usize::try_from(row.get::<i64>("place")?).unwrap_or(usize::MAX);
-            let outcome = if row.get("is_new")? {
-                Outcome::Accepted
-            } else {
-                Outcome::Duplicate
-            };
-            let seq = row.get("seq")?;
-            Ok((
-                index,
-                all.get(index)
-                    .map(|delivery| receipt(delivery, outcome, seq)),
-            ))
-        });
-        let mut receipts = vec![None; all.len()];
-        for (index, receipt) in done.await.step(Self::STEP)? {
+        let admitted = conn
+            .run_native(statement, &rows, |row| {
+                leased = row.get("leased_chunk")?;
+                let index = usize::try_from(row.get::<i64>("place")?).unwrap_or(usize::MAX);
+                let outcome = if row.get("is_new")? {
+                    Outcome::Accepted
+                } else {
+                    Outcome::Duplicate
+                };
+                let seq = row.get("seq")?;
+                let receipt = batch
+                    .get(index)
+                    .map(|delivery| receipt_for(delivery, outcome, seq));
+                Ok((index, receipt))
+            })
+            .await
+            .step(Self::STEP)?;
+
+        let mut receipts = vec![None; batch.len()];
+        for (index, receipt) in admitted {
             receipts[index] = receipt;
         }
         Ok(AdmissionResult {
@@ -173,94 +232,108 @@ impl Transaction for FastAdmit {
 }
 
 impl FastAdmit {
-    /// Returns whether the fast path can store any of a batch, whose requests have one event each.
+    /// Returns whether the fast path is worth trying for a batch whose requests have one event each.
     pub(crate) fn suits(store: &Store, batch: &[Delivery]) -> bool {
-        let is_short = |delivery: &Delivery| delivery.event.body.len() <= MAX_MYSQL_BODY_BYTES;
-        let is_one_packet =
-            store.can_commit_at_once() && batch.len() == 1 && batch.iter().all(is_short);
-        (store.has_native_statements() || is_one_packet) && batch.iter().any(Self::takes)
+        let is_one_short_event =
+            matches!(batch, [delivery] if delivery.event.body.len() <= MAX_MYSQL_BODY_BYTES);
+        let fits_one_packet = store.can_commit_at_once() && is_one_short_event;
+        let takes_one_round_trip = store.has_native_statements() || fits_one_packet;
+        takes_one_round_trip && batch.iter().any(Self::is_eligible)
     }
 
-    /// Returns whether a delivery is eligible for the fast path.
-    fn takes(delivery: &Delivery) -> bool {
-        (delivery.event.initial_state == InitialState::Due || is_leased(delivery))
-            && delivery.only_if_known.is_none()
-            && delivery.event.context.is_none()
-            && delivery.source.fingerprinter.coded_types.is_none()
-            // The statements look for one former id. An id with two suffixes has two.
-            && delivery.former_id().is_none_or(|id| !id.contains('@'))
+    /// Returns whether a delivery may take the fast path, as far as that can be known without the database.
+    fn is_eligible(delivery: &Delivery) -> bool {
+        let runs_at_once =
+            delivery.event.initial_state == InitialState::Due || is_synchronous(delivery);
+        let is_expired = delivery.only_if_known.is_some();
+
+        // The statements have no column for a context, and do not look for an id with another code. They look for one former id,
+        // but an id with two suffixes has two.
+        let has_context = delivery.event.context.is_some();
+        let may_have_other_code = delivery.source.fingerprinter.coded_types.is_some();
+        let has_two_former_ids = || delivery.former_id().is_some_and(|id| id.contains('@'));
+
+        runs_at_once && !is_expired && !has_context && !may_have_other_code && !has_two_former_ids()
     }
 
-    /// Returns the indexes of the eligible deliveries in key order, each with whether it is the first for its event.
-    fn eligible(&self) -> Vec<(usize, bool)> {
-        let all = &self.deliveries[..];
-        let mut firsts: HashMap<_, &Delivery> = HashMap::with_capacity(all.len());
-        let mut eligible = Vec::with_capacity(all.len());
-        for (index, delivery) in all.iter().enumerate() {
-            if !Self::takes(delivery) {
+    /// Chooses the deliveries for the statement. They are in key order, so that two nodes cannot deadlock.
+    ///
+    /// Example: three deliveries have the same new id, and the bodies X, X and Y. The first inserts the event, and the second is
+    /// its duplicate. The third is left for the slow path.
+    fn eligible_in_key_order(&self) -> Vec<EligibleDelivery> {
+        let batch = &self.deliveries[..];
+        let mut first_by_key: HashMap<_, &Delivery> = HashMap::with_capacity(batch.len());
+        let mut eligible = Vec::with_capacity(batch.len());
+        for (index, delivery) in batch.iter().enumerate() {
+            if !Self::is_eligible(delivery) {
                 continue;
             }
-            match firsts.get(&key(delivery)) {
+            let is_first = match first_by_key.get(&event_key(delivery)) {
+                None => true,
                 // Synchronous duplicates take the slow path, which finds the lease holder.
-                Some(_) if is_leased(delivery) => {}
-                None => {
-                    firsts.insert(key(delivery), delivery);
-                    eligible.push((index, true));
-                }
-                // The same id with different content may be a variant. The slow path decides.
-                Some(first) if first.event.payload_hash != delivery.event.payload_hash => {}
-                Some(_) => eligible.push((index, false)),
+                Some(_) if is_synchronous(delivery) => continue,
+                // The same id with different bytes may be a variant. The slow path decides.
+                Some(first) if first.event.payload_hash != delivery.event.payload_hash => continue,
+                Some(_) => false,
+            };
+            if is_first {
+                first_by_key.insert(event_key(delivery), delivery);
             }
+            eligible.push(EligibleDelivery { index, is_first });
         }
-        eligible.sort_by_key(|(index, _)| key(&all[*index]));
+
+        eligible.sort_by_key(|entry| event_key(&batch[entry.index]));
         eligible
     }
 }
 
-fn is_leased(delivery: &Delivery) -> bool {
-    lease_ms(delivery).is_some()
+/// Returns whether a delivery's request applies the event itself, before it answers.
+fn is_synchronous(delivery: &Delivery) -> bool {
+    request_lease_ms(delivery).is_some()
 }
 
-/// Returns the duration of the lease, if the delivery's request applies its event.
-fn lease_ms(delivery: &Delivery) -> Option<i64> {
+/// Returns how long a synchronous request leases its event. Returns `None` for other deliveries.
+fn request_lease_ms(delivery: &Delivery) -> Option<i64> {
     match delivery.event.initial_state {
         InitialState::Leased(lease_ms) => Some(lease_ms),
         _ => None,
     }
 }
 
-fn receipt(delivery: &Delivery, outcome: Outcome, seq: i64) -> Receipt {
-    Receipt {
-        lease: is_leased(delivery).then(|| request_lease(true)),
-        ..Receipt::new(outcome, None, Some(seq))
+/// Creates a delivery's receipt. The fast path admits a synchronous delivery only if its event is new, so that always has the lease.
+fn receipt_for(delivery: &Delivery, outcome: Outcome, seq: i64) -> Receipt {
+    let mut receipt = Receipt::new(outcome, None, Some(seq));
+    if is_synchronous(delivery) {
+        receipt.lease = Some(first_request_lease());
     }
+    receipt
 }
 
+/// Returns the values for the columns of `v` from `traceparent` to `worker_token`.
 fn extra_values<'r>(
     delivery: &'r Delivery,
     headers: &'r str,
-    index: usize,
-    is_first: bool,
-    worker: Option<&'r WorkerLease>,
-    now_ms: Option<i64>,
-) -> [Value<'r>; 14] {
-    let lease_ms = lease_ms(delivery);
-    let (event, answers) = (&delivery.event, &delivery.source.answers);
+    entry: EligibleDelivery,
+    worker_lease: Option<&'r WorkerLease>,
+    test_time_ms: Option<i64>,
+) -> [Value<'r>; EXTRA_LEN] {
+    let lease_ms = request_lease_ms(delivery);
+    let answers = &delivery.source.answers;
     let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
     [
-        event.traceparent.as_deref().into(),
+        delivery.event.traceparent.as_deref().into(),
         Value::Text(headers),
         delivery.former_id().into(),
         delivery.remote_address.as_deref().into(),
         duration_us.into(),
         i64::from(answers.status(Outcome::Accepted)).into(),
         i64::from(answers.status(Outcome::Duplicate)).into(),
-        i64::from(is_first).into(),
-        i64::try_from(index).unwrap_or(i64::MAX).into(),
+        i64::from(entry.is_first).into(),
+        i64::try_from(entry.index).unwrap_or(i64::MAX).into(),
         lease_ms.into(),
-        now_ms.into(),
+        test_time_ms.into(),
         lease_ms.map(|_| request_token()).into(),
-        worker.map(|lease| lease.ms).into(),
-        worker.map(|lease| &*lease.token).into(),
+        worker_lease.map(|lease| lease.ms).into(),
+        worker_lease.map(|lease| &*lease.token).into(),
     ]
 }

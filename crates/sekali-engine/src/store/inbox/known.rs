@@ -1,4 +1,12 @@
-//! Handles deliveries that carry no new event: duplicates, variants, replays and late retries.
+//! Decides the outcome of a delivery that inserted no event. [`admit_not_inserted`] is the entry point.
+//!
+//! | signed time | its id is stored | handled by | outcome |
+//! | --- | --- | --- | --- |
+//! | valid | yes | [`admit_known`] | a duplicate, or a variant (`InconsistentDuplicate`) |
+//! | valid | no | [`admit_replay`] | `Replay`, because only its replay key can have stopped the insert |
+//! | outside the window | yes or no | [`admit_expired`] | a duplicate, or refused with `Timestamp` |
+//!
+//! A duplicate's outcome is `Duplicate`, unless its request is synchronous. [`admit_duplicate`] handles that.
 
 use std::collections::HashMap;
 
@@ -11,7 +19,7 @@ use sekali_model::event::{
 use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Outcome, Reason, Status};
 
-use super::{EventKey, request_lease, request_token};
+use super::{EventKey, request_token};
 use crate::store::answers::read_answer;
 use crate::store::payloads::StoredBody;
 use crate::store::variants::store_variant;
@@ -21,7 +29,7 @@ use crate::store::{markers, read_state};
 pub(super) struct ExistingEvent {
     pub(super) seq: i64,
     pub(super) event_type: String,
-    pub(super) occurred_at: Option<i64>,
+    pub(super) occurred_at_ns: Option<i64>,
     pub(super) origin: EventOrigin,
     payload_hash: Option<Vec<u8>>,
     fingerprint: Option<Vec<u8>>,
@@ -33,23 +41,66 @@ pub(super) struct ExistingEvent {
 struct ExistingState {
     status: Option<Status>,
     reason: Option<Reason>,
-    /// Its due time or lease expiry. `None` while it is in a chunk.
-    next_attempt_at: Option<i64>,
+    /// Its due time, or the end of its lease. `None` while it is in a chunk.
+    next_attempt_at_ms: Option<i64>,
+    /// The answer that a synchronous request for it got.
     answer: Option<StoredAnswer>,
 }
 
+/// What a synchronous request does about an event of which it is a duplicate.
+enum DuplicateAction {
+    /// Leases the event, and makes another attempt at it.
+    Retry,
+    /// Tells the sender that the event is being processed.
+    ReportInProgress,
+    /// Answers as a duplicate, with the stored answer if there is one.
+    RepeatAnswer,
+}
+
+impl ExistingState {
+    /// Decides what a synchronous duplicate does about an event in this state.
+    fn action_for_duplicate(&self, now_ms: i64) -> DuplicateAction {
+        let Some(status) = self.status else {
+            return DuplicateAction::RepeatAnswer;
+        };
+
+        // The sender's retry does not wait for the event's backoff.
+        let awaits_retry = status.awaits_retry(self.reason) && self.next_attempt_at_ms.is_some();
+        // Its lease expired, or it was released and has not been claimed again.
+        let is_overdue = matches!(status, Status::Processing | Status::Received)
+            && self
+                .next_attempt_at_ms
+                .is_some_and(|due_ms| due_ms <= now_ms);
+        let is_in_chunk = status == Status::Received && self.next_attempt_at_ms.is_none();
+
+        if status == Status::DeadLetter || awaits_retry || is_overdue {
+            DuplicateAction::Retry
+        } else if status == Status::Processing || is_in_chunk {
+            DuplicateAction::ReportInProgress
+        } else {
+            DuplicateAction::RepeatAnswer
+        }
+    }
+}
+
 impl ExistingEvent {
-    pub(super) fn of(seq: i64, delivery: &Delivery) -> Self {
+    /// Describes the event that `delivery` has inserted in this batch.
+    pub(super) fn just_inserted(seq: i64, delivery: &Delivery) -> Self {
         let event = &delivery.event;
         Self {
             seq,
             event_type: event.event_type.clone(),
-            occurred_at: event.position.occurred_at,
+            occurred_at_ns: event.position.occurred_at,
             origin: event.origin,
             payload_hash: Some(event.payload_hash.to_vec()),
             fingerprint: Some(event.fingerprint.to_bytes().to_vec()),
             state: None,
         }
+    }
+
+    /// Returns whether the event's payload is byte for byte the delivery's body.
+    fn has_bytes_of(&self, delivery: &Delivery) -> bool {
+        self.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..])
     }
 
     pub(super) fn is_erased(&self) -> bool {
@@ -59,20 +110,26 @@ impl ExistingEvent {
     }
 }
 
-/// Determines the outcome of a delivery that inserted no event.
-pub(super) async fn admit_existing(
+/// Decides the outcome of a delivery that inserted no event. `known` is the event that is stored under its id, if any.
+pub(super) async fn admit_not_inserted(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: Option<&ExistingEvent>,
     now_ms: i64,
 ) -> Result<Receipt> {
-    match (known, delivery.only_if_known) {
-        (known, Some(reason)) => late_retry(conn, delivery, known, reason, now_ms).await,
-        (Some(known), None) => admit_known(conn, delivery, known, now_ms).await,
-        (None, None) => admit_replay(conn, delivery).await,
+    if let Some(reason) = delivery.only_if_known {
+        return admit_expired(conn, delivery, known, reason, now_ms).await;
+    }
+    match known {
+        Some(known) => admit_known(conn, delivery, known, now_ms).await,
+        None => admit_replay(conn, delivery).await,
     }
 }
 
+/// Decides whether a delivery with a known id is a duplicate or a variant. The stored payload never changes.
+///
+/// Example: the webhook `a` is stored with `{"amount":5}`. Another `a` with `{ "amount": 5 }` has the same canonical fingerprint,
+/// and is a duplicate. One with `{"amount":6}` is stored as a variant, and its outcome is `InconsistentDuplicate`.
 async fn admit_known(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -82,25 +139,31 @@ async fn admit_known(
     if known.origin != EventOrigin::Webhook {
         adopt_replay_key(conn, delivery, known.seq).await?;
     }
-    let origins = [known.origin, delivery.event.origin];
-    // An object is never the same twice, and its event is known by its id alone.
-    if is_erased(delivery)
-        || origins.contains(&EventOrigin::Api)
-        || is_same_content(conn, delivery, known).await?
-    {
+
+    // In two cases the id alone decides. An erased delivery must leave no content, so it cannot be a variant. And an event that
+    // was made from an object of the provider's API never has the same body twice.
+    let either_has_origin = |origin| known.origin == origin || delivery.event.origin == origin;
+    let id_alone_decides = is_erased(delivery) || either_has_origin(EventOrigin::Api);
+    if id_alone_decides || is_same_content(conn, delivery, known).await? {
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
-    // A provider's API may render an event differently than its webhook did, so that needs no review.
-    if origins.contains(&EventOrigin::Reconciled) {
+
+    // A provider's event log may render an event differently from its webhook. The other body is kept as a variant that needs no
+    // review, and the delivery counts as a duplicate.
+    if either_has_origin(EventOrigin::Reconciled) {
         store_variant(conn, known.seq, delivery, Some("reconciled")).await?;
         return admit_duplicate(conn, delivery, known, now_ms).await;
     }
+
     store_variant(conn, known.seq, delivery, None).await?;
     let outcome = Outcome::InconsistentDuplicate;
     Ok(Receipt::new(outcome, None, Some(known.seq)))
 }
 
-/// Gives an event that was not delivered the replay key of its first delivery, so that the replay guard covers it.
+/// Gives an event that did not come as a webhook the replay key of its first delivery, unless another event has that key.
+///
+/// Example: `a` is reconciled from the provider's log, and so has no replay key. Then its webhook arrives, as a duplicate. If `a`
+/// did not adopt the key, an attacker could resend that webhook as `b`, and it would be a new event.
 async fn adopt_replay_key(conn: &mut Conn<'_>, delivery: &Delivery, seq: i64) -> Result<()> {
     const ADOPT: &str =
         "update webhook_inbox set replay_key = ? where seq = ? and replay_key is null";
@@ -114,156 +177,165 @@ async fn adopt_replay_key(conn: &mut Conn<'_>, delivery: &Delivery, seq: i64) ->
     Ok(())
 }
 
-/// Handles a delivery whose id and content match a stored event.
+/// Creates the receipt of a duplicate. It is simply `Duplicate`, unless the request is synchronous.
 ///
-/// A synchronous request gets the stored answer. If the event failed, is a dead letter or lost its worker, the request
-/// leases it for another attempt instead.
+/// A synchronous request answers with the result of its event, so its outcome depends on the event's state.
+///
+/// Example: the first request for `a` fails in an effect, and is answered with 503. The sender's retry leases `a`, is `Accepted`,
+/// and applies it. A copy that arrives meanwhile is `InProgress`. One that arrives afterwards is a `Duplicate`, and gets the stored
+/// answer.
 async fn admit_duplicate(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: &ExistingEvent,
     now_ms: i64,
 ) -> Result<Receipt> {
-    let seq = known.seq;
-    let duplicate = Receipt::new(Outcome::Duplicate, None, Some(seq));
-    let in_progress = Receipt::new(Outcome::InProgress, None, Some(seq));
+    let receipt = |outcome| Receipt::new(outcome, None, Some(known.seq));
     let InitialState::Leased(lease_ms) = delivery.event.initial_state else {
-        return Ok(duplicate);
+        return Ok(receipt(Outcome::Duplicate));
     };
+    // Another request of this batch has inserted the event.
     let Some(state) = &known.state else {
-        return Ok(in_progress);
+        return Ok(receipt(Outcome::InProgress));
     };
-    let is_free = match state.status {
-        Some(Status::DeadLetter) => true,
-        Some(status) if status.awaits_retry(state.reason) && state.next_attempt_at.is_some() => {
-            true
+
+    match state.action_for_duplicate(now_ms) {
+        DuplicateAction::RepeatAnswer => Ok(Receipt {
+            stored: state.answer.clone(),
+            ..receipt(Outcome::Duplicate)
+        }),
+        DuplicateAction::ReportInProgress => Ok(receipt(Outcome::InProgress)),
+        DuplicateAction::Retry => {
+            let until_ms = now_ms.saturating_add(lease_ms);
+            match lease_for_retry(conn, known.seq, state, until_ms).await? {
+                Some(lease) => Ok(Receipt {
+                    lease: Some(lease),
+                    ..receipt(Outcome::Accepted)
+                }),
+                // A worker or another request was faster.
+                None => Ok(receipt(Outcome::InProgress)),
+            }
         }
-        // Its lease expired, or it was released and has not been claimed again.
-        Some(Status::Processing | Status::Received)
-            if state.next_attempt_at.is_some_and(|due| due <= now_ms) =>
-        {
-            true
-        }
-        Some(Status::Processing) => false,
-        // It is queued in a chunk.
-        Some(Status::Received) if state.next_attempt_at.is_none() => return Ok(in_progress),
-        _ => {
-            return Ok(Receipt {
-                stored: state.answer.clone(),
-                ..duplicate
-            });
-        }
-    };
-    let token = request_token();
-    let lease = now_ms.saturating_add(lease_ms);
-    if is_free && lease_for_retry(conn, seq, state, lease, token).await? {
-        return Ok(Receipt {
-            lease: Some(RequestLease {
-                // An event that crashed the process on every attempt stays a dead letter until an operator redrives it.
-                was_taken_over: state.status == Some(Status::Processing)
-                    || state.reason == Some(Reason::AttemptsExhausted),
-                ..request_lease(false)
-            }),
-            ..Receipt::new(Outcome::Accepted, None, Some(seq))
-        });
     }
-    Ok(in_progress)
 }
 
 const LEASE_FOR_RETRY: &str = "update webhook_inbox set processing_status = 'processing', attempts = attempts + 1, lease_until = ?, \
     next_attempt_at = ?, lease_token = ? where seq = ? and processing_status = ? and next_attempt_at = ?";
 
-/// Leases an event if its state is unchanged since it was read. Returns whether it was leased.
+/// Leases an event to a synchronous request. Returns `None` if its status or due time has changed since `state` was read.
 async fn lease_for_retry(
     conn: &mut Conn<'_>,
     seq: i64,
     state: &ExistingState,
-    until: i64,
-    token: &str,
-) -> Result<bool> {
+    until_ms: i64,
+) -> Result<Option<RequestLease>> {
+    let token = request_token();
     let values = [
-        until.into(),
-        until.into(),
+        until_ms.into(),
+        until_ms.into(),
         token.into(),
         seq.into(),
         state.status.map(Status::code).into(),
-        state.next_attempt_at.into(),
+        state.next_attempt_at_ms.into(),
     ];
-    let taken = conn.execute(LEASE_FOR_RETRY, &values).await;
-    taken
-        .step("lease an event for a retry")
-        .map(|taken| taken > 0)
+    let changed_rows = conn
+        .execute(LEASE_FOR_RETRY, &values)
+        .await
+        .step("lease an event for a retry")?;
+    if changed_rows == 0 {
+        return Ok(None);
+    }
+
+    // An event that was taken over is not run again once its attempts are used up. So an event that crashed the process on every
+    // attempt stays a dead letter, however often its sender retries, until an operator redrives it.
+    let lease_had_expired = state.status == Some(Status::Processing);
+    let is_exhausted = state.reason == Some(Reason::AttemptsExhausted);
+    Ok(Some(RequestLease {
+        token: token.to_owned(),
+        is_new: false,
+        was_taken_over: lease_had_expired || is_exhausted,
+    }))
 }
 
+/// Refuses a delivery whose id is new, but whose signed bytes belong to a stored event. It is kept as a variant of that event.
+///
+/// Example: `a` is stored. An attacker resends its body and signature, with `b` in the unsigned id header. The outcome is `Replay`,
+/// and the receipt has the `seq` of `a`. No event `b` is stored.
 async fn admit_replay(conn: &mut Conn<'_>, delivery: &Delivery) -> Result<Receipt> {
     // If the conflicting event is gone, it was just pruned. The sender's retry will be accepted.
     let OriginalEvent { seq, .. } = find_by_replay_key(conn, delivery)
         .await?
         .ok_or(Error::Busy { queue: "database" })?;
-    // A replay has the body of its event.
-    if !is_erased(delivery) && read_state(conn, seq).await?.status != Some(Status::Erased) {
+
+    // A replay has the same body as the original event. If either is erased, a variant would bring that body back.
+    let body_is_erased =
+        is_erased(delivery) || read_state(conn, seq).await?.status == Some(Status::Erased);
+    if !body_is_erased {
         store_variant(conn, seq, delivery, None).await?;
     }
     Ok(Receipt::new(Outcome::Replay, None, Some(seq)))
 }
 
-/// Accepts a delivery outside the time window only if it is an exact duplicate of a stored event. If that event
-/// was not delivered, its id is enough.
-async fn late_retry(
+/// Handles a correctly signed delivery whose signed time is outside the window. It is accepted only as a duplicate.
+///
+/// Some providers retry with the original signed time. For a stored webhook the bytes must be identical, and an equal fingerprint
+/// is not enough. For an event that did not come as a webhook, the id is enough.
+///
+/// Example: `a` is stored at 10:00, but the answer is lost. At 11:00 the same request arrives again, and is a duplicate. A request
+/// of that age with an unknown id, or with other bytes under `a`, is refused with `Timestamp`.
+async fn admit_expired(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: Option<&ExistingEvent>,
     reason: Reason,
     now_ms: i64,
 ) -> Result<Receipt> {
-    let is_same = |known: &&ExistingEvent| {
-        known.origin != EventOrigin::Webhook
-            || known.payload_hash.as_deref() == Some(&delivery.event.payload_hash[..])
-    };
-    match known.filter(is_same) {
-        Some(known) => Ok(Receipt {
-            reason: Some(reason),
-            ..admit_known(conn, delivery, known, now_ms).await?
-        }),
-        None => Ok(Receipt::new(Outcome::Timestamp, Some(reason), None)),
+    match known {
+        Some(known) if known.origin != EventOrigin::Webhook || known.has_bytes_of(delivery) => {
+            Ok(Receipt {
+                reason: Some(reason),
+                ..admit_known(conn, delivery, known, now_ms).await?
+            })
+        }
+        _ => Ok(Receipt::new(Outcome::Timestamp, Some(reason), None)),
     }
 }
 
+/// Returns whether a delivery has the same bytes or the same fingerprint as a stored event.
 pub(super) async fn is_same_content(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
     known: &ExistingEvent,
 ) -> Result<bool> {
-    let event = &delivery.event;
     // The body of an imported key is unknown, so any body matches.
-    if known.origin == EventOrigin::Imported
-        || known.payload_hash.as_deref() == Some(&event.payload_hash[..])
-    {
+    if known.origin == EventOrigin::Imported || known.has_bytes_of(delivery) {
         return Ok(true);
     }
-    let Some(stored) = known
+
+    let fingerprint = delivery.event.fingerprint;
+    let Some(stored_fingerprint) = known
         .fingerprint
         .as_deref()
         .and_then(Fingerprint::from_bytes)
     else {
         return Ok(false);
     };
-    if stored.revision == event.fingerprint.revision {
-        return Ok(stored == event.fingerprint);
+    if stored_fingerprint.revision == fingerprint.revision {
+        return Ok(stored_fingerprint == fingerprint);
     }
-    // The volatile paths have changed since the event was stored. Compare with the stored body, if it still exists.
-    let Some(body) = read_body(conn, known.seq).await? else {
+
+    // The source's volatile paths or fingerprint rule have changed since the event was stored, so the two fingerprints cannot be
+    // compared. The stored one is computed again from the body, if that still exists.
+    let Some(stored_body) = read_body(conn, known.seq).await? else {
         return Ok(false);
     };
-    let hash = known
+    let stored_hash = known
         .payload_hash
         .as_deref()
         .and_then(|hash| hash.try_into().ok())
         .unwrap_or_default();
-    Ok(delivery
-        .source
-        .fingerprinter
-        .matches_body(event.fingerprint, &body, hash))
+    let fingerprinter = &delivery.source.fingerprinter;
+    Ok(fingerprinter.matches_body(fingerprint, &stored_body, stored_hash))
 }
 
 static BY_ID: Select = Select::new(
@@ -273,7 +345,7 @@ static BY_ID: Select = Select::new(
     &[Kind::Key, Kind::Key, Kind::Key],
 );
 
-/// Looks up stored events by key.
+/// Looks up stored events by key, with one query. A key that is not stored has no entry in the result.
 pub(super) async fn find_known<'d>(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EventKey<'d>>,
@@ -284,6 +356,7 @@ pub(super) async fn find_known<'d>(
     for (source, scope, event_id) in &keys {
         rows.push([(*source).into(), (*scope).into(), (*event_id).into()]);
     }
+
     let found = conn
         .select_all(&BY_ID, &rows, |index, row| {
             let payload_hash: Option<Vec<u8>> = row.get("payload_hash")?;
@@ -291,7 +364,7 @@ pub(super) async fn find_known<'d>(
             let known = ExistingEvent {
                 seq: row.get("seq")?,
                 event_type: row.get("event_type")?,
-                occurred_at: row.get("occurred_at")?,
+                occurred_at_ns: row.get("occurred_at")?,
                 origin: markers::origin(
                     row.get("origin")?,
                     signature_valid,
@@ -302,7 +375,7 @@ pub(super) async fn find_known<'d>(
                 state: Some(ExistingState {
                     status: row.get("processing_status")?,
                     reason: row.get("status_reason")?,
-                    next_attempt_at: row.get("next_attempt_at")?,
+                    next_attempt_at_ms: row.get("next_attempt_at")?,
                     answer: read_answer(row, row.get("seq")?)?,
                 }),
             };
@@ -316,13 +389,14 @@ pub(super) async fn find_known<'d>(
 const FIND_BY_REPLAY_KEY: &str =
     "select seq, scope, event_type from webhook_inbox where source = ? and replay_key = ?";
 
-/// The first event with some signed bytes.
+/// The event that was stored first with some signed bytes, and so has their replay key.
 pub(super) struct OriginalEvent {
     seq: i64,
     pub(super) scope: String,
     pub(super) event_type: String,
 }
 
+/// Finds the event that has a delivery's replay key. It may belong to any tenant of the source.
 pub(super) async fn find_by_replay_key(
     conn: &mut Conn<'_>,
     delivery: &Delivery,
@@ -338,6 +412,7 @@ pub(super) async fn find_by_replay_key(
 
 const READ_BODY: &str = "select body, encoding, raw_bytes from webhook_payloads where seq = ?";
 
+/// Reads an event's payload, if it is still stored.
 pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<u8>>> {
     conn.query_one(READ_BODY, &[seq.into()], StoredBody::read_bytes)
         .await
@@ -345,10 +420,11 @@ pub(in crate::store) async fn read_body(conn: &mut Conn<'_>, seq: i64) -> Result
         .map(Option::flatten)
 }
 
+/// The initial state of an event that is erased on arrival.
 pub(super) const ERASED: InitialState =
     InitialState::Settled(Status::Erased, Reason::ErasedByOperator);
 
-/// Returns whether `erased::screen` has erased a delivery, so that nothing of its content may be stored.
+/// Returns whether `erased::erase_on_arrival` has erased a delivery, so that none of its content may be stored.
 pub(super) fn is_erased(delivery: &Delivery) -> bool {
     delivery.event.initial_state == ERASED
 }

@@ -1,6 +1,6 @@
-//! Gives a dead letter the identity that today's configuration reads from it, and queues it.
+//! Gives a dead letter the identity that the current configuration reads from it, and queues it.
 //!
-//! This is the one place in which an event's identity changes. That is safe because nothing of the event has run.
+//! An event's identity is otherwise fixed at admission. Changing it here is safe because an unusable event has run nothing.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -12,7 +12,7 @@ use sekali_model::facts::EventOrigin;
 use sekali_model::reason::{Reason, Status};
 
 use super::known::{find_known, is_erased};
-use super::{Admit, erased, exceptions, key};
+use super::{Admit, erased, event_key, exceptions};
 use crate::store::attempts::insert_attempts;
 use crate::store::operator_attempt;
 
@@ -21,110 +21,105 @@ const STEP: &str = "read a dead letter again";
 /// What became of a dead letter that was read again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ReadmissionResult {
-    /// It is queued, or the events of its batch are.
+    /// The event is queued. If it was a batch, the events in it were admitted instead.
     Queued,
-    /// Its id is that of the event with this number, so it was discarded.
+    /// The event with this `seq` already has the corrected id, so the dead letter was discarded.
     Duplicate(i64),
 }
 
-/// Queues a dead letter under the identity of `delivery`, unless another event has that.
-pub(crate) async fn replace(
+/// Queues a dead letter under the identity of `delivery`. If another event has that id, the dead letter is discarded instead.
+pub(crate) async fn requeue_as(
     conn: &mut Conn<'_>,
     stored: &ClaimedEvent,
     delivery: Delivery,
     note: &str,
-    now: i64,
+    now_ms: i64,
 ) -> Result<ReadmissionResult> {
     const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = 'redriven', attempts = 0, \
         next_attempt_at = ?, error_message = null, processed_at = null where seq = ? and processing_status = 'dead_letter'";
-    let all = [delivery];
-    let mut all: Cow<'_, [Delivery]> = exceptions::restore_former_ids(conn, &all).await?;
-    erased::screen(conn, &mut all).await?;
-    let (delivery, id) = (&all[0], &stored.position.event_id);
+    let id = &stored.position.event_id;
+
+    // The new identity is checked for former ids and erasures, like that of a new delivery.
+    let deliveries = [delivery];
+    let mut batch: Cow<'_, [Delivery]> = exceptions::restore_former_ids(conn, &deliveries).await?;
+    erased::erase_on_arrival(conn, &mut batch).await?;
+    let delivery = &batch[0];
     if is_erased(delivery) {
         return Err(conflict(format!(
             "{id} is about an entity or a customer that was erased; erase it with `sekali events erase`"
         )));
     }
-    let known = find_known(conn, [key(delivery)].into_iter()).await?;
-    if let Some(other) = known
+
+    // Example: the provider resent the event after the configuration was corrected, and it was stored under its real id.
+    let known = find_known(conn, [event_key(delivery)].into_iter()).await?;
+    let other_seq = known
         .values()
         .map(|known| known.seq)
-        .find(|seq| *seq != stored.seq)
-    {
-        discard(
-            conn,
-            stored.seq,
-            &format!("it is a duplicate of event #{other}"),
-            now,
-        )
-        .await?;
-        return Ok(ReadmissionResult::Duplicate(other));
+        .find(|seq| *seq != stored.seq);
+    if let Some(other_seq) = other_seq {
+        let why = format!("it is a duplicate of event #{other_seq}");
+        discard(conn, stored.seq, &why, now_ms).await?;
+        return Ok(ReadmissionResult::Duplicate(other_seq));
     }
-    let due = if let InitialState::ScheduledAt(at) = delivery.event.initial_state {
-        at
-    } else {
-        now
+
+    let due_ms = match delivery.event.initial_state {
+        InitialState::ScheduledAt(due_ms) => due_ms,
+        _ => now_ms,
     };
-    if conn
-        .execute(REQUEUE, &[due.into(), stored.seq.into()])
+    let changed_rows = conn
+        .execute(REQUEUE, &[due_ms.into(), stored.seq.into()])
         .await
-        .step(STEP)?
-        != 1
-    {
+        .step(STEP)?;
+    if changed_rows != 1 {
         return Err(conflict(format!("{id} is no longer a dead letter")));
     }
-    if !has_identity(stored, &delivery.event) {
+
+    if !has_same_identity(stored, &delivery.event) {
         set_identity(conn, stored, &delivery.event).await?;
     }
-    let attempt = operator_attempt(stored.seq, now, Status::Received, Reason::Redriven);
+    let attempt = operator_attempt(stored.seq, now_ms, Status::Received, Reason::Redriven);
     insert_attempts(conn, &[attempt.with_note(note)]).await?;
     Ok(ReadmissionResult::Queued)
 }
 
-/// Admits the events of a batch that was stored as one, and discards that.
-pub(crate) async fn split(
+/// Discards a dead letter whose body turns out to be a batch of events, and admits those events.
+pub(crate) async fn split_batch(
     conn: &mut Conn<'_>,
     stored: &ClaimedEvent,
     deliveries: Vec<Delivery>,
-    now: i64,
+    now_ms: i64,
 ) -> Result<ReadmissionResult> {
-    discard(
-        conn,
-        stored.seq,
-        &format!(
-            "it is a batch, whose {} events were admitted one by one",
-            deliveries.len()
-        ),
-        now,
-    )
-    .await?;
-    Admit {
+    let why = format!(
+        "it is a batch, whose {} events were admitted one by one",
+        deliveries.len()
+    );
+    discard(conn, stored.seq, &why, now_ms).await?;
+
+    let admit = Admit {
         deliveries: deliveries.into(),
         lease: None,
-    }
-    .run(conn)
-    .await?;
+    };
+    admit.run(conn).await?;
     Ok(ReadmissionResult::Queued)
 }
 
-/// Wraps an event that was read again.
+/// Wraps an event that was read again in a delivery that arrives now.
 pub(crate) fn as_delivery(
     source: &std::sync::Arc<sekali_model::event::Sender>,
     event: NewEvent,
-    now: i64,
+    now_ms: i64,
 ) -> Delivery {
     Delivery {
         source: source.clone(),
         event,
-        received_at: now,
+        received_at: now_ms,
         started: Instant::now(),
         remote_address: None,
         only_if_known: None,
     }
 }
 
-/// Reads how an event entered the inbox, if it is a dead letter.
+/// Reads how an event entered the inbox. Returns `None` unless it is a dead letter.
 pub(crate) async fn origin_if_dead(conn: &mut Conn<'_>, seq: i64) -> Result<Option<EventOrigin>> {
     const ORIGIN: &str = "select origin, signature_valid, payload_hash from webhook_inbox where seq = ? and processing_status = 'dead_letter'";
     let values = [seq.into()];
@@ -138,80 +133,74 @@ pub(crate) async fn origin_if_dead(conn: &mut Conn<'_>, seq: i64) -> Result<Opti
     origin.await.step(STEP)
 }
 
-async fn discard(conn: &mut Conn<'_>, seq: i64, why: &str, now: i64) -> Result<()> {
+async fn discard(conn: &mut Conn<'_>, seq: i64, why: &str, now_ms: i64) -> Result<()> {
     const DISCARD: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = 'discarded_by_operator', \
         error_message = ?, next_attempt_at = null where seq = ? and processing_status = 'dead_letter'";
-    if conn
+    let changed_rows = conn
         .execute(DISCARD, &[why.into(), seq.into()])
         .await
-        .step(STEP)?
-        != 1
-    {
+        .step(STEP)?;
+    if changed_rows != 1 {
         return Err(conflict(format!("#{seq} is no longer a dead letter")));
     }
-    let attempt = operator_attempt(seq, now, Status::Discarded, Reason::DiscardedByOperator);
+
+    let attempt = operator_attempt(seq, now_ms, Status::Discarded, Reason::DiscardedByOperator);
     insert_attempts(conn, &[attempt.with_note(why)]).await
 }
 
-fn has_identity(stored: &ClaimedEvent, event: &NewEvent) -> bool {
-    [
-        &stored.scope,
-        &stored.event_type,
-        &stored.entity_type,
-        &stored.entity_id,
-    ] == [
-        &event.scope,
-        &event.event_type,
-        &event.entity_type,
-        &event.entity_id,
-    ] && stored.position == event.position
+/// Returns whether reading an event again has changed nothing that identifies or orders it. The position includes the event id.
+fn has_same_identity(stored: &ClaimedEvent, event: &NewEvent) -> bool {
+    stored.scope == event.scope
+        && stored.event_type == event.event_type
+        && stored.entity_type == event.entity_type
+        && stored.entity_id == event.entity_id
+        && stored.position == event.position
 }
 
+/// Overwrites the tenant, id, type, entity and position of a stored event.
 async fn set_identity(conn: &mut Conn<'_>, stored: &ClaimedEvent, event: &NewEvent) -> Result<()> {
     const SET: &str = "update webhook_inbox set scope = ?, event_id = ?, event_type = ?, entity_type = ?, entity_id = ?, \
         source_version = ?, occurred_at = ?, type_rank = ? where seq = ?";
     const FORGET_POSITION: &str = "delete from webhook_positions where entity_id = ? and entity_type = ? and source = ? and scope = ? and seq = ?";
-    if !conn.may("delete", "webhook_positions").await.step(STEP)?
-        || !conn
+
+    // A receiver's database role need not have these privileges.
+    let may_change_identity = conn.may("delete", "webhook_positions").await.step(STEP)?
+        && conn
             .may_update("webhook_inbox", "type_rank")
             .await
-            .step(STEP)?
-    {
+            .step(STEP)?;
+    if !may_change_identity {
         return Err(conflict(format!(
             "{} needs another id, entity or time, which this database role may not change; see docs/run/database-roles.md",
             stored.position.event_id
         )));
     }
-    let (at, seq) = (&event.position, Value::Int(stored.seq));
-    let texts = [
-        &event.scope,
-        &event.event_id,
-        &event.event_type,
-        &event.entity_type,
-        &event.entity_id,
-    ]
-    .map(|text| Value::Text(text));
-    let numbers = [
-        at.version.into(),
-        at.occurred_at.into(),
-        at.rank.into(),
-        seq,
+
+    let new_identity = [
+        Value::Text(&event.scope),
+        Value::Text(&event.event_id),
+        Value::Text(&event.event_type),
+        Value::Text(&event.entity_type),
+        Value::Text(&event.entity_id),
+        event.position.version.into(),
+        event.position.occurred_at.into(),
+        event.position.rank.into(),
+        Value::Int(stored.seq),
     ];
-    conn.execute(SET, &[&texts[..], &numbers].concat())
+    conn.execute(SET, &new_identity).await.step(STEP)?;
+
+    // Only the old position is deleted here. The worker records the new one.
+    let old_position = [
+        Value::Text(&stored.entity_id),
+        Value::Text(&stored.entity_type),
+        Value::Text(&stored.source),
+        Value::Text(&stored.scope),
+        Value::Int(stored.seq),
+    ];
+    conn.execute(FORGET_POSITION, &old_position)
         .await
         .step(STEP)?;
-    // The worker records the new position.
-    let former = [
-        &stored.entity_id,
-        &stored.entity_type,
-        &stored.source,
-        &stored.scope,
-    ]
-    .map(|text| Value::Text(text));
-    conn.execute(FORGET_POSITION, &[&former[..], &[seq]].concat())
-        .await
-        .step(STEP)
-        .map(drop)
+    Ok(())
 }
 
 fn conflict(problem: String) -> Error {

@@ -1,7 +1,12 @@
 //! Lets a webhook take the place of a reconciled event that could not be applied.
 //!
-//! A provider's API may render an event in another version than its webhook. Payloads never change, so the webhook becomes an
-//! event of its own, `ID#webhook`. The reconciled one is discarded in the same transaction, and at most one of the two runs.
+//! A reconciled event was read from the provider's API, which may render it in another API version than its webhook has. Payloads
+//! never change, so the webhook is stored as a separate event, `ID#webhook`. The reconciled event is discarded in the same
+//! transaction, so at most one of the two runs.
+//!
+//! Example: `a` is reconciled, and becomes a dead letter because an effect finds no value in its body. Then the webhook `a` arrives
+//! with a different body. `a` is discarded, and `a#webhook` is applied. A retry of the webhook is a duplicate of `a#webhook`. If
+//! `a` had been applied, the webhook would be a duplicate of `a`.
 
 use std::borrow::Cow;
 
@@ -11,50 +16,60 @@ use sekali_model::event::{Delivery, webhook_id};
 use sekali_model::facts::EventOrigin;
 
 use super::known::{find_known, is_same_content};
-use super::{EventKey, key};
+use super::{EventKey, event_key};
 
-/// Gives each delivery that replaces a reconciled event, or has replaced it before, the id of the replacement.
-pub(super) async fn redirect(conn: &mut Conn<'_>, all: &mut Cow<'_, [Delivery]>) -> Result<()> {
+/// Gives a webhook the id `ID#webhook` if it replaces a reconciled event, or is a retry of the webhook that did.
+pub(super) async fn redirect_replacements(
+    conn: &mut Conn<'_>,
+    batch: &mut Cow<'_, [Delivery]>,
+) -> Result<()> {
     let may_replace = |delivery: &Delivery| {
         delivery.source.has_api && delivery.event.origin == EventOrigin::Webhook
     };
-    let indexes: Vec<usize> = (0..all.len())
-        .filter(|index| may_replace(&all[*index]))
+    let indexes: Vec<usize> = (0..batch.len())
+        .filter(|index| may_replace(&batch[*index]))
         .collect();
     if indexes.is_empty() {
         return Ok(());
     }
-    let known = find_known(conn, indexes.iter().map(|index| key(&all[*index]))).await?;
+
+    let keys = indexes.iter().map(|index| event_key(&batch[*index]));
+    let stored_events = find_known(conn, keys).await?;
     let mut redirected = Vec::new();
     for index in indexes {
-        let delivery = &all[index];
-        let Some(known) = known
-            .get(&key(delivery))
-            .filter(|known| known.origin == EventOrigin::Reconciled)
+        let delivery = &batch[index];
+        let Some(reconciled) = stored_events
+            .get(&event_key(delivery))
+            .filter(|stored| stored.origin == EventOrigin::Reconciled)
         else {
             continue;
         };
-        let id = webhook_id(&delivery.event.event_id);
-        let own: EventKey<'_> = (&delivery.source.id, &delivery.event.scope, &id);
-        let may_be_new =
-            delivery.only_if_known.is_none() && !is_same_content(conn, delivery, known).await?;
-        // The discard comes first, because it waits for a twin on another node.
-        if (may_be_new && discard_reconciled(conn, known.seq).await?)
-            || !find_known(conn, [own].into_iter()).await?.is_empty()
-        {
-            redirected.push((index, id));
+        let new_id = webhook_id(&delivery.event.event_id);
+        let new_key: EventKey<'_> = (&delivery.source.id, &delivery.event.scope, &new_id);
+
+        // A webhook with an expired time may not create an event, and one with the same content would fail in the same way.
+        let may_be_new_event = delivery.only_if_known.is_none()
+            && !is_same_content(conn, delivery, reconciled).await?;
+
+        // The discard comes before the search for `new_key`. If another node is admitting a copy of this webhook, the discard waits
+        // for that node's commit, and the search then sees its event.
+        let replaces_now = may_be_new_event && discard_reconciled(conn, reconciled.seq).await?;
+        if replaces_now || !find_known(conn, [new_key].into_iter()).await?.is_empty() {
+            redirected.push((index, new_id));
         }
     }
-    for (index, id) in redirected {
-        let event = &mut all.to_mut()[index].event;
-        // The reconciled event may have adopted the replay key.
-        (event.position.event_id, event.replay_key) = (id.clone(), None);
-        event.event_id = id;
+
+    for (index, new_id) in redirected {
+        let event = &mut batch.to_mut()[index].event;
+        event.position.event_id.clone_from(&new_id);
+        event.event_id = new_id;
+        // The reconciled event may have adopted this replay key, which would make its replacement a replay.
+        event.replay_key = None;
     }
     Ok(())
 }
 
-/// Discards a reconciled event that has failed or waits, unless some of it may have run. Returns whether it did.
+/// Discards a reconciled event that has failed or is waiting, unless any part of it may have run. Returns whether it is discarded.
 pub async fn discard_reconciled(conn: &mut Conn<'_>, seq: i64) -> Result<bool> {
     // An application may have committed although its forward failed, or although the worker's lease expired.
     const DISCARD: &str = "update webhook_inbox set processing_status = 'discarded', status_reason = null, next_attempt_at = null, \

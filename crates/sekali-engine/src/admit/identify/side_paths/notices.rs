@@ -1,7 +1,8 @@
-//! Identifies the deliveries of a source that fetches.
+//! Identifies the deliveries of a source with `fetch = true`.
 //!
-//! A notice has an id of its own, so that the provider's id stays free for the event that it announces. A forged notice thus
-//! cannot take the place of the genuine one.
+//! Such a delivery may be a notice: it runs no effects, and a worker fetches the object that it names from the provider's API.
+//! A notice is stored under a separate id, so that the provider's id stays free for the event that it announces. That way a forged
+//! notice cannot make the genuine one a duplicate.
 
 use sekali_model::event::{ClaimedEvent, InitialState, NewEvent};
 use sekali_model::facts::AllowedEffects;
@@ -16,38 +17,37 @@ use crate::sources::objects::FetchRules;
 use crate::sources::source::{NOTICE_TYPE, Notice, NoticeKind, Source};
 
 /// Maps one event of a delivery, which may be a notice.
-pub(in crate::admit::identify) fn map(
+pub(in crate::admit::identify) fn map_event_or_notice(
     source: &Source,
-    lookup: FieldReader<'_>,
+    reader: FieldReader<'_>,
     arrival: Arrival<'_>,
     raw: EventBytes<'_>,
 ) -> Result<NewEvent, Refusal> {
-    match source.announced(&lookup) {
-        NoticeKind::Event => map_event(source, lookup, arrival, raw),
+    match source.announced(&reader) {
+        NoticeKind::Event => map_event(source, reader, arrival, raw),
         NoticeKind::Malformed => Err(Refusal::of(Reason::EntityMissing)),
+        // The provider sends each change both as a thin and as a full event. Running both would apply the change twice.
         NoticeKind::FullEvent => Ok(NewEvent {
             initial_state: InitialState::Settled(Status::DeadLetter, Reason::FieldInvalid),
             detail: Some(Detail::FullEvent),
             problem: Some(FULL_EVENT.to_owned()),
-            ..map_event(source, lookup, arrival, raw)?
+            ..map_event(source, reader, arrival, raw)?
         }),
         NoticeKind::Notice(notice, tenant) => {
-            let mut event = map_event(
-                source,
-                lookup,
-                arrival,
-                EventBytes {
-                    is_notice: true,
-                    ..raw
-                },
-            )?;
-            event.scope = tenant.unwrap_or(event.scope);
-            let is_contradicted = event.initial_state != InitialState::Due;
-            Ok(if is_contradicted {
-                event
-            } else {
-                as_notice(source, event, notice)
-            })
+            let raw = EventBytes {
+                is_notice: true,
+                ..raw
+            };
+            let mut event = map_event(source, reader, arrival, raw)?;
+            if let Some(tenant) = tenant {
+                event.scope = tenant;
+            }
+
+            // A notice needs no fields, so it is due unless it contradicts its signature. It then stays a dead letter.
+            if event.initial_state != InitialState::Due {
+                return Ok(event);
+            }
+            Ok(into_notice(source, event, notice))
         }
     }
 }
@@ -55,22 +55,27 @@ pub(in crate::admit::identify) fn map(
 const FULL_EVENT: &str = "this is a full event, but with fetch = true the source runs only thin ones, since each change comes as both; \
     send only thin events to it, or remove fetch and redrive this one";
 
-fn as_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent {
+/// Turns a mapped event into a notice, with the id `(notice)<32 hex digits>`.
+fn into_notice(source: &Source, mut event: NewEvent, notice: Notice) -> NewEvent {
     let notice = Notice {
         event_id: event.event_id.clone(),
         ..notice
     };
+
     let digest = if let Some(FetchRules::Bare(_)) = source.fetch() {
-        // Each needs a read of its own, and anyone may have named its entity.
+        // A bare notice only names an object, so two changes may have the same body. Each needs its own fetch, and gets a random id.
+        // It may be unsigned, so anyone may have named the entity and the customer, and neither is stored.
         event.entity_id.clear();
         event.customer_id = None;
         Sha256::digest(IdGenerator::mint())
     } else {
+        // The id follows from the content, so a retry is a duplicate.
         Sha256::digest(event.fingerprint.to_bytes())
     };
     let event_id = format!("(notice){}", hex::encode(&digest[..16]));
+
     NewEvent {
-        // No event is tied with it.
+        // Without a version and with a rank that no type has, the notice is never tied with an event.
         position: Position {
             version: None,
             rank: -1,
@@ -102,10 +107,11 @@ pub fn announced_event(
         url: None,
         now_ms,
     };
+
     source
         .mapping
-        .look(&headers, &body, |lookup| {
-            map_event(source, lookup, arrival, EventBytes::of(&body))
+        .look(&headers, &body, |reader| {
+            map_event(source, reader, arrival, EventBytes::of(&body))
         })
         .map_err(|refusal| refusal.reason.sentence().to_owned())
 }

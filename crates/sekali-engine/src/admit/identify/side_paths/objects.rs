@@ -1,4 +1,6 @@
-//! Identifies an object that was put into a webhook's envelope. Such an event never counts as signed.
+//! Identifies an event that is made from a provider's object, which came from its API or from a file.
+//!
+//! The caller has wrapped the object so that it looks like a webhook's body. Such an event never counts as signed.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -12,26 +14,26 @@ use crate::sources::source::{CREATED_HEADER, FETCHED, IMPORTED, ORIGIN_HEADER, S
 /// Why an object becomes an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ObjectPurpose {
-    /// To write rows.
+    /// To write rows. The event runs only the effects that the order protects.
     Import,
     /// To give a thin event the object that it lacks.
     Thin,
-    /// To stand for something that has happened, as a webhook does.
+    /// To report something that has happened, like a webhook. The event runs all effects.
     Fact,
 }
 
-/// What the reader of an object knows about its event. The source's mapping finds the rest.
+/// What the caller knows about the event that an object becomes. The source's mapping finds the rest.
 #[derive(Clone, Debug)]
 pub struct ObjectEvent {
     /// Where the object came from.
     pub origin: EventOrigin,
-    /// What it is for.
+    /// Why the object becomes an event.
     pub purpose: ObjectPurpose,
-    /// `None` if the body has the id that its webhook has.
+    /// The event's id. `None` if the mapping reads it from the body, which gives the id that its webhook would have.
     pub event_id: Option<String>,
-    /// Its type.
+    /// The event's type.
     pub event_type: String,
-    /// Its tenant, unless the body names one.
+    /// The event's tenant, unless the body names one.
     pub tenant: String,
     /// When the object was in this state, in nanoseconds UTC.
     pub read_at: i64,
@@ -40,7 +42,7 @@ pub struct ObjectEvent {
 }
 
 impl ObjectEvent {
-    /// Maps the body. The error says why it is unusable.
+    /// Maps the wrapped object to an event that is due. The error says why it is unusable.
     pub fn identify(
         &self,
         source: &Source,
@@ -48,7 +50,7 @@ impl ObjectEvent {
         body: &Bytes,
         now_ms: i64,
     ) -> Result<NewEvent, String> {
-        // The provider's clock may be ahead, which must not delay the event.
+        // `read_at` may be ahead of this node's clock. The event must not be delayed as one from the future.
         let arrival = Arrival {
             headers,
             url: None,
@@ -58,10 +60,11 @@ impl ObjectEvent {
             object: Some(self),
             ..EventBytes::of(body)
         };
+
         let mut event = source
             .mapping
-            .look(headers, body, |lookup| {
-                map_event(source, lookup, arrival, raw)
+            .look(headers, body, |reader| {
+                map_event(source, reader, arrival, raw)
             })
             .map_err(|refusal| refusal.reason.sentence().to_owned())?;
         if let InitialState::Settled(_, reason) = event.initial_state {
@@ -69,22 +72,12 @@ impl ObjectEvent {
                 .problem
                 .unwrap_or_else(|| reason.sentence().to_owned()));
         }
-        let (allowed_effects, mark) = match self.purpose {
-            ObjectPurpose::Import => (AllowedEffects::Rows, Some(IMPORTED)),
-            ObjectPurpose::Thin => (AllowedEffects::All, Some(FETCHED)),
-            ObjectPurpose::Fact => (AllowedEffects::All, None),
+
+        self.add_headers(&mut event.headers);
+        let allowed_effects = match self.purpose {
+            ObjectPurpose::Import => AllowedEffects::Rows,
+            ObjectPurpose::Thin | ObjectPurpose::Fact => AllowedEffects::All,
         };
-        if let Some(mark) = mark {
-            let separator = if event.headers == "{}" { "" } else { "," };
-            event
-                .headers
-                .insert_str(1, &format!(r#""{ORIGIN_HEADER}":"{mark}"{separator}"#));
-        }
-        if let (ObjectPurpose::Import, Some(at)) = (self.purpose, self.created_at) {
-            event
-                .headers
-                .insert_str(1, &format!(r#""{CREATED_HEADER}":"{at}","#));
-        }
         Ok(NewEvent {
             origin: self.origin,
             is_signed: false,
@@ -94,16 +87,38 @@ impl ObjectEvent {
         })
     }
 
+    /// Adds the headers that tell an application how the event got its object. `headers` is the text of a JSON object.
+    fn add_headers(&self, headers: &mut String) {
+        let how = match self.purpose {
+            ObjectPurpose::Import => IMPORTED,
+            ObjectPurpose::Thin => FETCHED,
+            ObjectPurpose::Fact => return,
+        };
+
+        // Each member is inserted right after the opening brace.
+        let separator = if headers == "{}" { "" } else { "," };
+        headers.insert_str(1, &format!(r#""{ORIGIN_HEADER}":"{how}"{separator}"#));
+        if self.purpose == ObjectPurpose::Import
+            && let Some(created_at_ns) = self.created_at
+        {
+            headers.insert_str(1, &format!(r#""{CREATED_HEADER}":"{created_at_ns}","#));
+        }
+    }
+
+    /// Fills in the type, tenant and time that the mapping cannot find in an object.
     pub(in crate::admit::identify) fn complete(
         &self,
         source: &Source,
-        found: &mut MappedFields<'_>,
+        fields: &mut MappedFields<'_>,
     ) {
-        found.event_type = Some(self.event_type.clone());
-        found.scope.get_or_insert_with(|| self.tenant.clone());
-        let has_own_place = found.version.is_some() || source.objects.own_events.is_some();
-        if !has_own_place || found.occurred_at.is_none() {
-            found.occurred_at = Some(self.read_at);
+        fields.event_type = Some(self.event_type.clone());
+        fields.scope.get_or_insert_with(|| self.tenant.clone());
+
+        // An object is usually ordered by the time at which it was read. It keeps the time in its body if it has a version to be
+        // ordered by, or if the API's answer is the very event that a webhook would have been.
+        let has_own_position = fields.version.is_some() || source.objects.own_events.is_some();
+        if !has_own_position || fields.occurred_at.is_none() {
+            fields.occurred_at = Some(self.read_at);
         }
     }
 }

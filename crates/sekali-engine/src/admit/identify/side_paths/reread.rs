@@ -10,13 +10,13 @@ use crate::sources::source::Source;
 
 /// What a stored body is under the current configuration.
 pub(crate) enum RereadResult {
-    /// One event. What was read from the URL or from beside it in its batch is unchanged.
+    /// One event. It keeps the stored values that came from the URL, or from other parts of the batch in which it arrived.
     One(Box<NewEvent>),
-    /// A batch, which was stored as one event.
+    /// The events of a batch that was stored as a single event.
     Several(Vec<NewEvent>),
 }
 
-/// Reads a stored event's headers and body as admission would today. The error says what is still wrong.
+/// Reads a stored event's headers and body as admission would under the current configuration. The error says what is still wrong.
 pub(crate) fn reread(
     source: &Source,
     stored: &ClaimedEvent,
@@ -31,13 +31,15 @@ pub(crate) fn reread(
     let request = Request::post(&headers, &body);
     let decoded = source.mapping.open(&request);
     let json = decoded.json();
-    // Reading it again would let it run without its fetch.
+
+    // A webhook that is read again does not become a notice, so it would run without its fetch.
     if source.fetch().is_some() && origin == EventOrigin::Webhook {
         return Err(
             "its source has fetch = true, and so runs only what the provider's API confirms"
                 .to_owned(),
         );
     }
+
     let delivery = ParsedDelivery {
         source,
         notices: NoticeHandling::Ignored,
@@ -52,48 +54,61 @@ pub(crate) fn reread(
         view: View::whole(&headers, None, &decoded, &body),
     };
     let sentence = |refusal: Refusal| refusal.reason.sentence().to_owned();
-    let keep_facts = |event: NewEvent| NewEvent {
-        origin,
-        allowed_effects: stored.allowed_effects,
-        // No request waits for it, so a worker applies it.
-        initial_state: if let InitialState::Leased(_) = event.initial_state {
-            InitialState::Due
-        } else {
-            event.initial_state
-        },
-        ..event
-    };
+
     if let Some((document, elements)) = delivery.batch_elements(&request).map_err(sentence)? {
-        let events = elements
-            .iter()
-            .map(|element| delivery.read_element(document, element).map(keep_facts));
-        return events
-            .collect::<Result<_, _>>()
-            .map(RereadResult::Several)
-            .map_err(sentence);
+        let mut events = Vec::new();
+        for element in &elements {
+            let event = delivery.map_element(document, element).map_err(sentence)?;
+            events.push(with_stored_facts(event, stored, origin));
+        }
+        return Ok(RereadResult::Several(events));
     }
+
     let raw = EventBytes {
         stored: Some(stored),
-        ..delivery.raw_single(None)
+        ..delivery.whole_body()
     };
-    let mut event = keep_facts(delivery.map_single(raw).map_err(sentence)?);
+    let event = delivery.map_single(raw).map_err(sentence)?;
+    let mut event = with_stored_facts(event, stored, origin);
     if let InitialState::Settled(_, reason) = event.initial_state {
         return Err(event
             .problem
             .unwrap_or_else(|| reason.sentence().to_owned()));
     }
-    // A suffix may have come from the batch, an accepted variant has its own, and the provider's log may have had no id.
-    let former = &stored.position.event_id;
-    let has_suffix = former
-        .strip_prefix(&event.event_id)
-        .is_some_and(|rest| rest.starts_with(['@', '#']));
-    if has_suffix
-        || origin != EventOrigin::Webhook
-        || source.mapping.event_id == EventIds::Minted
-        || event.event_id.starts_with("minted_")
-    {
-        event.event_id.clone_from(former);
-        event.position.event_id.clone_from(former);
+
+    let stored_id = &stored.position.event_id;
+    if keeps_stored_id(source, &event, stored_id) {
+        event.event_id.clone_from(stored_id);
+        event.position.event_id.clone_from(stored_id);
     }
     Ok(RereadResult::One(Box::new(event)))
+}
+
+/// Restores what the mapping cannot know: how the event entered the inbox, and which effects it may run.
+fn with_stored_facts(event: NewEvent, stored: &ClaimedEvent, origin: EventOrigin) -> NewEvent {
+    let initial_state = match event.initial_state {
+        // No request waits for the event, so a worker applies it.
+        InitialState::Leased(_) => InitialState::Due,
+        state => state,
+    };
+    NewEvent {
+        origin,
+        allowed_effects: stored.allowed_effects,
+        initial_state,
+        ..event
+    }
+}
+
+/// Returns whether an event keeps the id under which it is stored, because reading it again cannot give the same id.
+fn keeps_stored_id(source: &Source, event: &NewEvent, stored_id: &str) -> bool {
+    // A suffix after `@` may have come from another part of the batch. One after `#` was given to an accepted variant.
+    let has_lost_suffix = stored_id
+        .strip_prefix(&event.event_id)
+        .is_some_and(|rest| rest.starts_with(['@', '#']));
+    // The provider's log may have had no id for the event.
+    let is_not_webhook = event.origin != EventOrigin::Webhook;
+    let is_random =
+        source.mapping.event_id == EventIds::Minted || event.event_id.starts_with("minted_");
+
+    has_lost_suffix || is_not_webhook || is_random
 }
