@@ -1,7 +1,17 @@
 //! Webhooks over HTTP: a router to mount in an axum application.
 //!
-//! This module takes a delivery from its first byte to its answer. It enforces size, time and rate limits, finds the
-//! sender's address behind proxies, answers handshakes and fetches verification keys. The facade's module of the same name has an example.
+//! This module takes a delivery from its first byte to its answer:
+//!
+//! 1. It finds the source by the path, and the sender's address behind proxies.
+//! 2. It reads the raw body, within limits on size, time and memory.
+//! 3. It answers the request at once if that is a handshake.
+//! 4. `sekali-verify` checks the signature with every active secret, and then the signed time. If a verification key is missing,
+//!    this module fetches it and verifies again. A correctly signed request whose time has expired is accepted only as a duplicate
+//!    of a stored event.
+//! 5. The engine identifies the request's events, and stores them. The sender is answered only after that commit.
+//!
+//! `hooks` has these steps. `idempotency` is a second entry point, for the routes of a Rust application. The `sekali` crate's module
+//! `receive` has an example.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +65,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct ReceiverOptions {
     /// The base URL that senders call. If `None`, it is derived from each request.
     pub public_url: Option<PublicUrl>,
-    /// The proxies whose `ForwardResult` and `X-Forwarded-*` headers are trusted.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Addresses,
     /// The largest body, in bytes.
     pub max_body: usize,
@@ -141,8 +151,8 @@ struct ReceiverState {
     throttle: Throttle,
     store_health: StoreHealth,
     stopping: AtomicBool,
-    /// Closes when this state is dropped, which completes [`Receiver::gone`].
-    shared: watch::Sender<()>,
+    /// Nothing is sent on this channel. It closes when this state is dropped, which completes [`Receiver::gone`].
+    drop_signal: watch::Sender<()>,
 }
 
 impl ReceiverState {
@@ -154,6 +164,13 @@ impl ReceiverState {
 impl Receiver {
     /// Creates a receiver for an engine.
     pub fn new(engine: &Engine, options: ReceiverOptions) -> Result<Self> {
+        // A source may allow larger bodies than the receiver's default.
+        let largest_body = engine
+            .sources()
+            .iter()
+            .filter_map(|source| source.max_body())
+            .fold(options.max_body, usize::max);
+
         let state = ReceiverState {
             admission: engine.admission().clone(),
             applier: engine.applier().clone(),
@@ -162,19 +179,12 @@ impl Receiver {
             clock: engine.clock().clone(),
             observer: engine.observer().clone(),
             keys: FetchedKeys::new(&options.keys, engine.sources())?,
-            budget: MemoryBudget::new(
-                options.max_in_flight,
-                engine
-                    .sources()
-                    .iter()
-                    .filter_map(|source| source.max_body())
-                    .fold(options.max_body, usize::max),
-            ),
+            budget: MemoryBudget::new(options.max_in_flight, largest_body),
             throttle: Throttle::new(options.unverified_rate, engine.sources()),
             config: options,
             store_health: StoreHealth::default(),
             stopping: AtomicBool::new(false),
-            shared: watch::channel(()).0,
+            drop_signal: watch::channel(()).0,
         };
         Ok(Self {
             state: Arc::new(state),
@@ -241,9 +251,9 @@ impl Receiver {
 
     /// Checks that deliveries can be accepted now. The error says why not.
     ///
-    /// The receiver is ready if the database responds and accepts writes. Only a write reveals a full disk. So after a
-    /// delivery fails to be stored, the receiver is not ready until another one is stored or senders have had time to
-    /// retry.
+    /// The receiver is ready if the database responds and accepts writes. Only a real write reveals a full disk. So after a
+    /// delivery could not be stored, the receiver is not ready until another delivery is stored, or until senders have had time
+    /// to retry.
     pub async fn ready(&self) -> std::result::Result<(), &'static str> {
         if self.state.is_stopping() {
             return Err("stopping");
@@ -263,9 +273,9 @@ impl Receiver {
 
     /// Returns a future that completes when all clones are dropped and all requests have ended.
     pub fn gone(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut shared = self.state.shared.subscribe();
-        // Nothing is ever sent.
-        async move { while shared.changed().await.is_ok() {} }
+        let mut drop_signal = self.state.drop_signal.subscribe();
+        // Nothing is ever sent, so `changed` returns only with the error that the channel is closed.
+        async move { while drop_signal.changed().await.is_ok() {} }
     }
 
     /// Answers all further deliveries with 503, so that senders and load balancers notice the shutdown.

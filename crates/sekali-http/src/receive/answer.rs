@@ -19,8 +19,8 @@ pub(crate) struct HttpAnswer {
     /// Set only for verified deliveries, so that other callers learn nothing about stored events.
     pub(crate) event_id: Option<String>,
     pub(crate) request_id: String,
-    /// In seconds.
-    pub(crate) retry_after: Option<u64>,
+    /// The value of the `Retry-After` header.
+    pub(crate) retry_after_secs: Option<u64>,
     /// Whether the connection ends with this answer.
     pub(crate) closes_connection: bool,
     /// Replaces the default JSON body.
@@ -28,7 +28,7 @@ pub(crate) struct HttpAnswer {
 }
 
 /// A response body that the provider requires, or that of a stored answer.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct CustomBody {
     bytes: Vec<u8>,
     headers: Vec<(HeaderName, HeaderValue)>,
@@ -46,21 +46,21 @@ impl CustomBody {
         Some(Self::new(answers.refused_body.as_deref()?, "text/plain"))
     }
 
-    /// Returns the body and headers that a preset describes for a request.
+    /// Returns the body and headers that a preset prescribes for the answer. The body may repeat fields of `request_body`.
     pub(crate) fn of_form(
         form: &AnswerForm,
         status: u16,
-        request: &[u8],
+        request_body: &[u8],
         now_ms: i64,
     ) -> Option<Self> {
-        let text = form.body(StatusCode::from_u16(status).ok()?, request);
+        let text = form.body(StatusCode::from_u16(status).ok()?, request_body);
         let (name, time) = form.time_header(now_ms)?;
         let mut body = Self::new(&text, "application/json");
         body.headers.push((name.parse().ok()?, time.parse().ok()?));
         Some(body)
     }
 
-    /// Returns the body and headers of a stored answer.
+    /// Returns the body and headers of a stored answer. Headers that are not valid in HTTP are left out.
     pub(crate) fn stored(answer: StoredAnswer) -> Self {
         let header = |(name, value): (String, String)| {
             Some((name.parse().ok()?, HeaderValue::from_str(&value).ok()?))
@@ -71,22 +71,22 @@ impl CustomBody {
         }
     }
 
+    /// Creates a body with its content type. An empty body gets none.
     fn new(text: &str, content_type: &str) -> Self {
-        let value = HeaderValue::from_str(content_type)
-            .ok()
-            .filter(|_| !text.is_empty());
+        let headers = match HeaderValue::from_str(content_type) {
+            Ok(value) if !text.is_empty() => vec![(header::CONTENT_TYPE, value)],
+            _ => Vec::new(),
+        };
         Self {
             bytes: text.to_owned().into_bytes(),
-            headers: value
-                .map(|value| (header::CONTENT_TYPE, value))
-                .into_iter()
-                .collect(),
+            headers,
         }
     }
 }
 
-impl IntoResponse for HttpAnswer {
-    fn into_response(self) -> Response {
+impl HttpAnswer {
+    /// Builds the JSON body that names the outcome, the reason and the event's id.
+    fn default_body(&self) -> CustomBody {
         let text = AnswerText {
             outcome: self.outcome,
             reason: self.reason,
@@ -95,25 +95,36 @@ impl IntoResponse for HttpAnswer {
                 .reason
                 .map_or(self.outcome.sentence(), Reason::sentence),
         };
-        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         let json = HeaderValue::from_static("application/json");
-        let (body, custom) = match self.body {
-            _ if status == StatusCode::NO_CONTENT => (Vec::new(), Vec::new()),
-            Some(custom) => (custom.bytes, custom.headers),
+        CustomBody {
             // Serializing strings cannot fail.
-            None => {
-                let text = serde_json::to_vec(&text).unwrap_or_default();
-                (text, vec![(header::CONTENT_TYPE, json)])
-            }
+            bytes: serde_json::to_vec(&text).unwrap_or_default(),
+            headers: vec![(header::CONTENT_TYPE, json)],
+        }
+    }
+}
+
+impl IntoResponse for HttpAnswer {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let body = if status == StatusCode::NO_CONTENT {
+            CustomBody::default()
+        } else if let Some(custom) = self.body {
+            custom
+        } else {
+            self.default_body()
         };
-        let mut response = (status, body).into_response();
+
+        // axum sets a content type for bytes, but the answer must have only that of its body, if any.
+        let mut response = (status, body.bytes).into_response();
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_TYPE);
-        headers.extend(custom);
+        headers.extend(body.headers);
+
         if let Ok(id) = HeaderValue::from_str(&self.request_id) {
             headers.insert(REQUEST_ID, id);
         }
-        if let Some(seconds) = self.retry_after {
+        if let Some(seconds) = self.retry_after_secs {
             headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         if self.closes_connection {

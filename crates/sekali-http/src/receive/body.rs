@@ -11,7 +11,7 @@ use http_body_util::BodyExt as _;
 use sekali_model::reason::{Outcome, Reason};
 
 /// How much of an oversized body is drained, so that the sender gets to read the answer.
-const MAX_DISCARDED: usize = 64 << 20;
+const MAX_DISCARDED_BYTES: usize = 64 << 20;
 /// The timeout for draining a body.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -20,11 +20,13 @@ const MAX_SMALL_BYTES: usize = 64 << 10;
 
 /// Limits the total size of the bodies in flight.
 ///
-/// Up to a quarter is reserved for small bodies, so large uploads that never end block only other large ones.
+/// Up to a quarter is reserved for small bodies. So large uploads that never end can block only other large bodies.
 #[derive(Clone)]
 pub struct MemoryBudget {
+    /// The bytes that any body may use.
     general: BudgetPool,
-    small: BudgetPool,
+    /// The bytes that only small bodies may use, once `general` has no room.
+    reserve: BudgetPool,
 }
 
 /// A shared counter of free bytes.
@@ -38,12 +40,12 @@ pub struct MemoryShare {
 }
 
 impl MemoryBudget {
-    pub(crate) fn new(bytes: usize, largest: usize) -> Self {
+    pub(crate) fn new(bytes: usize, largest_body: usize) -> Self {
         // The largest body must fit outside of the reserve.
-        let small = (bytes / 4).min(bytes.saturating_sub(largest));
+        let reserve = (bytes / 4).min(bytes.saturating_sub(largest_body));
         Self {
-            general: Arc::new(AtomicUsize::new(bytes - small)),
-            small: Arc::new(AtomicUsize::new(small)),
+            general: Arc::new(AtomicUsize::new(bytes - reserve)),
+            reserve: Arc::new(AtomicUsize::new(reserve)),
         }
     }
 
@@ -58,26 +60,32 @@ impl MemoryBudget {
 }
 
 impl MemoryShare {
-    /// Grows to this many bytes, without using the reserve for small bodies. Returns whether there was room.
+    /// Grows the share to this many bytes, without using the reserve for small bodies. Returns whether there was room.
     pub fn grow_to(&mut self, bytes: usize) -> bool {
         let more = bytes.saturating_sub(self.general_bytes);
-        let is_taken = withdraw(&self.budget.general, more);
-        self.general_bytes += if is_taken { more } else { 0 };
-        is_taken
+        let has_room = withdraw(&self.budget.general, more);
+        if has_room {
+            self.general_bytes += more;
+        }
+        has_room
     }
 
-    /// Takes more bytes for a body. Returns whether there was room.
+    /// Takes more bytes for a body. A small body may fall back on the reserve. Returns whether there was room.
     fn take(&mut self, bytes: usize) -> bool {
         if self.grow_to(self.general_bytes + bytes) {
             return true;
         }
-        let is_small = self.general_bytes + self.reserve_bytes + bytes <= MAX_SMALL_BYTES;
-        let is_taken = is_small && withdraw(&self.budget.small, bytes);
-        self.reserve_bytes += if is_taken { bytes } else { 0 };
-        is_taken
+
+        let stays_small = self.general_bytes + self.reserve_bytes + bytes <= MAX_SMALL_BYTES;
+        let has_room = stays_small && withdraw(&self.budget.reserve, bytes);
+        if has_room {
+            self.reserve_bytes += bytes;
+        }
+        has_room
     }
 }
 
+/// Takes bytes from a pool if it has that many. Returns whether it did.
 fn withdraw(pool: &BudgetPool, bytes: usize) -> bool {
     pool.fetch_update(Ordering::AcqRel, Ordering::Acquire, |free| {
         free.checked_sub(bytes)
@@ -91,7 +99,7 @@ impl Drop for MemoryShare {
             .general
             .fetch_add(self.general_bytes, Ordering::AcqRel);
         self.budget
-            .small
+            .reserve
             .fetch_add(self.reserve_bytes, Ordering::AcqRel);
     }
 }
@@ -105,8 +113,10 @@ pub(crate) struct ReceivedBody {
 /// Why a body was refused.
 pub(crate) type BodyError = (Outcome, Reason);
 
+/// The limits within which a body is read.
 pub(crate) struct BodyLimits<'a> {
     pub(crate) max_bytes: usize,
+    /// How long the whole body may take to arrive.
     pub(crate) within: Duration,
     pub(crate) budget: &'a MemoryBudget,
 }
@@ -125,6 +135,7 @@ pub(crate) async fn receive(
         }
         return Err((Outcome::TooLarge, Reason::BodyTooLarge));
     }
+
     let read = tokio::time::timeout(limits.within, collect(&mut body, &limits)).await;
     match read {
         Ok(Err((Outcome::TooLarge, reason))) => {
@@ -136,6 +147,7 @@ pub(crate) async fn receive(
     }
 }
 
+/// Copies a body's frames into one buffer, and charges them to the budget as they arrive.
 async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBody, BodyError> {
     let mut share = limits.budget.hold();
     // Frames are copied. Otherwise a queued event would keep the connection's whole buffer alive.
@@ -145,14 +157,16 @@ async fn collect(body: &mut Body, limits: &BodyLimits<'_>) -> Result<ReceivedBod
         let Ok(data) = frame.into_data() else {
             continue;
         };
+
         if bytes.len() + data.len() > limits.max_bytes {
             return Err((Outcome::TooLarge, Reason::BodyTooLarge));
         }
         if !share.take(data.len()) {
             return Err((Outcome::Unavailable, Reason::MemoryFull));
         }
+
         if bytes.is_empty() {
-            // The announced length is not trusted beyond twice what has arrived.
+            // A sender can announce any length without sending it. So at most twice the size of the first frame is allocated ahead.
             let rest = usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX);
             bytes.reserve_exact(data.len() + rest.min(data.len()));
         }
@@ -170,7 +184,7 @@ async fn discard(mut body: Body) {
         let mut bytes = 0;
         while let Some(Ok(frame)) = body.frame().await {
             bytes += frame.data_ref().map_or(0, Bytes::len);
-            if bytes > MAX_DISCARDED {
+            if bytes > MAX_DISCARDED_BYTES {
                 return;
             }
         }

@@ -20,6 +20,7 @@ impl HookRequest<'_> {
         } else {
             HandshakeOutcome::Refused
         };
+
         tracing::info!(
             target: "sekali::receiver::handshake",
             event = "handshake.received",
@@ -28,28 +29,30 @@ impl HookRequest<'_> {
             outcome = outcome.code(),
             "handshake received"
         );
+
         let note = NoteHandshake {
             source: self.source.id.clone(),
-            at_ms: self.received_at,
+            at_ms: self.received_at_ms,
             kind: name.to_owned(),
             outcome,
             remote_address: self.remote.map(|remote| remote.to_string()),
             detail: reply.confirm.as_ref().map(|(url, _)| url.clone()),
             secret: reply.show,
         };
-        let confirm = reply.confirm.filter(|_| self.source.confirm_handshakes);
-        // Unsigned handshakes are always answered, but recorded only within the rate limit for unverified requests.
-        let is_flood = !handshake.is_verified()
-            && self.remote.is_some_and(|address| {
-                self.state
-                    .throttle
-                    .unverified(address, self.received_at)
-                    .is_err()
-            });
+        let confirm = if self.source.confirm_handshakes {
+            reply.confirm
+        } else {
+            None
+        };
+
+        // Unsigned handshakes are always answered. But anyone can send them, so they are recorded and confirmed only within the rate
+        // limit for unverified requests.
+        let is_flood = !handshake.is_verified() && self.charge_unverified().is_err();
         if !is_flood {
             let state = Arc::clone(self.state);
             tokio::spawn(async move { record_and_confirm(&state, note, confirm).await });
         }
+
         let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::OK);
         let mut response = (status, reply.body).into_response();
         // Send only the headers that the provider expects, without axum's default content type.
@@ -65,7 +68,7 @@ impl HookRequest<'_> {
         response
     }
 
-    /// Answers the request if it is a handshake. Returns `None` otherwise.
+    /// Answers the request if it is a handshake, and returns `None` otherwise. A handshake that must be signed is verified first.
     pub(super) async fn handshake(
         &self,
         request: &sekali_verify::Request<'_>,
@@ -77,8 +80,9 @@ impl HookRequest<'_> {
         {
             return Some(Err(rejection));
         }
-        let documents = self.state.keys.at(&self.source.id, self.received_at);
-        let reply = verifier.answer(handshake, request, self.received_at, &documents);
+
+        let documents = self.state.keys.at(&self.source.id, self.received_at_ms);
+        let reply = verifier.answer(handshake, request, self.received_at_ms, &documents);
         Some(reply.map(|reply| self.handshake_response(handshake, reply)))
     }
 }
@@ -100,10 +104,12 @@ async fn record_and_confirm(
             );
         }
     };
+
     record(note.clone()).await;
     let Some((url, hosts)) = confirm else {
         return;
     };
+
     let confirmed = state.keys.confirm(&url, &hosts).await;
     let (outcome, detail) = match &confirmed {
         Ok(()) => (HandshakeOutcome::Confirmed, url),
@@ -116,6 +122,7 @@ async fn record_and_confirm(
             ),
         ),
     };
+
     tracing::info!(
         target: "sekali::receiver::handshake",
         event = "handshake.confirmation_attempted",

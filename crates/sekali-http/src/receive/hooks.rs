@@ -1,7 +1,7 @@
 //! The handler of `/hooks/{source}`. It reads the body, answers handshakes, verifies the signature, then identifies and
 //! admits the events.
 //!
-//! The futures of rare branches are boxed. Every request would otherwise allocate and copy their kilobytes.
+//! The futures of rare branches are boxed. They take kilobytes, which every request's future would otherwise include and copy.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -40,12 +40,15 @@ const MAX_KEY_FETCHES: usize = 2;
 pub(super) struct HookRequest<'a> {
     pub(super) state: &'a Arc<ReceiverState>,
     pub(super) source: &'a Arc<Source>,
+    /// The sender's address, behind any trusted proxies. `None` if the server does not report its peer.
     pub(super) remote: Option<IpAddr>,
-    pub(super) received_at: i64,
+    /// When the request arrived. Signed times are compared with this.
+    pub(super) received_at_ms: i64,
+    /// The same moment on the monotonic clock, to measure durations.
     started: Instant,
     pub(super) request_id: String,
     /// The trace context that the request came with.
-    caller: Option<String>,
+    caller_trace: Option<String>,
     /// The trace context to store with the events, if the observer started a new one.
     trace: Option<String>,
 }
@@ -67,21 +70,23 @@ pub(crate) async fn receive(
     if !source.methods().any(|method| method == request.method()) {
         return wrong_method(&state, source);
     }
+
     let peer = peer(request.extensions());
-    let caller = traceparent(request.headers());
+    let caller_trace = traceparent(request.headers());
     let trusted = &state.config.trusted_proxies;
-    let delivery = HookRequest {
+    let hook_request = HookRequest {
         state: &state,
         source,
         remote: peer.map(|peer| client_address(peer.ip(), request.headers(), trusted)),
-        received_at: state.clock.now_ms(),
+        received_at_ms: state.clock.now_ms(),
         started: Instant::now(),
         request_id: request_id(),
-        trace: state.observer.trace(caller.as_deref()),
-        caller,
+        trace: state.observer.trace(caller_trace.as_deref()),
+        caller_trace,
     };
+
     let (parts, body) = request.into_parts();
-    delivery.answer(&parts, body).await
+    hook_request.answer(&parts, body).await
 }
 
 pub(super) fn unknown_source(state: &ReceiverState) -> Response {
@@ -104,10 +109,12 @@ fn wrong_method(state: &ReceiverState, source: &Source) -> Response {
 }
 
 impl HookRequest<'_> {
+    /// Checks the request's head, reads its body, and handles it.
     async fn answer(&self, parts: &Parts, body: Body) -> Response {
         if let Err(refused) = self.check_head(parts) {
             return self.respond(*refused, parts, &Bytes::new());
         }
+
         let config = &self.state.config;
         let limits = BodyLimits {
             max_bytes: self.source.max_body().unwrap_or(config.max_body),
@@ -115,6 +122,7 @@ impl HookRequest<'_> {
             budget: &self.state.budget,
         };
         match receive_body(&parts.headers, body, limits).await {
+            // `received` holds the body's share of the memory budget until the answer is ready.
             Ok(received) => self.answer_with_body(parts, received.bytes.clone()).await,
             Err((outcome, reason)) => {
                 let details = RefusedDelivery {
@@ -126,33 +134,33 @@ impl HookRequest<'_> {
         }
     }
 
-    /// Runs the checks that do not need the body.
+    /// Runs the checks that do not need the body. A refusal closes the connection, because the body stays unread.
     fn check_head(&self, parts: &Parts) -> Result<(), Box<HttpAnswer>> {
-        let closed = |status| RefusedDelivery {
-            status,
+        let closing = RefusedDelivery {
             closes_connection: true,
             ..RefusedDelivery::default()
         };
         let refused = if self.state.is_stopping() {
-            self.refuse(Outcome::Unavailable, Reason::ShuttingDown, closed(None))
+            self.refuse(Outcome::Unavailable, Reason::ShuttingDown, closing)
         } else if !self.is_address_allowed() {
             let details = RefusedDelivery {
                 signature_valid: Some(false),
-                ..closed(None)
+                ..closing
             };
             self.refuse(Outcome::Signature, Reason::AddressNotAllowed, details)
         } else if is_compressed(parts) {
-            self.refuse(
-                Outcome::Malformed,
-                Reason::ContentEncoding,
-                closed(Some(415)),
-            )
+            let details = RefusedDelivery {
+                status: Some(415),
+                ..closing
+            };
+            self.refuse(Outcome::Malformed, Reason::ContentEncoding, details)
         } else {
             return Ok(());
         };
         Err(Box::new(refused))
     }
 
+    /// Returns whether the source accepts the sender's address. If it has a list, an unknown address is refused.
     fn is_address_allowed(&self) -> bool {
         let Some(list) = &self.source.allow_from else {
             return true;
@@ -160,8 +168,10 @@ impl HookRequest<'_> {
         self.remote.is_some_and(|remote| list.contains(remote))
     }
 
+    /// Handles a complete request, as a handshake or as a delivery of events.
     async fn answer_with_body(&self, parts: &Parts, body: Bytes) -> Response {
         let url = self.url(parts);
+        // A GET has its payload in the query string.
         let body = payload(&parts.method, parts.uri.query(), &body);
         let request = sekali_verify::Request {
             method: &parts.method,
@@ -170,9 +180,11 @@ impl HookRequest<'_> {
             headers: &parts.headers,
             body: &body,
         };
+
         let answer = match self.handshake(&request).await {
             Some(Ok(response)) => return response,
-            Some(Err(rejection)) => Box::pin(self.rejected(rejection, &request)).await,
+            Some(Err(rejection)) => Box::pin(self.answer_rejection(rejection, &request)).await,
+            // The source allows this method only for handshakes.
             None if !self.source.takes(&parts.method) => {
                 return wrong_method(self.state, self.source);
             }
@@ -181,16 +193,19 @@ impl HookRequest<'_> {
         self.respond(answer, parts, &body)
     }
 
-    /// Gives an answer the form that the preset describes for its request, if any.
+    /// Converts an answer to a response. If the preset prescribes a body for this kind of request, the answer gets that body.
     fn respond(&self, mut answer: HttpAnswer, parts: &Parts, body: &Bytes) -> Response {
         let request = sekali_verify::Request {
             url: parts.uri.path(),
             ..sekali_verify::Request::post(&parts.headers, body)
         };
-        if let Some(form) = AnswerForm::find(self.source.answer_forms, &request)
-            && !(answer.body.is_some() && self.source.is_answered_by_user())
-        {
-            answer.body = CustomBody::of_form(form, answer.status, body, self.state.clock.now_ms());
+        if let Some(form) = AnswerForm::find(self.source.answer_forms, &request) {
+            // A body that the user's code has written takes precedence.
+            let has_users_body = answer.body.is_some() && self.source.is_answered_by_user();
+            if !has_users_body {
+                let now_ms = self.state.clock.now_ms();
+                answer.body = CustomBody::of_form(form, answer.status, body, now_ms);
+            }
         }
         answer.into_response()
     }
@@ -214,25 +229,27 @@ impl HookRequest<'_> {
     async fn verify_and_admit(&self, request: &sekali_verify::Request<'_>) -> HttpAnswer {
         match self.verify(request).await {
             Ok(verified) => self.admit_verified(&verified, request).await,
-            Err(rejection) => Box::pin(self.rejected(rejection, request)).await,
+            Err(rejection) => Box::pin(self.answer_rejection(rejection, request)).await,
         }
     }
 
-    /// Verifies a request, fetching missing keys if necessary.
+    /// Verifies a request, fetching missing keys if necessary. If a key cannot be fetched, the result is `Rejection::KeyNeeded`.
     pub(super) async fn verify(
         &self,
         request: &sekali_verify::Request<'_>,
     ) -> Result<Verified, Rejection> {
-        let mut documents = self.state.keys.at(&self.source.id, self.received_at);
-        let mut outcome = self.source.verify(request, self.received_at, &documents);
+        let mut documents = self.state.keys.at(&self.source.id, self.received_at_ms);
+        let mut result = self.source.verify(request, self.received_at_ms, &documents);
+
         for _ in 0..MAX_KEY_FETCHES {
-            let Err(Rejection::KeyNeeded(document)) = &outcome else {
+            let Err(Rejection::KeyNeeded(document)) = &result else {
                 break;
             };
+
             // The sender chooses what is fetched and is not verified yet, so fetches are rate limited.
             let may_fetch = || {
                 let throttle = &self.state.throttle;
-                throttle.fetch(&self.source.id, self.remote, self.received_at)
+                throttle.charge_key_fetch(&self.source.id, self.remote, self.received_at_ms)
             };
             let fetched = Box::pin(documents.fetch(document, may_fetch)).await;
             if let Err(FetchError::Throttled) = fetched {
@@ -256,31 +273,44 @@ impl HookRequest<'_> {
                 );
                 break;
             }
-            outcome = self.source.verify(request, self.received_at, &documents);
+
+            result = self.source.verify(request, self.received_at_ms, &documents);
         }
-        outcome
+        result
     }
 
+    /// Applies the source's rate limit to a verified request, then identifies and stores its events.
     async fn admit_verified(
         &self,
         verified: &Verified,
         request: &sekali_verify::Request<'_>,
     ) -> HttpAnswer {
         let drift_ms = verified.drift_ms();
-        if let Err(seconds) = self
-            .state
-            .throttle
-            .verified(&self.source.id, self.received_at)
-        {
+        let throttle = &self.state.throttle;
+        if let Err(wait_secs) = throttle.charge_verified(&self.source.id, self.received_at_ms) {
             let details = RefusedDelivery {
-                retry_after: Some(seconds),
+                retry_after_secs: Some(wait_secs),
                 ..self.refusal_details(request.body, drift_ms)
             };
             return self.refuse(Outcome::Throttled, Reason::RateLimited, details);
         }
+
         match identify(self.source, verified, self.arrival(request)) {
             Ok(events) => self.admit(events, None, drift_ms).await,
-            Err(refusal) => self.unusable(refusal, self.refusal_details(request.body, drift_ms)),
+            Err(refusal) => {
+                self.refuse_unusable(refusal, self.refusal_details(request.body, drift_ms))
+            }
+        }
+    }
+
+    /// Counts the request against its address's limit for unverified requests. The error is the `Retry-After` in seconds.
+    pub(super) fn charge_unverified(&self) -> Result<(), u64> {
+        match self.remote {
+            Some(address) => self
+                .state
+                .throttle
+                .charge_unverified(address, self.received_at_ms),
+            None => Ok(()),
         }
     }
 
@@ -288,7 +318,7 @@ impl HookRequest<'_> {
         Arrival {
             headers: request.headers,
             url: Some(*request),
-            now_ms: self.received_at,
+            now_ms: self.received_at_ms,
         }
     }
 }

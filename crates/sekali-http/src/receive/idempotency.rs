@@ -4,6 +4,9 @@
 //! The first request and its response pass through unchanged, with all headers. The response is stored by the rules of
 //! [`sekali_engine::sources::forward`]. Workers never retry a route. After a failure or a crash, the client's retry is the next
 //! attempt.
+//!
+//! Example: a client sends `POST /payments` with the key `k`, and the route answers 201. The same request again gets that stored
+//! answer, and the route does not run. If the route had answered 500, the second request would run it again.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -33,8 +36,8 @@ use super::answer::{CustomBody, HttpAnswer, request_id};
 use super::body::{BodyLimits, receive};
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-/// The `Retry-After` value, in seconds.
-const RETRY_AFTER: u64 = 5;
+/// The value of `Retry-After`.
+const RETRY_AFTER_SECS: u64 = 5;
 
 /// A layer that makes a route idempotent. Created by [`Receiver::idempotent`].
 #[derive(Clone)]
@@ -90,6 +93,7 @@ where
         // Call the instance that `poll_ready` was called on. Its clone may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
+
         if request.method().is_safe() || !request.headers().contains_key(IDEMPOTENCY_KEY) {
             return Box::pin(inner.call(request));
         }
@@ -100,6 +104,7 @@ where
 }
 
 impl Idempotent {
+    /// Stores a request and runs its route, unless an earlier request with the same key has a stored answer or is still running.
     async fn run_once<F>(
         self,
         request: Request<Body>,
@@ -108,8 +113,10 @@ impl Idempotent {
     where
         F: Future<Output = Result<Response, Infallible>> + Send,
     {
-        let (state, started) = (self.receiver.state.clone(), Instant::now());
+        let state = self.receiver.state.clone();
+        let started = Instant::now();
         let (parts, body) = request.into_parts();
+
         let limits = BodyLimits {
             max_bytes: state.config.max_body,
             within: state.config.body_timeout,
@@ -121,30 +128,35 @@ impl Idempotent {
             Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
         };
         let body = received.bytes.clone();
-        let received_at = state.clock.now_ms();
-        let admitted = self.admit(&parts, &body, received_at, started).await;
+
+        let received_at_ms = state.clock.now_ms();
+        let admitted = self.admit(&parts, &body, received_at_ms, started).await;
         let (receipt, event) = match admitted {
             Ok(admitted) => admitted,
             Err((outcome, reason)) => return self.respond(outcome, Some(reason), None),
         };
-        let (Some(lease), Some(seq)) = (receipt.lease, receipt.seq) else {
+
+        // Only the request that holds the lease runs the route. Any other is a duplicate, is in progress, or has another body.
+        let Some((lease, seq)) = receipt.lease.zip(receipt.seq) else {
             return self.respond(receipt.outcome, None, receipt.stored);
         };
-        let held = LeasedEvent {
+        let leased = LeasedEvent {
             seq,
             lease,
             event,
-            received_at,
+            received_at: received_at_ms,
         };
+
         // The route runs in its own task, so that a client disconnect does not cancel it.
         let request = Request::from_parts(parts, Body::from(body));
         let source = self.source.id.clone();
         let running = tokio::spawn(async move {
-            let mut response = None;
+            // The applier gets the copy to store, and the client gets the route's own response.
+            let mut route_response = None;
             let work = async {
-                let Ok(given) = run(request).await;
-                let (given, answer) = buffer_response(given).await;
-                response = Some(given);
+                let Ok(response) = run(request).await;
+                let (response, answer) = buffer_response(response).await;
+                route_response = Some(response);
                 judge(
                     answer,
                     &FinalAnswers::ClientErrorsAndRedirects,
@@ -153,10 +165,11 @@ impl Idempotent {
             };
             state
                 .applier
-                .answer(&source, held, work)
+                .answer(&source, leased, work)
                 .await
-                .map(|()| response)
+                .map(|()| route_response)
         });
+
         match running.await {
             Ok(Ok(Some(response))) => response,
             // The route may have done its work, but an unknown result must not be reported as success.
@@ -169,25 +182,30 @@ impl Idempotent {
         &self,
         parts: &Parts,
         body: &Bytes,
-        received_at: i64,
+        received_at_ms: i64,
         started: Instant,
     ) -> Result<(Receipt, NewEvent), (Outcome, Reason)> {
+        const MISSING_KEY: (Outcome, Reason) = (Outcome::Malformed, Reason::EventIdMissing);
+        const NOT_STORED: (Outcome, Reason) = (Outcome::Unavailable, Reason::StoreUnavailable);
         let state = &self.receiver.state;
+
         // Only the header identifies the request, so a placeholder is parsed instead of the real body.
-        let (placeholder, missing_id) = (Bytes::from_static(b"{}"), Reason::EventIdMissing);
+        let placeholder = Bytes::from_static(b"{}");
         let arrival = Arrival {
             headers: &parts.headers,
             url: None,
-            now_ms: received_at,
+            now_ms: received_at_ms,
         };
         let unsigned = sekali_verify::Request::post(&parts.headers, &placeholder);
         let verified = self
             .source
-            .verify(&unsigned, received_at, &NoDocuments)
-            .map_err(|_| (Outcome::Malformed, missing_id))?;
+            .verify(&unsigned, received_at_ms, &NoDocuments)
+            .map_err(|_| MISSING_KEY)?;
         let mut events = identify(&self.source, &verified, arrival)
             .map_err(|refusal| (Outcome::Malformed, refusal.reason))?;
-        let mut event = events.pop().ok_or((Outcome::Malformed, missing_id))?;
+        let mut event = events.pop().ok_or(MISSING_KEY)?;
+
+        // Now the event gets the real body. That is compared byte for byte, so the same key with other bytes is a variant.
         event.payload_hash = Sha256::digest(body).into();
         event.fingerprint = self
             .source
@@ -196,37 +214,44 @@ impl Idempotent {
             .of(None, event.payload_hash);
         event.body = body.clone();
         event.scope = scope(parts, &(self.client)(parts));
-        let admitted = state.admission.submit(Delivery {
+
+        let commit = state.admission.submit(Delivery {
             source: self.source.sender.clone(),
             event: event.clone(),
-            received_at,
+            received_at: received_at_ms,
             started,
             remote_address: None,
             only_if_known: None,
         });
-        let admitted = tokio::time::timeout(state.config.answer_within, admitted).await;
-        let failed = (Outcome::Unavailable, Reason::StoreUnavailable);
-        let receipt = admitted.map_err(|_| failed)?.map_err(|_| failed)?;
-        Ok((receipt, event))
+        match tokio::time::timeout(state.config.answer_within, commit).await {
+            Ok(Ok(receipt)) => Ok((receipt, event)),
+            Ok(Err(_)) | Err(_) => Err(NOT_STORED),
+        }
     }
 
+    /// Builds the response to a request that does not get its route's own response. A stored answer decides its status and body.
     fn respond(
         &self,
         outcome: Outcome,
         reason: Option<Reason>,
         stored: Option<StoredAnswer>,
     ) -> Response {
-        let status = stored
-            .as_ref()
-            .map(|stored| stored.status)
-            .unwrap_or_else(|| self.source.http_status(outcome));
+        let status = match &stored {
+            Some(stored) => stored.status,
+            None => self.source.http_status(outcome),
+        };
+        let retry_after_secs = match status {
+            429 | 503 => Some(RETRY_AFTER_SECS),
+            _ => None,
+        };
+
         let answer = HttpAnswer {
             status,
             outcome,
             reason,
             event_id: None,
             request_id: request_id(),
-            retry_after: matches!(status, 429 | 503).then_some(RETRY_AFTER),
+            retry_after_secs,
             closes_connection: false,
             body: stored.map(CustomBody::stored),
         };
@@ -234,13 +259,15 @@ impl Idempotent {
     }
 }
 
-/// Returns the scope of an idempotency key. Under another client, method or URL, the same key is another request.
+/// Returns the scope of an idempotency key, which is stored as the event's tenant. Under another client, method or URL, the same key
+/// is another request.
 fn scope(parts: &Parts, client: &str) -> String {
     let mut hash = Sha256::new();
     let address = parts
         .uri
         .path_and_query()
         .map_or("", |address| address.as_str());
+    // Each part is preceded by its length, so that no text can move from one part to the next.
     for part in [parts.method.as_str(), address, client] {
         hash.update((part.len() as u64).to_be_bytes());
         hash.update(part);
@@ -258,6 +285,7 @@ async fn buffer_response(response: Response) -> (Response, Result<StoredAnswer, 
             return (response, Err(error.to_string()));
         }
     };
+
     let header = |(name, value): (&HeaderName, &http::HeaderValue)| {
         Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
     };

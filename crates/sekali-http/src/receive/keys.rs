@@ -21,8 +21,10 @@ use crate::client::{
 pub(crate) struct FetchedKeys {
     /// One cache per source, so that deliveries to one source cannot evict another's keys.
     caches: HashMap<Arc<str>, KeyCache>,
-    fetch: Arc<dyn DocumentFetcher>,
+    fetcher: Arc<dyn DocumentFetcher>,
+    /// Additional root certificates, in PEM.
     roots: Vec<u8>,
+    /// Whether documents may come from private addresses.
     allow_private: bool,
 }
 
@@ -33,19 +35,21 @@ impl FetchedKeys {
             within: options.timeout,
             ..FetchLimits::default()
         };
-        let fetch: Arc<dyn DocumentFetcher> = Arc::new(FetchClient::new(limits, roots.as_deref())?);
-        let times = CacheLifetimes {
+        let fetcher: Arc<dyn DocumentFetcher> =
+            Arc::new(FetchClient::new(limits, roots.as_deref())?);
+
+        let lifetimes = CacheLifetimes {
             keep: options.keep,
             between_refreshes: options.refresh,
             ..CacheLifetimes::default()
         };
-        let cache = |source: &Arc<Source>| {
-            let cache = KeyCache::new(fetch.clone(), times);
+        let cache_for = |source: &Arc<Source>| {
+            let cache = KeyCache::new(fetcher.clone(), lifetimes);
             (source.id.clone(), cache)
         };
         Ok(Self {
-            caches: sources.iter().map(cache).collect(),
-            fetch,
+            caches: sources.iter().map(cache_for).collect(),
+            fetcher,
             roots: roots.unwrap_or_default(),
             allow_private: options.allow_private,
         })
@@ -64,9 +68,10 @@ impl FetchedKeys {
     /// Calls the confirmation URL of a handshake.
     pub(crate) async fn confirm(&self, url: &str, hosts: &[String]) -> Result<(), FetchError> {
         let request = self.request(url, None, hosts)?;
-        self.fetch.fetch(request).await.map(drop)
+        self.fetcher.fetch(request).await.map(drop)
     }
 
+    /// Builds a request that may go only to `hosts`, because the sender can influence `url`. With `post` it is a POST of that JSON.
     fn request(
         &self,
         url: &str,

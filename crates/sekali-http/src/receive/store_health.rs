@@ -6,9 +6,11 @@ use std::time::{Duration, Instant};
 /// How long a failure counts as recent: slightly longer than the `Retry-After` that senders get.
 const FAILURE_WINDOW: Duration = Duration::from_secs(6);
 
+/// When a delivery last failed to be stored. All requests share it, without a lock.
 pub(super) struct StoreHealth {
+    /// The moment from which times are counted.
     since: Instant,
-    /// The time of the last failure, in milliseconds after `since`, starting at 1. It is 0 after a success.
+    /// The time of the last failure, from [`Self::now_ms`]. It is 0 if there was none, or a delivery has been stored since.
     last_failure_ms: AtomicU64,
 }
 
@@ -39,6 +41,7 @@ impl StoreHealth {
         last_failure_ms != 0 && age_ms < FAILURE_WINDOW.as_millis()
     }
 
+    /// Returns the milliseconds since `since`, plus 1, because 0 means "no failure".
     fn now_ms(&self) -> u64 {
         let ms = self.since.elapsed().as_millis() + 1;
         u64::try_from(ms).unwrap_or(u64::MAX)

@@ -1,7 +1,7 @@
 //! Token buckets that limit verified deliveries per source and unverified deliveries per address.
 //!
-//! Behind a proxy, genuine senders may share an address with a forger. So the address limit never applies to a correct
-//! signature. A wrong one gets 429 instead of 401 once the bucket is empty. Key fetches are limited too, since
+//! Behind a proxy, genuine senders may share an address with a forger. So the limit per address never applies to a correct
+//! signature. A wrong signature gets 429 instead of 401 once the address's bucket is empty. Key fetches are limited too, since
 //! unverified requests cause them.
 
 use std::collections::HashMap;
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use sekali_engine::sources::source::{RateLimit, Sources};
 
-/// The limit on tracked addresses. Full buckets are evicted first, since they are the same as new ones.
+/// The most addresses that are tracked for one limit.
 const MAX_ADDRESSES: usize = 10_000;
 
 /// The limit on key fetches per address. A sender has only a handful of keys.
@@ -26,10 +26,14 @@ const FETCHES_PER_SOURCE: RateLimit = RateLimit {
 
 /// All buckets of a process.
 pub(crate) struct Throttle {
+    /// Limits the unverified requests of each address.
     unverified: AddressBuckets,
+    /// Limits the key fetches that each address causes.
     address_fetches: AddressBuckets,
+    /// Limits the key fetches for each source.
     source_fetches: HashMap<Arc<str>, Mutex<TokenBucket>>,
-    sources: HashMap<Arc<str>, (RateLimit, Mutex<TokenBucket>)>,
+    /// Limits the verified deliveries of each source that has a `rate_limit`.
+    verified: HashMap<Arc<str>, (RateLimit, Mutex<TokenBucket>)>,
 }
 
 /// A bucket for each address.
@@ -38,10 +42,11 @@ struct AddressBuckets {
     buckets: Mutex<HashMap<IpAddr, TokenBucket>>,
 }
 
-/// A token bucket.
+/// Each request takes one token. Tokens come back at the limit's rate, up to its burst.
 #[derive(Clone, Copy, Debug)]
 struct TokenBucket {
     tokens: f64,
+    /// When `tokens` was computed.
     at_ms: i64,
 }
 
@@ -55,13 +60,15 @@ impl TokenBucket {
 
     /// Takes a token. The error is the number of seconds until there is one.
     fn take(&mut self, limit: RateLimit, now_ms: i64) -> Result<(), u64> {
-        let elapsed = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
-        self.tokens = (self.tokens + elapsed * f64::from(limit.per_second)).min(capacity(limit));
+        let rate = f64::from(limit.per_second);
+        // The clock may have been set back, which must not remove tokens.
+        let elapsed_secs = now_ms.saturating_sub(self.at_ms).max(0) as f64 / 1000.0;
+        self.tokens = (self.tokens + elapsed_secs * rate).min(capacity(limit));
         self.at_ms = now_ms;
+
         if self.tokens < 1.0 {
-            return Err(((1.0 - self.tokens) / f64::from(limit.per_second))
-                .ceil()
-                .max(1.0) as u64);
+            let wait_secs = (1.0 - self.tokens) / rate;
+            return Err(wait_secs.ceil().max(1.0) as u64);
         }
         self.tokens -= 1.0;
         Ok(())
@@ -74,30 +81,30 @@ fn capacity(limit: RateLimit) -> f64 {
 
 impl Throttle {
     pub(crate) fn new(unverified: RateLimit, sources: &Sources) -> Self {
-        let limited = sources
+        let full_bucket = |limit| Mutex::new(TokenBucket::full(limit, 0));
+        let source_fetches = sources
             .iter()
-            .filter_map(|source| Some((source.id.clone(), source.rate_limit?)));
+            .map(|source| (source.id.clone(), full_bucket(FETCHES_PER_SOURCE)))
+            .collect();
+        let verified = sources
+            .iter()
+            .filter_map(|source| {
+                let limit = source.rate_limit?;
+                Some((source.id.clone(), (limit, full_bucket(limit))))
+            })
+            .collect();
+
         Self {
             unverified: AddressBuckets::new(unverified),
             address_fetches: AddressBuckets::new(FETCHES_PER_ADDRESS),
-            source_fetches: sources
-                .iter()
-                .map(|source| {
-                    (
-                        source.id.clone(),
-                        Mutex::new(TokenBucket::full(FETCHES_PER_SOURCE, 0)),
-                    )
-                })
-                .collect(),
-            sources: limited
-                .map(|(id, limit)| (id, (limit, Mutex::new(TokenBucket::full(limit, 0)))))
-                .collect(),
+            source_fetches,
+            verified,
         }
     }
 
     /// Counts a verified delivery to a source. The error is the `Retry-After` in seconds.
-    pub(crate) fn verified(&self, source: &str, now_ms: i64) -> Result<(), u64> {
-        let Some((limit, bucket)) = self.sources.get(source) else {
+    pub(crate) fn charge_verified(&self, source: &str, now_ms: i64) -> Result<(), u64> {
+        let Some((limit, bucket)) = self.verified.get(source) else {
             return Ok(());
         };
         bucket
@@ -107,12 +114,18 @@ impl Throttle {
     }
 
     /// Counts an unverified delivery from an address. The error is the `Retry-After` in seconds.
-    pub(crate) fn unverified(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
+    pub(crate) fn charge_unverified(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
         self.unverified.take(address, now_ms)
     }
 
     /// Counts a key fetch and returns whether it is within the limits.
-    pub(crate) fn fetch(&self, source: &str, address: Option<IpAddr>, now_ms: i64) -> bool {
+    pub(crate) fn charge_key_fetch(
+        &self,
+        source: &str,
+        address: Option<IpAddr>,
+        now_ms: i64,
+    ) -> bool {
+        // The address is checked first, so that one address over its limit does not use up the source's fetches.
         if address.is_some_and(|address| self.address_fetches.take(address, now_ms).is_err()) {
             return false;
         }
@@ -134,15 +147,19 @@ impl AddressBuckets {
     fn take(&self, address: IpAddr, now_ms: i64) -> Result<(), u64> {
         let limit = self.limit;
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+
+        // To make room for a new address, the buckets that have filled up again are dropped, since they are the same as new ones.
+        // If that frees nothing, all are dropped, and every address starts again with a full bucket.
         if buckets.len() >= MAX_ADDRESSES && !buckets.contains_key(&address) {
             buckets.retain(|_, bucket| {
-                let elapsed = now_ms.saturating_sub(bucket.at_ms) as f64 / 1000.0;
-                bucket.tokens + elapsed * f64::from(limit.per_second) < capacity(limit)
+                let elapsed_secs = now_ms.saturating_sub(bucket.at_ms) as f64 / 1000.0;
+                bucket.tokens + elapsed_secs * f64::from(limit.per_second) < capacity(limit)
             });
             if buckets.len() >= MAX_ADDRESSES {
                 buckets.clear();
             }
         }
+
         let bucket = buckets
             .entry(address)
             .or_insert_with(|| TokenBucket::full(limit, now_ms));
@@ -185,12 +202,12 @@ mod tests {
         let address = |last: u8| Some(IpAddr::from([127, 0, 0, last]));
         let fetched = |last, times| {
             (0..times)
-                .filter(|_| throttle.fetch("a", address(last), 0))
+                .filter(|_| throttle.charge_key_fetch("a", address(last), 0))
                 .count()
         };
         assert_eq!((fetched(1, 15), fetched(2, 8), fetched(3, 8)), (10, 8, 2));
-        assert!(throttle.fetch("a", address(4), 1000));
-        assert!(!throttle.fetch("other", address(5), 0));
+        assert!(throttle.charge_key_fetch("a", address(4), 1000));
+        assert!(!throttle.charge_key_fetch("other", address(5), 0));
     }
 
     #[test]
@@ -199,7 +216,7 @@ mod tests {
         for number in 0..30_000u32 {
             assert!(
                 throttle
-                    .unverified(IpAddr::from(number.to_be_bytes()), 0)
+                    .charge_unverified(IpAddr::from(number.to_be_bytes()), 0)
                     .is_ok()
             );
         }

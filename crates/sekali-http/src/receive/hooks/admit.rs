@@ -41,13 +41,17 @@ impl From<LogLabels> for RefusedDelivery {
 }
 
 impl HookRequest<'_> {
-    /// Stores all events of a request, or none.
+    /// Stores all events of a request, or none, and builds the answer.
+    ///
+    /// `only_if_known` is set if the signed time is outside the window, and says on which side. The events are then accepted only as
+    /// duplicates. `drift_ms` is the signature's age, and is only reported.
     pub(super) async fn admit(
         &self,
         events: Vec<NewEvent>,
         only_if_known: Option<Reason>,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
+        // If the Redis lock is taken, another request is handling the same event right now.
         let Some(lock) = self.lock(&events).await else {
             let details = events
                 .first()
@@ -55,109 +59,146 @@ impl HookRequest<'_> {
                 .unwrap_or_default();
             return self.refuse(Outcome::InProgress, Reason::BeingProcessed, details);
         };
-        let answer = self.admit_all(events, only_if_known, drift_ms).await;
+
+        let answer = self.store_and_answer(events, only_if_known, drift_ms).await;
         // Release before answering, so that an immediate retry does not find the lock held.
         lock.release().await;
         answer
     }
 
-    async fn admit_all(
+    /// Submits the events to admission, and waits for their commit. A synchronous request then applies its event.
+    async fn store_and_answer(
         &self,
         events: Vec<NewEvent>,
         only_if_known: Option<Reason>,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
         let mut labels: Vec<LogLabels> = events.iter().map(LogLabels::of).collect();
-        // A synchronous request keeps a copy of its event, to apply it without reading it back.
-        let sync_event = self
-            .source
-            .is_synchronous()
-            .then(|| events.first().cloned())
-            .flatten();
-        let delivery = |event: NewEvent| Delivery {
+        // A synchronous request has only one event. It keeps a copy, to apply the event without reading it back.
+        let sync_event = if self.source.is_synchronous() {
+            events.first().cloned()
+        } else {
+            None
+        };
+
+        let deliveries = events
+            .into_iter()
+            .map(|event| self.delivery_of(event, only_if_known))
+            .collect();
+        let commit = self.state.admission.submit_all(deliveries);
+        let mut receipts = match tokio::time::timeout(self.state.config.answer_within, commit).await
+        {
+            Ok(Ok(receipts)) => receipts,
+            Ok(Err(error)) => return self.refuse_not_stored(Some(&error), labels, drift_ms),
+            Err(_timed_out) => return self.refuse_not_stored(None, labels, drift_ms),
+        };
+        self.state.store_health.record_success();
+
+        if let Some(event) = sync_event
+            && let Some(receipt) = receipts.pop()
+            && let Some(labels) = labels.pop()
+        {
+            return Box::pin(self.apply_and_answer(receipt, event, labels, drift_ms)).await;
+        }
+        self.report_receipts(&receipts, &labels, drift_ms);
+        self.answer_for_receipts(&receipts, labels)
+    }
+
+    fn delivery_of(&self, event: NewEvent, only_if_known: Option<Reason>) -> Delivery {
+        Delivery {
             source: self.source.sender.clone(),
             event: NewEvent {
                 traceparent: self.trace.clone().or(event.traceparent),
                 ..event
             },
-            received_at: self.received_at,
+            received_at: self.received_at_ms,
             started: self.started,
             remote_address: self.remote.map(|remote| remote.to_string()),
             only_if_known,
-        };
-        let deliveries = events.into_iter().map(delivery).collect();
-        let admitted = self.state.admission.submit_all(deliveries);
-        match tokio::time::timeout(self.state.config.answer_within, admitted).await {
-            Ok(Ok(mut receipts)) => {
-                self.state.store_health.record_success();
-                if let Some(event) = sync_event
-                    && let (Some(receipt), Some(labels)) = (receipts.pop(), labels.pop())
-                {
-                    return Box::pin(self.answer_applied(receipt, event, labels, drift_ms)).await;
-                }
-                self.admitted(&receipts, labels, drift_ms)
-            }
-            failed => {
-                if failed.as_ref().map_or(true, is_store_unavailable) {
-                    self.state.store_health.record_failure();
-                }
-                let reason = match failed {
-                    Ok(Err(Error::Busy { .. })) => Reason::QueueFull,
-                    Ok(Err(Error::Closed)) if self.state.is_stopping() => Reason::ShuttingDown,
-                    _ => Reason::StoreUnavailable,
-                };
-                let first = labels.into_iter().next();
-                let details = RefusedDelivery {
-                    signature_valid: self.source.is_signed().then_some(true),
-                    drift_ms,
-                    ..first.map(RefusedDelivery::from).unwrap_or_default()
-                };
-                self.refuse(Outcome::Unavailable, reason, details)
-            }
         }
     }
 
-    /// Builds the answer to a request from the most significant outcome among its events.
-    fn admitted(
+    /// Asks the sender to retry, because admission failed with `error`, or timed out if that is `None`.
+    ///
+    /// After a timeout the events may still be committed. The sender's retry is then a duplicate.
+    fn refuse_not_stored(
         &self,
-        receipts: &[Receipt],
+        error: Option<&Error>,
         labels: Vec<LogLabels>,
         drift_ms: Option<i64>,
     ) -> HttpAnswer {
-        for (index, (receipt, labels)) in receipts.iter().zip(&labels).enumerate() {
-            let observed = self.observed(receipt.outcome, receipt.reason, drift_ms);
-            self.state.observer.received(observer::Received {
-                traceparent: observed.traceparent.filter(|_| index == 0),
+        // Only a timeout or an unavailable database makes the receiver unready. A full queue or one faulty request does not.
+        if error.is_none_or(is_store_unavailable) {
+            self.state.store_health.record_failure();
+        }
+
+        let reason = match error {
+            Some(Error::Busy { .. }) => Reason::QueueFull,
+            Some(Error::Closed) if self.state.is_stopping() => Reason::ShuttingDown,
+            _ => Reason::StoreUnavailable,
+        };
+        let first_event = labels.into_iter().next();
+        let details = RefusedDelivery {
+            signature_valid: self.signature_valid_if_verified(),
+            drift_ms,
+            ..first_event.map(RefusedDelivery::from).unwrap_or_default()
+        };
+        self.refuse(Outcome::Unavailable, reason, details)
+    }
+
+    /// Reports the outcome of each event to the observer. Only the first report has the request's trace context.
+    fn report_receipts(&self, receipts: &[Receipt], labels: &[LogLabels], drift_ms: Option<i64>) {
+        for (index, (receipt, labels)) in receipts.iter().zip(labels).enumerate() {
+            let mut observed = observer::Received {
                 event_type: Some(&labels.event_type),
                 event_id: Some(&labels.event_id),
                 entity_id: Some(&labels.entity_id),
-                ..observed
-            });
+                ..self.observation(receipt.outcome, receipt.reason, drift_ms)
+            };
+            if index > 0 {
+                observed.traceparent = None;
+            }
+            self.state.observer.received(observed);
         }
+    }
+
+    /// Builds the answer to a request from the most significant outcome among its events. A request without events is `Accepted`.
+    ///
+    /// Example: a request has a duplicate and a new event, and is answered as `Accepted`. If it also has a variant, it is
+    /// answered as `InconsistentDuplicate`. The new event is stored in both cases.
+    fn answer_for_receipts(&self, receipts: &[Receipt], labels: Vec<LogLabels>) -> HttpAnswer {
         let most_significant = receipts
             .iter()
             .max_by_key(|receipt| significance(receipt.outcome));
         let outcome = most_significant.map_or(Outcome::Accepted, |receipt| receipt.outcome);
         let reason = most_significant.and_then(|receipt| receipt.reason);
-        let is_success = !matches!(outcome, Outcome::Timestamp);
+
+        // The answer names an event only if the request has exactly one.
+        let event_id = match <[LogLabels; 1]>::try_from(labels) {
+            Ok([labels]) => Some(labels.event_id),
+            Err(_) => None,
+        };
+        // Every outcome but a refused time gets the source's body for success. That includes variants and replays.
+        let body = if outcome == Outcome::Timestamp {
+            None
+        } else {
+            CustomBody::for_success(&self.source.sender.answers)
+        };
+
         HttpAnswer {
             status: self.source.http_status(outcome),
             outcome,
-            reason: reason.filter(|_| outcome != Outcome::Duplicate),
-            event_id: match <[LogLabels; 1]>::try_from(labels) {
-                Ok([labels]) => Some(labels.event_id),
-                Err(_) => None,
-            },
+            reason: reason_for_sender(outcome, reason),
+            event_id,
             request_id: self.request_id.clone(),
-            retry_after: None,
+            retry_after_secs: None,
             closes_connection: false,
-            body: is_success
-                .then(|| CustomBody::for_success(&self.source.sender.answers))
-                .flatten(),
+            body,
         }
     }
 
-    pub(super) fn observed(
+    /// Describes the request for the observer, without the labels of any event.
+    pub(super) fn observation(
         &self,
         outcome: Outcome,
         reason: Option<Reason>,
@@ -173,20 +214,26 @@ impl HookRequest<'_> {
             seconds: self.started.elapsed().as_secs_f64(),
             drift_seconds: drift_ms.map(|drift_ms| drift_ms as f64 / 1000.0),
             traceparent: self.trace.as_deref(),
-            caller: self.caller.as_deref(),
+            caller: self.caller_trace.as_deref(),
         }
     }
 }
 
-/// Returns whether admission failed because the database is unavailable.
-fn is_store_unavailable(failed: &Result<Vec<Receipt>, Error>) -> bool {
-    match failed {
-        Err(Error::Store { source, .. }) => source.kind() == DbErrorKind::Unavailable,
-        _ => false,
+/// Returns the reason to put into an answer. A duplicate's reason, such as its expired time, is recorded but not sent.
+pub(super) fn reason_for_sender(outcome: Outcome, reason: Option<Reason>) -> Option<Reason> {
+    if outcome == Outcome::Duplicate {
+        None
+    } else {
+        reason
     }
 }
 
-/// Ranks outcomes by their significance to the sender.
+/// Returns whether admission failed because the database is unavailable.
+fn is_store_unavailable(error: &Error) -> bool {
+    matches!(error, Error::Store { source, .. } if source.kind() == DbErrorKind::Unavailable)
+}
+
+/// Ranks outcomes by their significance to the sender. The highest one decides the answer.
 fn significance(outcome: Outcome) -> u8 {
     match outcome {
         Outcome::Duplicate => 0,

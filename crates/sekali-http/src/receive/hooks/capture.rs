@@ -21,12 +21,13 @@ use super::HookRequest;
 const TOKEN_PARAMETERS: [&str; 4] = ["code", "k", "key", "sig"];
 
 impl HookRequest<'_> {
-    /// Stores a request with a wrong signature, if the source sets `keep_rejected`.
+    /// Stores a request with a wrong signature in the background, if the source sets `keep_rejected`.
     pub(super) fn capture_rejected(&self, reason: Reason, request: &Request<'_>) {
         let keep = self.source.keep_rejected;
         if keep == 0 {
             return;
         }
+
         let redactor = Redactor::of(self.source.verifier());
         let pairs: Vec<(&str, String)> = request
             .headers
@@ -35,7 +36,7 @@ impl HookRequest<'_> {
             .collect();
         let row = KeepRejected {
             source: self.source.id.clone(),
-            at_ms: self.received_at,
+            at_ms: self.received_at_ms,
             reason,
             method: request.method.to_string(),
             url: redactor.url(request.url, request.tail),
@@ -44,6 +45,7 @@ impl HookRequest<'_> {
             body: redactor.body(request.body),
             keep,
         };
+
         let store = self.state.store.clone();
         tokio::spawn(async move {
             if let Err(error) = store.write(row).await {
@@ -61,11 +63,17 @@ impl HookRequest<'_> {
 /// Removes a source's credentials from a request.
 #[derive(Default)]
 struct Redactor {
+    /// The source's secrets, which are redacted wherever they occur.
     secrets: Vec<Secret>,
-    signatures: Vec<HeaderName>,
-    headers: Vec<HeaderName>,
-    parameters: Vec<String>,
+    /// The headers that hold signatures, and are stored unchanged.
+    signature_headers: Vec<HeaderName>,
+    /// The headers from which a scheme reads a token.
+    token_headers: Vec<HeaderName>,
+    /// The query parameters from which a scheme reads a token.
+    token_parameters: Vec<String>,
+    /// Whether a scheme reads a token from the path after `/hooks/{source}/`.
     redacts_tail: bool,
+    /// Whether a scheme reads a token from the body.
     redacts_body: bool,
 }
 
@@ -77,76 +85,90 @@ impl Redactor {
         };
         redactor.secrets = verifier.secrets();
         for scheme in verifier.schemes() {
-            redactor.add(&scheme, verifier);
+            redactor.add_scheme(&scheme, verifier);
         }
         redactor
     }
 
-    fn add(&mut self, scheme: &Scheme, verifier: &Verifier) {
-        match (scheme.signature_field(), scheme.signs_text()) {
-            (RequestField::Header(name), true) => self.signatures.push(name.clone()),
-            (_, true) => {}
-            (RequestField::Header(name), false) => self.headers.push(name.clone()),
-            (RequestField::Query(name), false) => {
-                self.parameters.extend(verifier.settings().expand(name));
+    /// Notes where a scheme reads its signature or token.
+    fn add_scheme(&mut self, scheme: &Scheme, verifier: &Verifier) {
+        if scheme.signs_text() {
+            if let RequestField::Header(name) = scheme.signature_field() {
+                self.signature_headers.push(name.clone());
             }
-            (RequestField::Tail(_), false) => self.redacts_tail = true,
-            (RequestField::Json(_) | RequestField::Form(_), false) => self.redacts_body = true,
-            (_, false) => {}
+            return;
+        }
+
+        // The requests of any other scheme carry a token, which must be kept secret.
+        match scheme.signature_field() {
+            RequestField::Header(name) => self.token_headers.push(name.clone()),
+            RequestField::Query(name) => {
+                self.token_parameters
+                    .extend(verifier.settings().expand(name));
+            }
+            RequestField::Tail(_) => self.redacts_tail = true,
+            RequestField::Json(_) | RequestField::Form(_) => self.redacts_body = true,
+            _ => {}
         }
     }
 
+    /// Returns a header's value, or its digest if it may be a credential.
     fn header(&self, name: &HeaderName, value: &HeaderValue) -> String {
-        let is_signature = self.signatures.contains(name);
-        let is_named = self.headers.contains(name) || is_credential(name.as_str());
-        if !is_signature && (is_named || self.contains_secret(value.as_bytes())) {
+        let is_signature = self.signature_headers.contains(name);
+        let has_credential_name = self.token_headers.contains(name) || is_credential(name.as_str());
+        if !is_signature && (has_credential_name || self.contains_secret(value.as_bytes())) {
             digest(value.as_bytes())
         } else {
             String::from_utf8_lossy(value.as_bytes()).into()
         }
     }
 
+    /// Returns a URL with digests in place of credentials. `tail` is the part of its path after `/hooks/{source}/`.
     fn url(&self, url: &str, tail: &str) -> String {
-        let (front, query) = match url.split_once('?') {
-            Some((front, query)) => (front, Some(query)),
-            None => (url, None),
+        let Some((before_query, query)) = url.split_once('?') else {
+            return self.url_without_query(url, tail);
         };
-        let mut shown = match front.strip_suffix(tail) {
-            Some(path)
-                if !tail.is_empty()
-                    && (self.redacts_tail || self.contains_secret(&decoded(tail))) =>
-            {
-                path.to_owned() + &digest(tail.as_bytes())
-            }
-            _ => front.to_owned(),
-        };
-        for (index, pair) in query
-            .into_iter()
-            .flat_map(|query| query.split('&'))
-            .enumerate()
-        {
-            shown.push(if index == 0 { '?' } else { '&' });
-            shown.push_str(&self.pair(pair));
+
+        let mut redacted = self.url_without_query(before_query, tail);
+        for (index, pair) in query.split('&').enumerate() {
+            redacted.push(if index == 0 { '?' } else { '&' });
+            redacted.push_str(&self.query_pair(pair));
         }
-        shown
+        redacted
     }
 
-    fn pair<'p>(&self, pair: &'p str) -> Cow<'p, str> {
+    fn url_without_query(&self, url: &str, tail: &str) -> String {
+        if let Some(before_tail) = url.strip_suffix(tail)
+            && !tail.is_empty()
+            && (self.redacts_tail || self.contains_secret(&decoded(tail)))
+        {
+            before_tail.to_owned() + &digest(tail.as_bytes())
+        } else {
+            url.to_owned()
+        }
+    }
+
+    /// Returns one `name=value` of a query, with the value's digest if it may be a credential. Without `=`, all of it is the value.
+    fn query_pair<'p>(&self, pair: &'p str) -> Cow<'p, str> {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
-        let bytes = decoded(name);
-        let decoded_name = String::from_utf8_lossy(&bytes);
-        let is_token = |name: &str| {
-            self.parameters.iter().any(|parameter| parameter == name)
-                || TOKEN_PARAMETERS.contains(&name)
-                || is_credential(&name.to_ascii_lowercase())
-        };
-        if is_token(&decoded_name) || self.contains_secret(&decoded(value)) {
+        let name_bytes = decoded(name);
+        let decoded_name = String::from_utf8_lossy(&name_bytes);
+        if self.is_token_parameter(&decoded_name) || self.contains_secret(&decoded(value)) {
             format!("{name}={}", digest(value.as_bytes())).into()
         } else {
             pair.into()
         }
     }
 
+    fn is_token_parameter(&self, name: &str) -> bool {
+        self.token_parameters
+            .iter()
+            .any(|parameter| parameter == name)
+            || TOKEN_PARAMETERS.contains(&name)
+            || is_credential(&name.to_ascii_lowercase())
+    }
+
+    /// Returns the body, or no bytes if it may contain a credential.
     fn body(&self, body: &Bytes) -> Bytes {
         if self.redacts_body || self.contains_secret(body) {
             Bytes::new()

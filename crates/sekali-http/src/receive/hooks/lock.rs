@@ -33,13 +33,14 @@ impl HookRequest<'_> {
     /// is unavailable.
     #[cfg(feature = "redis-lock")]
     pub(super) async fn lock(&self, events: &[NewEvent]) -> Option<RequestLock> {
-        let (Some(lock), true, Some(event)) = (
-            &self.state.config.lock,
-            self.source.is_synchronous(),
-            events.first(),
-        ) else {
+        let Some(lock) = &self.state.config.lock else {
             return Some(RequestLock::default());
         };
+        let event = match events.first() {
+            Some(event) if self.source.is_synchronous() => event,
+            _ => return Some(RequestLock::default()),
+        };
+
         let key = LockKey {
             source: &self.source.id,
             scope: &event.scope,

@@ -6,13 +6,13 @@ use sekali_model::event::Rejected;
 use sekali_model::fingerprint::payload_hash;
 use sekali_model::observer;
 use sekali_model::reason::{Outcome, Reason};
-use sekali_verify::{Rejection, SignatureProblem, StaleReason, TimestampProblem};
+use sekali_verify::{Rejection, SignatureProblem, Stale, StaleReason, TimestampProblem};
 
 use super::HookRequest;
 use crate::receive::answer::{CustomBody, HttpAnswer};
 
-/// The default `Retry-After`, in seconds.
-pub(super) const RETRY_AFTER: u64 = 5;
+/// The default `Retry-After`.
+pub(super) const RETRY_AFTER_SECS: u64 = 5;
 
 /// The details of a refused delivery, as far as they are known.
 #[derive(Default)]
@@ -21,75 +21,90 @@ pub(super) struct RefusedDelivery {
     pub(super) event_type: Option<String>,
     pub(super) entity_id: Option<String>,
     pub(super) payload_hash: Option<[u8; 32]>,
+    /// `None` if no signature was checked.
     pub(super) signature_valid: Option<bool>,
+    /// The signature's age. It is negative if the signed time is in the future.
     pub(super) drift_ms: Option<i64>,
-    pub(super) retry_after: Option<u64>,
+    /// Replaces the default `Retry-After`.
+    pub(super) retry_after_secs: Option<u64>,
+    /// Replaces the source's HTTP status for the outcome.
     pub(super) status: Option<u16>,
     pub(super) closes_connection: bool,
 }
 
 impl HookRequest<'_> {
     /// Answers a request that failed verification.
-    pub(super) async fn rejected(
+    pub(super) async fn answer_rejection(
         &self,
         rejection: Rejection,
         request: &sekali_verify::Request<'_>,
     ) -> HttpAnswer {
-        let details = |drift_ms| self.refusal_details(request.body, drift_ms);
         match rejection {
-            Rejection::Stale(stale) => {
-                let reason = match stale.reason() {
-                    StaleReason::Expired => Reason::TimestampTooOld,
-                    StaleReason::InFuture => Reason::TimestampInFuture,
-                };
-                // A stale request is accepted only as a duplicate of a stored event, so it must be identifiable.
-                match identify_late(self.source, &stale, self.arrival(request)) {
-                    Ok(events) if !self.source.strict_expiry && !events.is_empty() => {
-                        self.admit(events, Some(reason), Some(stale.drift_ms()))
-                            .await
-                    }
-                    _ => self.refuse(Outcome::Timestamp, reason, details(Some(stale.drift_ms()))),
-                }
+            Rejection::Stale(stale) => self.admit_if_duplicate(&stale, request).await,
+            Rejection::Timestamp(problem) => {
+                let details = self.refusal_details(request.body, None);
+                self.refuse(Outcome::Timestamp, timestamp_reason(&problem), details)
             }
-            Rejection::Timestamp(problem) => self.refuse(
-                Outcome::Timestamp,
-                timestamp_reason(&problem),
-                details(None),
-            ),
+            // The key could not be fetched. The signature may well be right, so the sender is asked to retry.
             Rejection::KeyNeeded(_) => {
                 let details = RefusedDelivery {
                     signature_valid: None,
-                    ..details(None)
+                    ..self.refusal_details(request.body, None)
                 };
                 self.refuse(Outcome::Unavailable, Reason::KeyUnavailable, details)
             }
-            Rejection::Signature(problem) => self.unverified(signature_reason(&problem), request),
+            Rejection::Signature(problem) => {
+                self.refuse_signature(signature_reason(&problem), request)
+            }
         }
     }
 
-    fn unverified(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
-        let details = RefusedDelivery {
+    /// Handles a correctly signed request whose signed time is outside the window.
+    ///
+    /// Some providers retry with the original signed time. So the request goes on to admission, which accepts it only as a duplicate
+    /// of a stored event. It is refused here if the source sets `strict_expiry`, or if it has no event to look up.
+    ///
+    /// Example: an event is stored at 10:00, but the answer is lost. The same request arrives again at 11:00, and is answered as a
+    /// duplicate. If the event had not been stored, it would be refused with `Timestamp`.
+    async fn admit_if_duplicate(
+        &self,
+        stale: &Stale,
+        request: &sekali_verify::Request<'_>,
+    ) -> HttpAnswer {
+        let reason = match stale.reason() {
+            StaleReason::Expired => Reason::TimestampTooOld,
+            StaleReason::InFuture => Reason::TimestampInFuture,
+        };
+        let drift_ms = Some(stale.drift_ms());
+
+        match identify_late(self.source, stale, self.arrival(request)) {
+            Ok(events) if !self.source.strict_expiry && !events.is_empty() => {
+                self.admit(events, Some(reason), drift_ms).await
+            }
+            _ => {
+                let details = self.refusal_details(request.body, drift_ms);
+                self.refuse(Outcome::Timestamp, reason, details)
+            }
+        }
+    }
+
+    /// Refuses a request whose signature is wrong or missing. Above its address's rate limit, it gets 429 and is not captured.
+    fn refuse_signature(&self, reason: Reason, request: &sekali_verify::Request<'_>) -> HttpAnswer {
+        let mut details = RefusedDelivery {
             signature_valid: Some(false),
             ..self.refusal_details(request.body, None)
         };
-        match self.remote.map_or(Ok(()), |address| {
-            self.state.throttle.unverified(address, self.received_at)
-        }) {
-            Ok(()) => {
-                self.capture_rejected(reason, request);
-                self.refuse(Outcome::Signature, reason, details)
-            }
-            Err(seconds) => {
-                let details = RefusedDelivery {
-                    retry_after: Some(seconds),
-                    ..details
-                };
-                self.refuse(Outcome::Throttled, Reason::RateLimited, details)
-            }
+        if let Err(wait_secs) = self.charge_unverified() {
+            details.retry_after_secs = Some(wait_secs);
+            return self.refuse(Outcome::Throttled, Reason::RateLimited, details);
         }
+
+        self.capture_rejected(reason, request);
+        self.refuse(Outcome::Signature, reason, details)
     }
 
-    pub(super) fn unusable(&self, refusal: Refusal, details: RefusedDelivery) -> HttpAnswer {
+    /// Refuses a verified request in which the mapping finds no usable event.
+    pub(super) fn refuse_unusable(&self, refusal: Refusal, details: RefusedDelivery) -> HttpAnswer {
         self.refuse(
             Outcome::Malformed,
             refusal.reason,
@@ -100,12 +115,22 @@ impl HookRequest<'_> {
         )
     }
 
+    /// Returns the details for a request whose body was read. They say that the signature was right, unless the caller changes that.
     pub(super) fn refusal_details(&self, body: &Bytes, drift_ms: Option<i64>) -> RefusedDelivery {
         RefusedDelivery {
             payload_hash: Some(payload_hash(body)),
-            signature_valid: self.source.is_signed().then_some(true),
+            signature_valid: self.signature_valid_if_verified(),
             drift_ms,
             ..RefusedDelivery::default()
+        }
+    }
+
+    /// Returns the `signature_valid` to record for a request that passed the signature check. An unsigned source checks none.
+    pub(super) fn signature_valid_if_verified(&self) -> Option<bool> {
+        if self.source.is_signed() {
+            Some(true)
+        } else {
+            None
         }
     }
 
@@ -119,15 +144,16 @@ impl HookRequest<'_> {
         let status = details
             .status
             .unwrap_or_else(|| self.source.http_status(outcome));
+
         self.state.observer.received(observer::Received {
             event_id: details.event_id.as_deref(),
             event_type: details.event_type.as_deref(),
             entity_id: details.entity_id.as_deref(),
-            ..self.observed(outcome, Some(reason), details.drift_ms)
+            ..self.observation(outcome, Some(reason), details.drift_ms)
         });
         self.state.admission.reject(Rejected {
             source: self.source.id.clone(),
-            received_at: self.received_at,
+            received_at: self.received_at_ms,
             outcome,
             reason,
             http_status: status,
@@ -136,17 +162,24 @@ impl HookRequest<'_> {
             remote_address: self.remote.map(|remote| remote.to_string()),
             duration_us: i64::try_from(self.started.elapsed().as_micros()).unwrap_or(i64::MAX),
         });
-        let retries = matches!(
+
+        // A source may answer `InProgress` with 200, and its sender then does not retry.
+        let is_temporary = matches!(
             outcome,
             Outcome::Unavailable | Outcome::Throttled | Outcome::InProgress
-        ) && status >= 400;
+        );
+        let retry_after_secs = match details.retry_after_secs {
+            None if is_temporary && status >= 400 => Some(RETRY_AFTER_SECS),
+            given => given,
+        };
+
         HttpAnswer {
             status,
             outcome,
             reason: Some(reason),
             event_id: details.event_id,
             request_id: self.request_id.clone(),
-            retry_after: details.retry_after.or(retries.then_some(RETRY_AFTER)),
+            retry_after_secs,
             closes_connection: details.closes_connection,
             body: match outcome {
                 Outcome::Signature => CustomBody::for_refusal(&self.source.sender.answers),

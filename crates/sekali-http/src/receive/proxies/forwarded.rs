@@ -1,4 +1,4 @@
-//! The header `ForwardResult` of RFC 7239: `for=192.0.2.60;proto=https, for="[2001:db8::1]:4711"`.
+//! The header `Forwarded` of RFC 7239: `for=192.0.2.60;proto=https, for="[2001:db8::1]:4711"`.
 
 use http::HeaderMap;
 use http::header::FORWARDED;
@@ -9,9 +9,9 @@ use super::{Hop, Proto, is_host, is_obfuscated, parse_address};
 pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
     let mut hops = Vec::new();
     for value in headers.get_all(FORWARDED) {
-        let mut rest = Scanner(value.to_str().ok()?);
-        while !rest.is_done() {
-            hops.extend(rest.element()?);
+        let mut scanner = Scanner(value.to_str().ok()?);
+        while !scanner.is_done() {
+            scanner.read_element(&mut hops)?;
         }
     }
     Some(hops)
@@ -26,9 +26,10 @@ impl Scanner<'_> {
         self.0.is_empty()
     }
 
-    /// Consumes an element and its comma. Returns `Some(None)` for an empty element and `None` for a malformed one.
-    fn element(&mut self) -> Option<Option<Hop>> {
-        let (mut hop, mut names) = (Hop::default(), Vec::<String>::new());
+    /// Consumes an element and its comma, and adds its hop unless the element is empty. Returns `None` if it is malformed.
+    fn read_element(&mut self, hops: &mut Vec<Hop>) -> Option<()> {
+        let mut hop = Hop::default();
+        let mut names = Vec::<String>::new();
         loop {
             self.skip_space();
             match self.0.as_bytes().first() {
@@ -42,7 +43,7 @@ impl Scanner<'_> {
                     let name = self.take_while(is_token).to_ascii_lowercase();
                     self.0 = self.0.strip_prefix('=')?;
                     let value = self.value()?;
-                    set(&mut hop, &name, value)?;
+                    set_parameter(&mut hop, &name, value)?;
                     // A repeated parameter is refused, since parsers could disagree on its value.
                     if name.is_empty() || names.contains(&name) || !self.is_at_end_of_pair() {
                         return None;
@@ -51,16 +52,26 @@ impl Scanner<'_> {
                 }
             }
         }
-        Some((!names.is_empty()).then_some(hop))
+
+        if !names.is_empty() {
+            hops.push(hop);
+        }
+        Some(())
     }
 
+    /// Consumes a parameter's value, with or without quotes. Returns `None` if there is none, or its closing quote is missing.
     fn value(&mut self) -> Option<String> {
         let Some(text) = self.0.strip_prefix('"') else {
             // Many proxies omit the quotes that a port's colon requires. That is unambiguous, so accept it.
             let value = self.take_while(|byte| is_token(byte) || b":[]".contains(&byte));
-            return (!value.is_empty()).then(|| value.to_owned());
+            if value.is_empty() {
+                return None;
+            }
+            return Some(value.to_owned());
         };
-        let (mut value, mut characters) = (String::new(), text.chars());
+
+        let mut value = String::new();
+        let mut characters = text.chars();
         loop {
             match characters.next()? {
                 '"' => break,
@@ -90,7 +101,7 @@ impl Scanner<'_> {
 }
 
 /// Sets a parameter, or returns `None` if its value is invalid. Unknown parameters are ignored.
-fn set(hop: &mut Hop, name: &str, value: String) -> Option<()> {
+fn set_parameter(hop: &mut Hop, name: &str, value: String) -> Option<()> {
     match name {
         "for" if is_obfuscated(&value) => {}
         "for" => hop.address = Some(parse_address(&value, false)?),

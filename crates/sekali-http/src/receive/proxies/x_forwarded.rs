@@ -10,41 +10,42 @@ use super::{Hop, Proto, is_host, is_obfuscated, parse_address};
 
 /// Parses the headers into hops. Returns `None` if any is malformed.
 pub(super) fn read(headers: &HeaderMap) -> Option<Vec<Hop>> {
-    let mut addresses = list(headers, "x-forwarded-for", |text| {
-        if is_obfuscated(text) {
-            Some(None)
-        } else {
-            parse_address(text, true).map(Some)
-        }
-    })?;
+    let mut hops = list(headers, "x-forwarded-for", hop_of_address)?;
     let protos = list(headers, "x-forwarded-proto", Proto::parse)?;
-    let hosts = list(headers, "x-forwarded-host", |text| {
-        is_host(text).then(|| text.to_owned())
-    })?;
+    let hosts = list(headers, "x-forwarded-host", host)?;
     let ports = list(headers, "x-forwarded-port", port)?;
-    if addresses.is_empty() {
+
+    // A proxy may describe the URL without naming its client. That is one hop without an address.
+    if hops.is_empty() {
         if protos.is_empty() && hosts.is_empty() && ports.is_empty() {
             return Some(Vec::new());
         }
-        addresses.push(None);
+        hops.push(Hop::default());
     }
-    let len = addresses.len();
-    let (protos, hosts, ports) = (
-        spread(protos, len)?,
-        spread(hosts, len)?,
-        spread(ports, len)?,
-    );
-    let fields = addresses.into_iter().zip(protos).zip(hosts).zip(ports);
-    let hop = |(((address, proto), host), port)| Hop {
-        address,
-        proto,
-        host,
-        port,
-    };
-    Some(fields.map(hop).collect())
+
+    let len = hops.len();
+    for (hop, proto) in hops.iter_mut().zip(spread(protos, len)?) {
+        hop.proto = proto;
+    }
+    for (hop, host) in hops.iter_mut().zip(spread(hosts, len)?) {
+        hop.host = host;
+    }
+    for (hop, port) in hops.iter_mut().zip(spread(ports, len)?) {
+        hop.port = port;
+    }
+    Some(hops)
 }
 
-/// Reads all values of a header as one list.
+/// Parses one value of `X-Forwarded-For`. An obfuscated value is a hop without an address.
+fn hop_of_address(text: &str) -> Option<Hop> {
+    let mut hop = Hop::default();
+    if !is_obfuscated(text) {
+        hop.address = Some(parse_address(text, true)?);
+    }
+    Some(hop)
+}
+
+/// Reads all values of a header as one list. Returns `None` if `read` refuses any of them.
 fn list<T>(headers: &HeaderMap, name: &str, read: impl Fn(&str) -> Option<T>) -> Option<Vec<T>> {
     let mut values = Vec::new();
     for value in headers.get_all(name) {
@@ -66,7 +67,16 @@ fn spread<T: Clone>(values: Vec<T>, len: usize) -> Option<Vec<Option<T>>> {
     }
 }
 
+fn host(text: &str) -> Option<String> {
+    if is_host(text) {
+        Some(text.to_owned())
+    } else {
+        None
+    }
+}
+
 fn port(text: &str) -> Option<u16> {
+    // `parse` alone would accept a leading `+`.
     let is_number = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| is_number && *port > 0)
 }
