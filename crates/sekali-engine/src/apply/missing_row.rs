@@ -1,8 +1,9 @@
-//! The error of a write that waits for a row. It is stored with the event, and `awaited` has to recognise it.
+//! The error of a write that waits for a row. It is stored with the event, and `awaited` has to recognise it later.
 //!
 //! A stored error cannot be parsed, because any of its words may be hidden as a private value, and its end may be cut off. So
-//! `awaited` asks whether a missing row would be stored as that very error. Both sides get the words from here, and any
-//! wording works. After a change, an event that already waits is tried once more.
+//! `awaited` works the other way round: it formats the error that a missing row would give, and compares that with the stored one.
+//! The write and `awaited` both get the text from here, so any wording works. If the wording changes, an event that already waits
+//! is not recognised, and is simply tried once more.
 
 use std::fmt;
 
@@ -13,14 +14,15 @@ use sekali_model::private::Private;
 pub(crate) enum MissingRow {
     /// The row that the write changes or looks up, described as in `row in orders with id = 7`.
     Named(String),
-    /// The write could create its row, if it had values for these columns.
+    /// The row is absent. The write could create it, if it had values for these columns.
     Incomplete(String),
     /// A user's statement found no row.
     Unchanged,
 }
 
 impl MissingRow {
-    /// Returns whether `stored` is what an event with these private values gets, if this row is missing for the effect.
+    /// Returns whether `stored` is the error that would be stored if `effect` missed this row.
+    /// `private` has the event's private values.
     pub(super) fn is_stored_as(&self, effect: &str, private: &Private, stored: &str) -> bool {
         private.to_stored(&waiting_error(effect, self)) == stored
     }

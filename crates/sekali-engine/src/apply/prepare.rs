@@ -1,4 +1,7 @@
 //! Checks an event's payload and plans its effects, before the apply transaction begins.
+//!
+//! To plan an effect is to read its values from the payload. If that fails for good, as for a missing field, the event is still
+//! prepared, and the failure is kept in place of that plan. The order decides later what it means for the event.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,26 +23,28 @@ use sekali_verify::{Environment, Revision};
 
 use crate::sources::app::{AppAnswer, AppEvent};
 use crate::sources::effect::{Effect, EffectPlan};
+use crate::sources::mapping::FieldReader;
 use crate::sources::outbox::Message;
 use crate::sources::source::{Entrance, Source, Sources};
 use crate::store::find_event;
 use crate::store::row_keys::{self, RowKeyEntry};
 
-/// The index of each effect in the source, and its plan or why there is none.
+/// For each effect that matches an event: its index in the source, and its plan or the reason why planning failed.
 type EffectPlans = Vec<(usize, Result<EffectPlan, Failure>)>;
 
 /// Selects the effects to plan, so that no filter runs needlessly.
 type WantedEffects = fn(&Effect) -> bool;
 
-/// How often a filter may time out. A busy machine deserves a retry, but each one can take the full timeout.
+/// After this many attempts, an event whose filter times out becomes a dead letter. A busy machine deserves a retry, but each
+/// attempt can take the full timeout.
 const FILTER_ATTEMPTS: i64 = 3;
 
 /// Why an event runs no effect, forward or handler.
 #[derive(Clone)]
 pub(crate) enum Exclusion {
-    /// It is of this environment, and its source runs the other.
+    /// The event is of this environment, and its source runs the other one.
     Environment(Environment),
-    /// It contradicts its signature, as this sentence explains.
+    /// An unsigned field of the event contradicts a signed one, as this sentence explains.
     Contradiction(String),
 }
 
@@ -48,19 +53,19 @@ pub(crate) enum Exclusion {
 pub(crate) struct MatchedEvent {
     /// The event as it is stored.
     pub(crate) event: ClaimedEvent,
-    /// Its source.
+    /// The event's source.
     pub(crate) source: Arc<Source>,
-    /// The plans of the effects that apply to it.
+    /// The plans of the effects that match the event. A "plan index" is an index into this list, not into the source's effects.
     pub(crate) plans: EffectPlans,
-    /// What the source's current mapping reads from it.
+    /// What the source's current mapping reads from the event.
     pub(crate) remapped: RemappedEvent,
-    /// What keeps it from running anything.
+    /// Why the event runs nothing, if that is so.
     pub(crate) excluded: Option<Exclusion>,
     /// The headers and body, if a forward or a handler needs them.
     pub(crate) payload: Option<(HeaderMap, Bytes)>,
-    /// Its place in the sender's own sequence, if an application's handlers need that.
+    /// The event's place in the sender's own sequence, if an application's handlers need that.
     pub(crate) sequence: Option<SequenceValue>,
-    /// Its raw body.
+    /// The raw body.
     pub(crate) body: Bytes,
     /// The answer of the application or route.
     pub(crate) answer: Option<StoredAnswer>,
@@ -81,7 +86,7 @@ impl MatchedEvent {
         self.plans[index].1.as_ref().ok()
     }
 
-    /// Returns the event as the order sees it, without its plans. `source` is its own.
+    /// Returns the event as the order sees it, without its plans. `source` is the event's source, passed for its longer lifetime.
     pub(crate) fn for_order<'s>(&self, source: &'s Source) -> OrderEvent<'s> {
         let event = &self.event;
         OrderEvent {
@@ -107,28 +112,31 @@ impl MatchedEvent {
         }
     }
 
-    /// Lists what it reports to handlers that follow states. If several effects name one destination, the first report counts.
+    /// Lists the event's payment updates for handlers that follow states. If several effects name one destination, the first counts.
     pub(crate) fn followed(&self) -> Vec<HandlerStateUpdate> {
         let plans = self.plans.iter().flat_map(|(_, plan)| plan);
-        let mut all: Vec<HandlerStateUpdate> = Vec::new();
-        for followed in plans.filter_map(|plan| plan.message()?.followed.as_ref()) {
-            if all
+        let mut updates: Vec<HandlerStateUpdate> = Vec::new();
+        for update in plans.filter_map(|plan| plan.message()?.followed.as_ref()) {
+            let is_first = updates
                 .iter()
-                .all(|other| other.destination != followed.destination)
-            {
-                all.push(followed.clone());
+                .all(|earlier| earlier.destination != update.destination);
+            if is_first {
+                updates.push(update.clone());
             }
         }
-        all
+        updates
     }
 
-    /// Returns what it reports to a destination's handlers, if they follow its states.
+    /// Returns the event's payment update for a destination's handlers, if they follow states.
     pub(crate) fn followed_by(&self, destination: &str) -> Option<HandlerStateUpdate> {
-        let mut all = self.followed().into_iter();
-        all.find(|followed| *followed.destination == *destination)
+        self.followed()
+            .into_iter()
+            .find(|update| *update.destination == *destination)
     }
 
-    /// Returns when it happened, if its sender said so. Planning gives an untimed event the time of its arrival.
+    /// Returns when the event happened, in nanoseconds UTC, if its sender said so.
+    ///
+    /// Planning gives an untimed event the time of its arrival. That time is not returned.
     pub(crate) fn occurred_at(&self) -> Option<i64> {
         if self.remapped.is_untimed {
             None
@@ -164,7 +172,10 @@ impl MatchedEvent {
         }
     }
 
-    /// Returns the entries by which a search for the key of a row finds the event. It could confirm a guess, so a private key has none.
+    /// Returns the index entries by which a search for the key of a row finds this event.
+    ///
+    /// A key that may come from a private field gets no entry, because a search could confirm a guess of its value. Nor does a key
+    /// that equals the event's id, entity id or tenant.
     pub(crate) fn row_keys(&self) -> Vec<RowKeyEntry> {
         let values = self
             .plans
@@ -174,6 +185,7 @@ impl MatchedEvent {
         let texts = values
             .filter(|(value, _)| !value.may_read(&self.source.private))
             .filter_map(|(_, cell)| cell.to_text());
+
         let mut entries: Vec<_> = texts
             .filter(|text| {
                 *text != self.event.entity_id
@@ -189,11 +201,13 @@ impl MatchedEvent {
 }
 
 /// Returns the id of an event's source.
-pub(crate) fn source_of(prepared: &MatchedEvent) -> &str {
-    &prepared.event.source
+pub(crate) fn source_of(matched: &MatchedEvent) -> &str {
+    &matched.event.source
 }
 
-/// Prepares a claimed event. The error returns the event along with its failure.
+/// Checks a claimed event and plans its effects. The error returns the event along with its failure.
+///
+/// An event of a source whose entrance is a route fails unless `is_answered`, which says that the route has handled it.
 pub(crate) fn prepare(
     sources: &Sources,
     event: ClaimedEvent,
@@ -202,38 +216,49 @@ pub(crate) fn prepare(
     prepare_for(sources.get(&event.source), event, is_answered, |_| true)
 }
 
-/// Reads a stored event and prepares it, with the type and entity that it would get today. `None` if it or its body is gone.
+/// Reads a stored event and plans the wanted effects, with the type and entity that the event would get today.
+///
+/// Returns `None` if the event or its body is gone, or if preparing it fails.
 pub(crate) async fn prepare_stored(
     conn: &mut Conn<'_>,
     source: &Arc<Source>,
     seq: i64,
     is_wanted: WantedEffects,
 ) -> sekali_db::error::Result<Option<MatchedEvent>> {
-    Ok(find_event(conn, seq).await?.and_then(|mut event| {
-        let body = event.body.clone()?;
-        let mapping = &source.mapping;
-        let (event_type, new_entity) =
-            mapping.look(&headers::read(&event.headers), &body, |lookup| {
-                (
-                    mapping.stored_type(&event, &lookup),
-                    mapping.read_stored(&event, &lookup).new_entity,
-                )
-            });
-        // An import chooses its type by the effects.
-        if !event.position.is_import() {
-            event.event_type = event_type;
-        }
-        if mapping.rules.revision > Revision::First
-            && let Some(entity) = new_entity.clone()
-        {
-            (event.entity_type, event.entity_id) = (entity.entity_type, entity.entity_id);
-        }
-        let mut prepared = prepare_for(Some(source), event, true, is_wanted).ok()?;
-        prepared.remapped.new_entity = new_entity;
-        Some(prepared)
-    }))
+    let Some(mut event) = find_event(conn, seq).await? else {
+        return Ok(None);
+    };
+    let Some(body) = event.body.clone() else {
+        return Ok(None);
+    };
+
+    let mapping = &source.mapping;
+    let (event_type, new_entity) = mapping.look(&headers::read(&event.headers), &body, |reader| {
+        (
+            mapping.stored_type(&event, &reader),
+            mapping.read_stored(&event, &reader).new_entity,
+        )
+    });
+    // An imported object keeps its type, which the import has chosen from the effects.
+    if !event.position.is_import() {
+        event.event_type = event_type;
+    }
+    if mapping.rules.revision > Revision::First
+        && let Some(entity) = new_entity.clone()
+    {
+        event.entity_type = entity.entity_type;
+        event.entity_id = entity.entity_id;
+    }
+
+    let is_answered = true;
+    let Ok(mut matched) = prepare_for(Some(source), event, is_answered, is_wanted) else {
+        return Ok(None);
+    };
+    matched.remapped.new_entity = new_entity;
+    Ok(Some(matched))
 }
 
+/// Checks an event and plans the wanted effects. `source` is `None` if the event's source is no longer configured.
 fn prepare_for(
     source: Option<&Arc<Source>>,
     mut event: ClaimedEvent,
@@ -253,11 +278,12 @@ fn prepare_for(
             },
         )))
     };
+
     let Some(source) = source else {
         return fail(event, Reason::SourceRetired);
     };
     if source.entrance == Entrance::Route && !is_answered {
-        // Only the route can process it, when the client retries.
+        // Only the application's route can process this event, when the client retries.
         return fail(event, Reason::RouteFailed);
     }
     let Some(body) = event.body.take() else {
@@ -269,12 +295,16 @@ fn prepare_for(
     let Some(headers) = source.kept_headers.decode(&event.headers) else {
         return fail(event, Reason::PayloadDamaged);
     };
+
+    // If each attempt kills its worker, no failure is ever recorded. So the limit is checked here too.
     if event.was_taken_over && event.attempt > i64::from(source.retry.max_attempts) {
         return fail(event, Reason::AttemptsExhausted);
     }
 
     event.private = source.private_values(&body);
     let (mut plans, remapped, excluded) = plans(source, &mut event, &headers, &body, is_wanted);
+
+    // A temporary failure, such as a filter's timeout, is always the last plan. It fails the whole event.
     if let Some((_, Err(mut failure))) = plans.pop_if(|(_, plan)| is_temporary_failure(plan)) {
         failure.is_permanent = event.attempt >= FILTER_ATTEMPTS;
         return Err(Box::new((event, failure)));
@@ -282,6 +312,7 @@ fn prepare_for(
     for (_, plan) in &mut plans {
         redact(plan, &event.private);
     }
+
     let may_be_forwarded = match event.allowed_effects {
         AllowedEffects::All => true,
         AllowedEffects::RowsAndLatest => source
@@ -289,13 +320,22 @@ fn prepare_for(
             .is_some_and(|forward| forward.app().is_some()),
         AllowedEffects::Rows | AllowedEffects::None => false,
     };
-    let has_sequence = !source.mapping.rising().is_empty() && source.feeds_app();
+    let needs_payload = source.needs_raw_payload() && may_be_forwarded && excluded.is_none();
+    let needs_sequence = !source.mapping.rising().is_empty() && source.feeds_app();
+    let sequence = if needs_sequence {
+        source.mapping.sequence_value(&headers, &body)
+    } else {
+        None
+    };
+    let payload = if needs_payload {
+        Some((headers, body.clone()))
+    } else {
+        None
+    };
+
     Ok(MatchedEvent {
-        sequence: has_sequence
-            .then(|| source.mapping.sequence_value(&headers, &body))
-            .flatten(),
-        payload: (source.needs_raw_payload() && may_be_forwarded && excluded.is_none())
-            .then(|| (headers, body.clone())),
+        sequence,
+        payload,
         excluded,
         body,
         answer: None,
@@ -339,51 +379,68 @@ pub(crate) fn plans(
     let document = event.document.take();
     source
         .mapping
-        .look_parsed(headers, body, document.as_deref(), |lookup| {
-            let mut remapped = source.mapping.read_stored(event, &lookup);
-            remapped.is_untimed &= source.feeds_app()
+        .look_parsed(headers, body, document.as_deref(), |reader| {
+            // It only matters that an event has no time if something is ordered by it.
+            let mut remapped = source.mapping.read_stored(event, &reader);
+            let is_ordered = source.feeds_app()
                 || source
                     .effects_for(&event.event_type)
                     .any(|effect| effect.order() == EffectOrder::LatestWins);
+            remapped.is_untimed = remapped.is_untimed && is_ordered;
             if remapped.is_untimed {
-                // For `event:occurred_at`, and for an entity that has no event yet.
-                event.position.occurred_at = Some(event.received_at.saturating_mul(1_000_000));
+                // The arrival is used for `event:occurred_at`, and for an entity's first event.
+                let received_at_ns = event.received_at.saturating_mul(1_000_000);
+                event.position.occurred_at = Some(received_at_ns);
             }
-            if let Some(own) = source.excluded_environment(&lookup, event.context.as_deref()) {
-                return (
-                    EffectPlans::new(),
+
+            match exclusion(source, event, &reader) {
+                Some(exclusion) => (EffectPlans::new(), remapped, Some(exclusion)),
+                None => (
+                    plan_effects(source, event, &reader, is_wanted),
                     remapped,
-                    Some(Exclusion::Environment(own)),
-                );
+                    None,
+                ),
             }
-            if let Some(problem) = source.mapping.contradiction(&lookup) {
-                return (
-                    EffectPlans::new(),
-                    remapped,
-                    Some(Exclusion::Contradiction(problem)),
-                );
-            }
-            let matching = source
-                .effects
-                .iter()
-                .enumerate()
-                .filter(|(_, effect)| is_wanted(effect) && effect.matches(&event.event_type))
-                .filter(|(_, effect)| effect.is_allowed(event, source.mapping.id_places()));
-            let plan = |(index, effect): (usize, &Effect)| match effect
-                .matches_condition(lookup.view.document())
-            {
-                Ok(true) => Some((index, effect.plan(event, &lookup))),
-                Ok(false) => None,
-                Err(failure) => Some((index, Err(failure))),
-            };
-            let mut plans = EffectPlans::new();
-            for (index, plan) in matching.filter_map(plan) {
-                let is_last = is_temporary_failure(&plan);
-                plans.push((index, plan));
-                if is_last {
-                    break;
-                }
-            }
-            (plans, remapped, None)
         })
+}
+
+/// Returns why an event must run nothing, if there is a reason.
+fn exclusion(source: &Source, event: &ClaimedEvent, reader: &FieldReader<'_>) -> Option<Exclusion> {
+    if let Some(environment) = source.excluded_environment(reader, event.context.as_deref()) {
+        return Some(Exclusion::Environment(environment));
+    }
+    source
+        .mapping
+        .contradiction(reader)
+        .map(Exclusion::Contradiction)
+}
+
+/// Plans each wanted effect whose types and condition match the event. A temporary failure ends the list.
+fn plan_effects(
+    source: &Source,
+    event: &ClaimedEvent,
+    reader: &FieldReader<'_>,
+    is_wanted: WantedEffects,
+) -> EffectPlans {
+    let mut plans = EffectPlans::new();
+    for (index, effect) in source.effects.iter().enumerate() {
+        let may_run = is_wanted(effect)
+            && effect.matches(&event.event_type)
+            && effect.is_allowed(event, source.mapping.id_places());
+        if !may_run {
+            continue;
+        }
+
+        let plan = match effect.matches_condition(reader.view.document()) {
+            Ok(true) => effect.plan(event, reader),
+            Ok(false) => continue,
+            Err(failure) => Err(failure),
+        };
+        let is_last = is_temporary_failure(&plan);
+        plans.push((index, plan));
+        if is_last {
+            break;
+        }
+    }
+    plans
 }

@@ -1,4 +1,6 @@
-//! Finds the detail of an event that does not match its source's effects, and would otherwise end like any other. No I/O.
+//! Detects an event that lacks what its source's effects read, although no effect fails. It does no I/O.
+//!
+//! Such an event would look like any other that was processed. So its status gets a [`Detail`], by which operators can find it.
 
 use sekali_model::headers;
 use sekali_model::reason::Detail;
@@ -11,16 +13,22 @@ use crate::sources::mapping::FieldReader;
 /// A body without a type and an entity is a ping if it has at most this many values.
 const MAX_PING_VALUES: usize = 6;
 
-/// Returns how an event fails to match, if it does.
-pub(super) fn mismatch(prepared: &MatchedEvent) -> Option<Detail> {
-    if prepared.event.position.is_import() {
+/// Returns how an event fails to match its source's effects, or `None` if it matches. Imported objects are not checked.
+pub(super) fn mismatch(matched: &MatchedEvent) -> Option<Detail> {
+    if matched.event.position.is_import() {
         return None;
     }
-    if prepared.plans.is_empty() {
-        return is_unknown_form(prepared).then_some(Detail::UnknownForm);
+    if matched.plans.is_empty() {
+        return if is_unknown_form(matched) {
+            Some(Detail::UnknownForm)
+        } else {
+            None
+        };
     }
-    let plans = (0..prepared.plans.len())
-        .filter_map(|index| Some((prepared.effect(index), prepared.plan(index)?)));
+
+    // Most events are cleared by their planned values alone, which saves parsing the body again.
+    let plans = (0..matched.plans.len())
+        .filter_map(|index| Some((matched.effect(index), matched.plan(index)?)));
     let has_elements = plans
         .clone()
         .any(|(_, plan)| plan.list().is_some_and(|list| !list.rows.is_empty()));
@@ -30,51 +38,64 @@ pub(super) fn mismatch(prepared: &MatchedEvent) -> Option<Detail> {
     if has_elements || clearly_matches(&rows) {
         return None;
     }
-    let has_types = !prepared.source.mapping.event_type.is_empty();
-    look(prepared, |lookup| {
-        row_mismatch(&rows, &prepared.event, &lookup, has_types)
+
+    let has_types = !matched.source.mapping.event_type.is_empty();
+    read_fields(matched, |reader| {
+        row_mismatch(&rows, &matched.event, &reader, has_types)
     })
 }
 
-/// Returns whether no effect takes an event because its type is not in the place that its user expects.
-fn is_unknown_form(prepared: &MatchedEvent) -> bool {
-    let (source, event, mapping) = (&prepared.source, &prepared.event, &prepared.source.mapping);
-    let is_taken =
+/// Returns whether no effect handles an event only because its type is not in the field that the source's mapping reads.
+fn is_unknown_form(matched: &MatchedEvent) -> bool {
+    let source = &matched.source;
+    let event = &matched.event;
+    let mapping = &source.mapping;
+
+    let is_handled =
         source.forward.is_some() || source.effects_for(&event.event_type).next().is_some();
-    if is_taken || source.effects.is_empty() || prepared.excluded.is_some() {
+    if is_handled || source.effects.is_empty() || matched.excluded.is_some() {
         return false;
     }
+
+    // No type was found at all. That is only expected of a ping, which has no entity and a small body.
     let has_entity = !event.entity_id.is_empty();
     if event.event_type == "unknown" {
         return has_entity
-            || look(prepared, |lookup| {
-                lookup
+            || read_fields(matched, |reader| {
+                reader
                     .view
                     .json()
                     .is_some_and(|json| count_values(json) > MAX_PING_VALUES)
             });
     }
-    // A payment in a second form, such as SNAP BI, has other types too. A type that is merely unwanted has the usual form.
-    let ([ValueSource::Literal(only)], [usual @ ValueSource::Body(_), ..]) =
-        (&mapping.entity_type[..], &mapping.event_type[..])
-    else {
+
+    // A provider may report payments in a second form, such as SNAP BI, which has other types too. An event of a type that the
+    // user merely does not want has the usual form. So the form is unknown if the usual field for the type is absent, and so is
+    // every field that the effects read of a payment.
+    let [ValueSource::Literal(only_entity_type)] = &mapping.entity_type[..] else {
+        return false;
+    };
+    let [usual_type_field @ ValueSource::Body(_), ..] = &mapping.event_type[..] else {
         return false;
     };
     let fields = payment_fields(&source.effects);
-    has_entity
-        && *only == event.entity_type
-        && !fields.is_empty()
-        && look(prepared, |lookup| {
-            matches!(lookup.scalar_at(usual), Ok(None))
-                && !fields.iter().any(|field| field.is_present(event, &lookup))
-        })
+    if !has_entity || *only_entity_type != event.entity_type || fields.is_empty() {
+        return false;
+    }
+
+    read_fields(matched, |reader| {
+        let lacks_usual_type = matches!(reader.scalar_at(usual_type_field), Ok(None));
+        lacks_usual_type && !fields.iter().any(|field| field.is_present(event, &reader))
+    })
 }
 
-fn look<T>(prepared: &MatchedEvent, read: impl FnOnce(FieldReader<'_>) -> T) -> T {
-    let headers = headers::read(&prepared.event.headers);
-    prepared.source.mapping.look(&headers, &prepared.body, read)
+/// Calls `read` with a reader for the event's headers and body.
+fn read_fields<T>(matched: &MatchedEvent, read: impl FnOnce(FieldReader<'_>) -> T) -> T {
+    let headers = headers::read(&matched.event.headers);
+    matched.source.mapping.look(&headers, &matched.body, read)
 }
 
+/// Counts the scalar values in a document, at any depth.
 fn count_values(json: &Json<'_>) -> usize {
     match json {
         Json::Object(members) => members.iter().map(|(_, value)| count_values(value)).sum(),
