@@ -1,7 +1,7 @@
 //! Remembers which events wait for which row, so that a worker that writes the row can wake them.
 //!
-//! It only shortens pauses. If another node or the application writes the row, or a value is spelled differently, the events
-//! find it at their next retry.
+//! This only shortens pauses, and no event depends on it. If another node or the application writes the row, or a value is
+//! spelled differently, the events find the row at their next retry.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,13 +11,14 @@ use sekali_db::{Cell, RowFinder, is_same_table};
 
 use crate::sources::effect::{EffectPlan, RowEffect};
 
-/// An event that still waits is retried, and so noted again, well within this time.
+/// How long an event is remembered. An event that still waits is retried, and so added again, well within this time.
 const KEEP_FOR: Duration = Duration::from_secs(120);
-/// No more events are noted than this.
+/// The most events that are remembered. Further ones are not woken early.
 const MAX_EVENTS: usize = 100_000;
 
 /// A table, and the columns by which its rows are looked for.
 type RowSearch = (String, Vec<String>);
+/// The values in the columns of a [`RowSearch`], as text.
 type SearchValues = Vec<Option<String>>;
 
 /// Names a row that events wait for.
@@ -45,12 +46,14 @@ pub(crate) struct WaitingEvents(Mutex<WaitingIndex>);
 
 #[derive(Default)]
 struct WaitingIndex {
-    /// When each event was noted, by its row and its number.
+    /// When each event was added, by its row and its `seq`.
     searches: HashMap<RowSearch, BTreeMap<(SearchValues, i64), Instant>>,
+    /// When the events that are older than [`KEEP_FOR`] were last dropped.
     swept_at: Option<Instant>,
 }
 
 impl WaitingEvents {
+    /// Remembers that the event `seq` waits for a row, unless [`MAX_EVENTS`] are remembered already.
     pub(crate) fn add(&self, RowName(search, values): RowName, seq: i64, now: Instant) {
         let searches = &mut self.lock(now).searches;
         if searches.values().map(BTreeMap::len).sum::<usize>() < MAX_EVENTS {
@@ -61,7 +64,7 @@ impl WaitingEvents {
         }
     }
 
-    /// Removes the events that wait for a row of these plans, and returns their numbers in order.
+    /// Removes the events that wait for a row that one of these plans writes. Returns their `seq`s in ascending order.
     pub(crate) fn take<'p>(
         &self,
         plans: impl Iterator<Item = &'p EffectPlan> + Clone,
@@ -69,7 +72,7 @@ impl WaitingEvents {
     ) -> Vec<i64> {
         let mut woken = Vec::new();
         for (search, events) in &mut self.lock(now).searches {
-            for values in plans.clone().flat_map(|plan| written(plan, search)) {
+            for values in plans.clone().flat_map(|plan| written_values(plan, search)) {
                 let of_row = (values.clone(), i64::MIN)..=(values, i64::MAX);
                 woken.extend(
                     events
@@ -78,33 +81,38 @@ impl WaitingEvents {
                 );
             }
         }
+
         woken.sort_unstable();
         woken.dedup();
         woken
     }
 
-    /// Locks the events, and now and then drops those that no longer wait.
+    /// Locks the index. Once per [`KEEP_FOR`], it drops the events that were not added again, since those no longer wait.
     fn lock(&self, now: Instant) -> MutexGuard<'_, WaitingIndex> {
-        let mut noted = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if noted.swept_at.is_none_or(|at| at + KEEP_FOR < now) {
-            noted.swept_at = Some(now);
-            noted.searches.retain(|_, events| {
-                events.retain(|_, at| now <= *at + KEEP_FOR);
+        let mut index = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_sweep_due = index
+            .swept_at
+            .is_none_or(|swept_at| swept_at + KEEP_FOR < now);
+        if is_sweep_due {
+            index.swept_at = Some(now);
+            index.searches.retain(|_, events| {
+                events.retain(|_, added_at| now <= *added_at + KEEP_FOR);
                 !events.is_empty()
             });
         }
-        noted
+        index
     }
 }
 
-/// Returns what each row of a plan has in the columns of a search.
-fn written(plan: &EffectPlan, (table, columns): &RowSearch) -> Vec<SearchValues> {
+/// Returns the values that each row of a plan has in the columns of a search. It is empty if the plan is for another table.
+fn written_values(plan: &EffectPlan, (table, columns): &RowSearch) -> Vec<SearchValues> {
     let of_row = |effect: &RowEffect, cells: &[Cell]| {
         columns
             .iter()
             .map(|name| effect.cell(cells, name).into_text())
             .collect()
     };
+
     match (plan, plan.named_row()) {
         (EffectPlan::List(list), _) if is_same_table(list.effect.parent.table(), table) => list
             .rows
@@ -114,10 +122,11 @@ fn written(plan: &EffectPlan, (table, columns): &RowSearch) -> Vec<SearchValues>
         (_, None) => Vec::new(),
         (_, Some((key, _))) if !is_same_table(key.table(), table) => Vec::new(),
         (EffectPlan::Row(row), _) => vec![of_row(&row.effect, &row.cells)],
+        // Of the row that any other effect names, only the key is known.
         (_, Some((key, cells))) => {
             let value = |name: &String| {
                 cells
-                    .get(key.columns.iter().position(|(own, _)| own == name)?)?
+                    .get(key.columns.iter().position(|(column, _)| column == name)?)?
                     .clone()
                     .into_text()
             };

@@ -1,4 +1,7 @@
-//! Replaces values by what their lookups find. Many rows share one query for each lookup.
+//! Runs lookups, and replaces values by what they find. Many rows share one query for each lookup.
+//!
+//! Example: an event has the provider's id `cus_1`, but `orders.customer_id` needs the key of the user's own table. The lookup
+//! finds the row of `customers` that has `cus_1`, and the order gets that row's key.
 
 use std::sync::Arc;
 
@@ -12,7 +15,7 @@ use crate::sources::effect::{ColumnLookup, ColumnLookups};
 /// A value of a row or a parameter that has to be looked up.
 #[derive(Clone)]
 pub(crate) struct PendingLookup {
-    /// Its index among the cells.
+    /// The value's index among the cells of its row, or among the parameters.
     pub(crate) index: usize,
     pub(crate) lookup: Arc<ColumnLookup>,
     pub(crate) value: Cell,
@@ -22,11 +25,11 @@ pub(crate) struct PendingLookup {
 pub(crate) enum LookupFailure {
     /// A row is not there. The text says which.
     Absent(String),
-    /// A value does not fit its column. The text says which.
+    /// A value cannot be converted to its column's type. The text says which.
     Refused(String),
 }
 
-/// Lists the cells that have a lookup and a value. Null gives null, and needs no query.
+/// Lists the cells that have a lookup and a value. A null stays null, and needs no query.
 pub(crate) fn unresolved(lookups: &ColumnLookups, cells: &[Cell]) -> Vec<PendingLookup> {
     let pairs = lookups.iter().zip(cells).enumerate();
     let pending =
@@ -35,19 +38,25 @@ pub(crate) fn unresolved(lookups: &ColumnLookups, cells: &[Cell]) -> Vec<Pending
 }
 
 impl PendingLookup {
+    /// Returns `None` if the cell needs no query, because it has no lookup, has no value, or is null.
     pub(crate) fn of(
         index: usize,
         lookup: Option<&Arc<ColumnLookup>>,
         cell: &Cell,
     ) -> Option<Self> {
         let lookup = lookup?;
-        (cell.is_value() && *cell != Cell::Null).then(|| Self {
+        if !cell.is_value() || *cell == Cell::Null {
+            return None;
+        }
+
+        Some(Self {
             index,
             lookup: lookup.clone(),
             value: cell.clone(),
         })
     }
 
+    /// Identifies the query: the lookup by its address, and the value. Equal keys have equal results.
     fn key(&self) -> (usize, &Cell) {
         (Arc::as_ptr(&self.lookup).addr(), &self.value)
     }
@@ -61,61 +70,69 @@ impl PendingLookup {
     }
 }
 
-/// The results of some lookups.
+/// The values that some lookups have found, by [`PendingLookup::key`]. A lookup that found no row has no entry.
 pub(crate) struct LookupResults<'u>(HashMap<(usize, &'u Cell), Cell>);
 
 impl<'u> LookupResults<'u> {
-    /// Runs the lookups. The inner error names a value that does not fit the column that it is compared with.
+    /// Runs the lookups. The inner error names a value that cannot be converted to the type of the column that it is compared with.
     pub(crate) async fn of(
         conn: &mut Conn<'_>,
         all: Vec<&'u PendingLookup>,
         time_offset: Option<&str>,
     ) -> Result<Result<Self, String>, DbError> {
-        let mut rest: HashMap<_, &PendingLookup> =
-            all.into_iter().map(|one| (one.key(), one)).collect();
-        let mut found = HashMap::with_capacity(rest.len());
-        while let Some(lookup) = rest.values().next().map(|first| first.lookup.clone()) {
-            let same: Vec<_> = rest
-                .extract_if(|_, one| Arc::ptr_eq(&one.lookup, &lookup))
+        let mut remaining: HashMap<_, &PendingLookup> = all
+            .into_iter()
+            .map(|pending| (pending.key(), pending))
+            .collect();
+        let mut found = HashMap::with_capacity(remaining.len());
+
+        // Each round runs one lookup for all of its distinct values.
+        while let Some(lookup) = remaining.values().next().map(|first| first.lookup.clone()) {
+            let of_lookup: Vec<_> = remaining
+                .extract_if(|_, pending| Arc::ptr_eq(&pending.lookup, &lookup))
                 .map(|(key, _)| key)
                 .collect();
-            let keys: Vec<&[Cell]> = same
+            let keys: Vec<&[Cell]> = of_lookup
                 .iter()
                 .map(|(_, value)| std::slice::from_ref(*value))
                 .collect();
-            match lookup.finder.find(conn, &keys, time_offset).await? {
-                Ok(cells) => found.extend(
-                    same.into_iter()
-                        .zip(cells)
-                        .filter_map(|(key, cell)| Some((key, cell?))),
-                ),
+            let cells = match lookup.finder.find(conn, &keys, time_offset).await? {
+                Ok(cells) => cells,
                 Err(problem) => {
                     return Ok(Err(format!("the lookup in {}: {problem}", lookup.table())));
                 }
+            };
+
+            for (key, cell) in of_lookup.into_iter().zip(cells) {
+                if let Some(cell) = cell {
+                    found.insert(key, cell);
+                }
             }
         }
+
         Ok(Ok(Self(found)))
     }
 
-    pub(crate) fn get(&self, one: &'u PendingLookup) -> Option<&Cell> {
-        self.0.get(&one.key())
+    /// Returns the value that a lookup has found, or `None` if its row is absent.
+    pub(crate) fn get(&self, pending: &'u PendingLookup) -> Option<&Cell> {
+        self.0.get(&pending.key())
     }
 
-    /// Returns the cells with the values that were found, or the first value whose row is not there.
+    /// Returns a copy of the cells with the values that were found. The error is the first lookup whose row is absent.
     pub(crate) fn fill(
         &self,
         cells: &[Cell],
         pending: &'u [PendingLookup],
     ) -> Result<Vec<Cell>, &'u PendingLookup> {
         let mut cells = cells.to_vec();
-        for one in pending {
-            cells[one.index] = self.get(one).ok_or(one)?.clone();
+        for lookup in pending {
+            cells[lookup.index] = self.get(lookup).ok_or(lookup)?.clone();
         }
         Ok(cells)
     }
 }
 
-/// Resolves the values of one row.
+/// Runs the lookups of one row, and returns its cells with the values that were found.
 pub(crate) async fn resolve(
     conn: &mut Conn<'_>,
     cells: &[Cell],

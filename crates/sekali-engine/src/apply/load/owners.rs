@@ -1,4 +1,8 @@
-//! Finds the owners of tables, and whether the order of rows can be stored at all. Both are remembered between transactions.
+//! Finds out who owns the rows of each table, and whether the database role may store the order of rows at all.
+//!
+//! A row that is keyed by the id of the one entity that writes it is that entity's own row. Its origins are stored with the entity,
+//! which is locked and written anyway. The first event that writes a table shows which kind of entity, or which list, owns its
+//! rows. That answer is stored in `webhook_row_owners`, and never changes. Both facts are cached between transactions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +18,7 @@ use crate::store::origins::{claim_owner, may_order_rows, read_owner};
 use crate::store::undecodable;
 
 impl SnapshotLoader<'_> {
-    /// Returns the owners that are known, and checks the grants first if that is due.
+    /// Returns the owners that are known. If the loader has started without a cache, this first checks the role's grants.
     pub(super) async fn table_owners(&mut self, conn: &mut Conn<'_>) -> Result<&mut TableOwners> {
         Ok(match &mut self.snapshot.owners {
             Some(known) => known,
@@ -29,20 +33,22 @@ impl SnapshotLoader<'_> {
         })
     }
 
-    /// Reads the owner of the rows with a key, unless it is known. Returns whether that is still to be decided.
+    /// Reads the owner of the rows with this shape of key, unless it is known. Returns `true` if no write has decided on one yet.
     async fn read_owner(&mut self, conn: &mut Conn<'_>, shape: &Arc<KeyShape>) -> Result<bool> {
         let known = self.table_owners(conn).await?;
         if !known.is_stored || known.by_key.contains_key(shape) {
             return Ok(false);
         }
+
         let key = owner_key(shape);
         let Some(json) = read_owner(conn, &key).await? else {
             return Ok(true);
         };
+
         let owner = decode(&key, json)?;
         known.by_key.insert(shape.clone(), owner.clone());
-        if let Some((_, shared)) = &mut *self.owners.lock() {
-            shared.by_key.insert(shape.clone(), owner);
+        if let Some((_, cached)) = &mut *self.owners.lock() {
+            cached.by_key.insert(shape.clone(), owner);
         }
         Ok(false)
     }
@@ -57,16 +63,20 @@ impl SnapshotLoader<'_> {
         Ok(self.snapshot.owner_of(id))
     }
 
-    /// Lets a write decide on the owner of its row's table, unless another has. `writer` is its entity and key, if they may own the row.
+    /// Decides from a write who owns the rows of its table, and stores that, unless it is decided already.
+    ///
+    /// `writer` is the entity and the effect's key, if that entity may own the row.
     pub async fn claim(
         &mut self,
         conn: &mut Conn<'_>,
         id: &RowId,
         writer: Option<(&EntityKey, &EffectKey<'_>)>,
     ) -> Result<()> {
-        if !self.read_owner(conn, &id.shape).await? {
+        let is_undecided = self.read_owner(conn, &id.shape).await?;
+        if !is_undecided {
             return Ok(());
         }
+
         let key = owner_key(&id.shape);
         let json = self
             .snapshot
@@ -78,7 +88,8 @@ impl SnapshotLoader<'_> {
             claim_owner(conn, &key, json.as_deref()).await?
         };
         let owner = decode(&key, stored)?;
-        // It may yet be rolled back, so other transactions do not get it.
+
+        // This transaction may yet be rolled back, so the owner goes into its snapshot only, and not into the cache.
         self.table_owners(conn)
             .await?
             .by_key
@@ -87,7 +98,7 @@ impl SnapshotLoader<'_> {
         Ok(())
     }
 
-    /// Stores the owner of each table that a batch is the first to write. Returns whether there was one.
+    /// Stores the owner of each table that a batch is the first to write. Returns whether this transaction has claimed any.
     pub(crate) async fn claim_owners(
         &mut self,
         conn: &mut Conn<'_>,
@@ -95,7 +106,7 @@ impl SnapshotLoader<'_> {
     ) -> Result<bool> {
         for event in events {
             for plan in &event.plans {
-                // The rows of one plan have one key.
+                // All rows of a plan have the same key columns, so the first row is enough.
                 let Some(id) = plan.rows().next() else {
                     continue;
                 };

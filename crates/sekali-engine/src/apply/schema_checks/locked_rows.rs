@@ -1,10 +1,11 @@
 //! Keeps events from queueing up behind locks that only a try can find: those on rows, and on tables behind triggers.
 //!
-//! Each such try costs a worker up to the effect's timeout. So after a try has waited, the events that would probably wait
-//! too are held for a moment without one. Those have the same effects, and the same entity.
+//! Each such try costs a worker up to the effect's timeout. So after an event has waited for a lock, the events that would probably
+//! wait too are held for a moment without a try. Those are the events with the same effects and the same entity. If several entities
+//! have waited one after another, the entity no longer matters. A single locked row never holds the events of other entities.
 //!
-//! Say a backfill has locked all rows of `orders`. The events of orders 1, 2 and 3 wait a second each. From then on, one
-//! event with those effects is tried after each [`PAUSE`], until one is applied. One locked row never holds other entities.
+//! Example: a backfill has locked all rows of `orders`. The events of orders 1, 2 and 3 wait a second each. From then on, one
+//! event with those effects is tried after each [`PAUSE`], until one is applied.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,17 +15,17 @@ use sekali_model::event::EntityKey;
 
 use crate::apply::prepare::MatchedEvent;
 
-/// How long a wait counts for other events.
+/// For how long after a wait similar events are held.
 const PAUSE: Duration = Duration::from_secs(5);
 /// If this many entities have waited and no event was applied in between, the lock is taken to cover all of them.
 const MANY_ENTITIES: usize = 3;
-/// A held event is tried again within this time, so older waits are over.
+/// A held event is tried again within this time. So if no event has waited for this long, the lock is gone.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
 /// A source, and the indexes of the effects that an event runs.
 type EffectSet = (Arc<str>, Vec<usize>);
 
-/// What an event is about. One without an entity stands for itself.
+/// Whose rows may be locked: those of an entity, or those of a single event that has no entity.
 #[derive(PartialEq, Eq, Hash)]
 enum LockSubject {
     Entity(EntityKey),
@@ -33,11 +34,13 @@ enum LockSubject {
 
 /// The recent waits of events with the same effects.
 struct RecentLockWaits {
-    /// When the last one ended, and for which lock.
-    last: (Instant, String),
+    /// When the last wait ended.
+    last_waited_at: Instant,
+    /// Describes the lock of the last wait.
+    last_lock: String,
     /// When each subject last waited.
     subjects: HashMap<LockSubject, Instant>,
-    /// How many subjects were added since such an event was applied.
+    /// How many new subjects have waited since an event with these effects was last applied.
     in_a_row: usize,
 }
 
@@ -46,50 +49,63 @@ struct RecentLockWaits {
 pub(crate) struct LockedRows(Mutex<HashMap<EffectSet, RecentLockWaits>>);
 
 impl LockedRows {
-    /// Records that an event has waited for the lock that `cause` describes.
-    pub(crate) fn note_wait(&self, prepared: &MatchedEvent, cause: &str, now: Instant) {
+    /// Records that an event has waited for the lock with this description.
+    pub(crate) fn note_wait(&self, matched: &MatchedEvent, lock: &str, now: Instant) {
         let mut all = self.recent(now);
         let waits = all
-            .entry(effects(prepared))
+            .entry(effects(matched))
             .or_insert_with(|| RecentLockWaits {
-                last: (now, String::new()),
+                last_waited_at: now,
+                last_lock: String::new(),
                 subjects: HashMap::new(),
                 in_a_row: 0,
             });
-        waits.last = (now, cause.to_owned());
-        waits.subjects.retain(|_, at| now - *at < FORGOTTEN_AFTER);
-        waits.in_a_row += usize::from(waits.subjects.insert(subject(prepared), now).is_none());
+        waits.last_waited_at = now;
+        waits.last_lock = lock.to_owned();
+
+        waits
+            .subjects
+            .retain(|_, waited_at| now - *waited_at < FORGOTTEN_AFTER);
+        let is_new_subject = waits.subjects.insert(subject(matched), now).is_none();
+        if is_new_subject {
+            waits.in_a_row += 1;
+        }
     }
 
-    /// Records that these events did not wait.
+    /// Records that these events ran without waiting for a lock. So no lock covers all entities of their effects.
     pub(crate) fn note_applied(&self, events: &[MatchedEvent]) {
         let mut all = self.recent(Instant::now());
         if all.is_empty() {
             return;
         }
-        for prepared in events {
-            if let Some(waits) = all.get_mut(&effects(prepared)) {
+
+        for matched in events {
+            if let Some(waits) = all.get_mut(&effects(matched)) {
                 waits.in_a_row = 0;
-                waits.subjects.remove(&subject(prepared));
+                waits.subjects.remove(&subject(matched));
             }
         }
         all.retain(|_, waits| !waits.subjects.is_empty());
     }
 
-    /// Describes the lock that an event would probably wait for.
-    pub(crate) fn likely_lock(&self, prepared: &MatchedEvent, now: Instant) -> Option<String> {
+    /// Describes the lock that an event would probably wait for. Returns `None` if the event should be tried.
+    pub(crate) fn likely_lock(&self, matched: &MatchedEvent, now: Instant) -> Option<String> {
         let all = self.recent(now);
         if all.is_empty() {
             return None;
         }
-        let waits = all.get(&effects(prepared))?;
-        let (last_at, cause) = &waits.last;
+
+        let waits = all.get(&effects(matched))?;
         let waited_at = if waits.in_a_row >= MANY_ENTITIES {
-            last_at
+            waits.last_waited_at
         } else {
-            waits.subjects.get(&subject(prepared))?
+            *waits.subjects.get(&subject(matched))?
         };
-        (now - *waited_at < PAUSE).then(|| cause.clone())
+        if now - waited_at < PAUSE {
+            Some(waits.last_lock.clone())
+        } else {
+            None
+        }
     }
 
     /// Returns whether an event may still be held for such a lock.
@@ -97,20 +113,21 @@ impl LockedRows {
         !self.recent(Instant::now()).is_empty()
     }
 
+    /// Locks the waits, and drops those that are older than [`FORGOTTEN_AFTER`].
     fn recent(&self, now: Instant) -> MutexGuard<'_, HashMap<EffectSet, RecentLockWaits>> {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        all.retain(|_, waits| now - waits.last.0 < FORGOTTEN_AFTER);
+        all.retain(|_, waits| now - waits.last_waited_at < FORGOTTEN_AFTER);
         all
     }
 }
 
-fn effects(prepared: &MatchedEvent) -> EffectSet {
-    let indexes = prepared.plans.iter().map(|(index, _)| *index);
-    (prepared.source.id.clone(), indexes.collect())
+fn effects(matched: &MatchedEvent) -> EffectSet {
+    let indexes = matched.plans.iter().map(|(index, _)| *index);
+    (matched.source.id.clone(), indexes.collect())
 }
 
-fn subject(prepared: &MatchedEvent) -> LockSubject {
-    let event = &prepared.event;
+fn subject(matched: &MatchedEvent) -> LockSubject {
+    let event = &matched.event;
     event
         .entity()
         .map_or(LockSubject::Event(event.seq), LockSubject::Entity)

@@ -23,10 +23,10 @@ const MAX_INTERVAL: Duration = Duration::from_secs(5);
 pub(crate) struct Watchdog {
     consumer: QueueConsumer,
     clock: Clock,
-    /// Woken if an event is due or leased.
+    /// Signalled when an event is due or leased.
     pending: WakeSignal,
-    /// The oldest due event of each source, and when it was first seen.
-    oldest_since: HashMap<i64, i64>,
+    /// For the `seq` of each source's oldest due event: when the watchdog first saw it, in milliseconds UTC.
+    oldest_since_ms: HashMap<i64, i64>,
     /// The sources whose stall has been logged.
     stalled: HashSet<String>,
 }
@@ -37,7 +37,7 @@ impl Watchdog {
             consumer,
             clock,
             pending,
-            oldest_since: HashMap::new(),
+            oldest_since_ms: HashMap::new(),
             stalled: HashSet::new(),
         }
     }
@@ -51,6 +51,7 @@ impl Watchdog {
             .saturating_mul(5)
             .clamp(MIN_INTERVAL, MAX_INTERVAL);
         let mut stop = self.consumer.stop.clone();
+
         let watch = async {
             loop {
                 tokio::time::sleep(interval).await;
@@ -71,25 +72,36 @@ impl Watchdog {
         }
     }
 
+    /// Looks for stalled sources, and logs when a stall begins or ends.
     async fn check(&mut self) -> Result<()> {
         let store = &self.consumer.store;
         let error = self.consumer.take_store_error();
-        if !self.pending.take() && error.is_none() && self.stalled.is_empty() {
+        let has_pending_events = self.pending.take();
+        if !has_pending_events && error.is_none() && self.stalled.is_empty() {
             return Ok(());
         }
+
         let is_idle = is_idle(store).await;
         if error.is_none() && !is_idle && self.stalled.is_empty() {
             // Counting a long queue is expensive, and this one is moving.
             return Ok(());
         }
-        let now = self.clock.now_ms();
-        let (mut oldest_since, mut stalled) = (HashMap::new(), HashSet::new());
+
+        let now_ms = self.clock.now_ms();
+        let mut oldest_since_ms = HashMap::new();
+        let mut stalled = HashSet::new();
         for mut due in store.read(ReadDue).await? {
-            let since = self.oldest_since.get(&due.oldest).copied().unwrap_or(now);
-            oldest_since.insert(due.oldest, since);
+            let since_ms = self
+                .oldest_since_ms
+                .get(&due.oldest)
+                .copied()
+                .unwrap_or(now_ms);
+            oldest_since_ms.insert(due.oldest, since_ms);
+
+            // If the source's oldest event is stuck, the workers' error is stored with that event, where operators can see it.
+            let is_stuck = !due.is_held && now_ms - since_ms >= timings::STUCK_AFTER.ms();
             if let Some(error) = &error
-                && !due.is_held
-                && now - since >= timings::STUCK_AFTER.ms()
+                && is_stuck
                 && due.error.as_ref() != Some(error)
             {
                 due.error = Some(error.clone());
@@ -101,6 +113,7 @@ impl Watchdog {
                     })
                     .await;
             }
+
             if let Some(stall) = due.stall(is_idle) {
                 if !self.stalled.contains(&stall.source) {
                     tracing::error!(
@@ -113,6 +126,7 @@ impl Watchdog {
                 stalled.insert(stall.source);
             }
         }
+
         for source in self.stalled.difference(&stalled) {
             tracing::info!(
                 target: "sekali::worker::watchdog",
@@ -121,7 +135,8 @@ impl Watchdog {
                 "events are being applied again"
             );
         }
-        self.oldest_since = oldest_since;
+
+        self.oldest_since_ms = oldest_since_ms;
         self.stalled = stalled;
         Ok(())
     }
