@@ -1,16 +1,26 @@
 //! The worker: claims due events, applies them, and records the result of each attempt.
 //!
-//! Each event is `prepare`d before its transaction. A `batch` then takes it through three steps:
+//! # The way of an event
 //!
-//! 1. `load` locks and reads what is known of its entity and rows.
-//! 2. `decide` asks the pure crate `sekali_order` what it writes.
-//! 3. `write` runs that.
+//! A claim leases a fair share of each source's due events (`queue::claims`). The leases are renewed during the work, so a live
+//! worker keeps its events. Before any transaction, `prepare` checks each event's payload and plans its effects. The `worker`
+//! then chooses which events share a transaction, and a `batch` takes those through three steps:
 //!
-//! The `worker` decides which events share a transaction. A claim leases a fair share of each source (`queue::claims`), and one transaction applies several events.
-//! If it fails, it rolls back and its events run again in isolation. So only the faulty event fails, and
-//! it costs the others one more round. Events taken over from a dead worker run alone from the start.
+//! 1. `load` locks what the whole batch is likely to need, with a fixed number of statements. Later it reads any fact that a
+//!    decision finds missing.
+//! 2. `decide` calls `sekali_order::decide`, which does no I/O, until no fact is missing. It turns the answer into the event's status.
+//! 3. `write` gives the decided writes their values, and runs those of the whole batch together.
 //!
-//! Leases are renewed during the work, so a live worker keeps its events.
+//! An event that was taken over from a dead worker gets a transaction of its own, since it may be what killed that worker.
+//!
+//! # If an event cannot be applied
+//!
+//! | what happens                                | result                                          | see                |
+//! | ------------------------------------------- | ----------------------------------------------- | ------------------ |
+//! | an effect fails                             | the batch runs again, and only that event fails | `worker::schedule` |
+//! | a row that the event needs is absent        | the event waits for the row                     | `awaited`          |
+//! | an effect's table was altered, or is locked | the event is held                               | `schema_checks`    |
+//! | the database is unavailable                 | the events are released, and use up no attempt  | `worker::rounds`   |
 //!
 //! Replays, imports, notices and forwards are in [`side_paths`].
 
@@ -55,32 +65,36 @@ pub(crate) use worker::watchdog::Watchdog;
 /// How many claims of a source may wait for its provider. They occupy no worker, so nothing else would limit them.
 const FETCHING_CLAIMS: u32 = 3;
 
-/// How many notices a claim may always take. They have no effects whose cost would let it grow, and only those of one claim share a read.
+/// How many notices a claim may always take. A claim usually grows when its effects prove to be cheap, but notices have no
+/// effects to measure. And notices share a read of the provider's API only if they are in the same claim.
 const FETCHING_CLAIM_LEN: usize = 64;
 
 /// Returns a queue for each source, including retired ones.
 pub(crate) fn source_queues(sources: &Sources, retired: &[String]) -> Vec<SourceQueue> {
-    let queue = |id: Arc<str>, work: Work, forward_cost: Duration| SourceQueue {
+    let new_queue = |id: Arc<str>, work: Work, forward_cost: Duration| SourceQueue {
         id,
         concurrency: work.concurrency,
         weight: work.weight,
         least: 1,
         forward_cost,
     };
+
     // Until a forward has been measured, assume that it takes its whole timeout.
     let configured = sources.iter().map(|source| {
         let timeout = source.forward.as_ref().map(|forward| forward.timeout);
-        let mut queue = queue(source.id.clone(), source.work, timeout.unwrap_or_default());
+        let mut queue = new_queue(source.id.clone(), source.work, timeout.unwrap_or_default());
         if source.fetch().is_some() {
             queue.concurrency.get_or_insert(FETCHING_CLAIMS);
             queue.least = FETCHING_CLAIM_LEN;
         }
         queue
     });
+
     let retired = retired
         .iter()
         .filter(|id| sources.get(id).is_none())
-        .map(|id| queue(id.as_str().into(), Work::default(), Duration::ZERO));
+        .map(|id| new_queue(id.as_str().into(), Work::default(), Duration::ZERO));
+
     configured.chain(retired).collect()
 }
 
@@ -99,12 +113,17 @@ impl Worker {
         self
     }
 
-    /// Runs until the stop signal. Events that are leased by then are finished or released.
+    /// Claims and applies events until the stop signal. Events that are leased by then are finished or released.
     pub(crate) async fn run(self) {
-        let (worker, mut detached) = (Arc::new(self), JoinSet::new());
+        let worker = Arc::new(self);
+        let mut detached = JoinSet::new();
         worker.claims.scheduler.mark_all_pending();
+
         while let Some(job) = worker.claims.next().await {
+            // Free the background tasks that have ended.
             while detached.try_join_next().is_some() {}
+
+            // A job that reports itself as slow goes on in a background task, so that this worker can take the next job.
             let is_slow = Arc::new(Notify::new());
             let mut work = Box::pin(worker.clone().work(job, is_slow.clone()));
             tokio::select! {
@@ -115,29 +134,32 @@ impl Worker {
                 }
             }
         }
+
         while detached.join_next().await.is_some() {}
     }
 
-    /// Applies the events of a job, and releases those that are left.
+    /// Applies the events of a job while it renews their leases. Then it releases the events that are not finished.
     pub(crate) async fn work(self: Arc<Self>, job: LeasedJob, is_slow: Arc<Notify>) {
+        // If a claim has emptied the queue of several chunks, events are streaming in, and more are likely to follow.
         if job.taken.chunks.len() > 1 && !job.taken.is_more {
             self.claims.scheduler.record_stream();
         }
+
         let leases = Mutex::new(job.taken);
         let mut turn = Some(WorkerTurn {
             holding: job.holding,
             is_slow,
         });
         let apply = async {
-            if let Some(mut handed) = job.events {
-                while let Some(events) = handed.next(&leases).await {
+            if let Some(mut handed_over) = job.events {
+                while let Some(events) = handed_over.next(&leases).await {
                     self.apply_events(events.into(), &leases, turn.as_mut())
                         .await;
                 }
             } else {
                 self.apply_leased(&leases, turn.as_mut()).await;
-                // If another node queued these events, it may have queued more. Its notifications can be late or
-                // absent.
+                // If another node queued these events, it may have queued more.
+                // That node's notifications can be late or absent.
                 self.claims.scheduler.mark_all_pending();
             }
         };
@@ -145,18 +167,21 @@ impl Worker {
             () = apply => {}
             () = self.claims.renew(&leases) => {}
         }
+
         drop(turn);
-        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
-        self.claims.release(left).await;
+        let unfinished = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(unfinished).await;
     }
 
     /// Applies events that the caller has admitted under these leases, however long they take.
+    ///
+    /// One pass may run out of time, so passes are repeated as long as each finishes an event. The rest is released.
     pub(crate) async fn apply_own(&self, mut events: Vec<ClaimedEvent>, leases: Leases) {
         let leases = Mutex::new(leases);
         let apply = async {
-            let mut before = usize::MAX;
-            while (1..before).contains(&events.len()) {
-                before = events.len();
+            let mut len_before_pass = usize::MAX;
+            while !events.is_empty() && events.len() < len_before_pass {
+                len_before_pass = events.len();
                 self.apply_events(events.clone().into(), &leases, None)
                     .await;
                 events.retain(|event| lock_leases(&leases).holding([event.seq].into_iter()) > 0);
@@ -166,18 +191,21 @@ impl Worker {
             () = apply => {}
             () = self.claims.renew(&leases) => {}
         }
-        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
-        self.claims.release(left).await;
+
+        let unfinished = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(unfinished).await;
     }
 
     /// Reads the leased events and applies those that are visible.
     async fn apply_leased(&self, leases: &Mutex<Leases>, turn: Option<&mut WorkerTurn>) {
-        // An event in memory may have been erased since. A rollback undoes its writes, but not an HTTP request.
+        // A recent event may still be in memory, but it may have been erased in the database since. A rollback then undoes its
+        // writes, but not an HTTP request. So the copy in memory is used only if a rollback can undo all that the source does.
         let can_be_undone = |id: &str| {
             self.sources
                 .get(id)
                 .is_some_and(|source| !source.needs_raw_payload() && source.fetch().is_none())
         };
+
         match self.claims.read_events(leases, can_be_undone).await {
             Ok(events) => self.apply_events(events, leases, turn).await,
             Err(error) => {
@@ -187,6 +215,7 @@ impl Worker {
         }
     }
 
+    /// Prepares and applies leased events. `turn` is `None` unless they come from a worker's claim or a hand-over.
     async fn apply_events(
         &self,
         events: LeasedRows<ClaimedEvent>,
@@ -198,28 +227,35 @@ impl Worker {
                 .observer
                 .claimed(&event.source, event.waited_ms as f64 / 1000.0);
         }
+
+        // The claim holds a slot of each source that it has asked for. Free the slots of sources without events for other workers.
         if let Some(turn) = &mut turn {
             let sources: BTreeSet<&str> = events.held.iter().map(|event| &*event.source).collect();
             if turn.holding.keep(|source| sources.contains(source)) {
                 self.claims.wake.notify_one();
             }
         }
-        let mut held = events.held;
+
+        let mut leased = events.held;
         let notices = Vec::from_iter(
-            held.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
+            leased.extract_if(.., |event| event.allowed_effects == AllowedEffects::None),
         );
-        let (unfiltered, mut filtering) = RunningFilters::start(self, held);
+
+        // jq filters run on other threads. Meanwhile, the events of sources without filters are applied.
+        let (unfiltered, mut filtering) = RunningFilters::start(self, leased);
         self.apply_prepared(
             PreparedEvents::of(&self.sources, unfiltered, Duration::MAX),
             leases,
         )
         .await;
-        while let Some(planned) = filtering.next(turn.as_deref_mut()).await {
-            self.apply_prepared(planned, leases).await;
+        while let Some(events_of_source) = filtering.next(turn.as_deref_mut()).await {
+            self.apply_prepared(events_of_source, leases).await;
         }
+
         if !notices.is_empty() {
             Box::pin(self.fetch_all(notices, leases, turn)).await;
         }
+
         if !events.unseen.is_empty() {
             tracing::warn!(
                 target: "sekali::worker",
@@ -231,87 +267,98 @@ impl Worker {
         }
     }
 
-    async fn apply_prepared(&self, planned: PreparedEvents, leases: &Mutex<Leases>) {
-        for (event, failure) in &planned.unusable {
-            self.fail(event, leases, failure, planned.took).await;
+    /// Fails or holds the events that must not be tried. It forwards the others if their source has a forward, and applies them.
+    async fn apply_prepared(&self, events: PreparedEvents, leases: &Mutex<Leases>) {
+        for (event, failure) in &events.unusable {
+            self.fail(event, leases, failure, events.took).await;
         }
-        let mut usable = Vec::with_capacity(planned.usable.len());
-        for prepared in planned.usable {
-            match &prepared.excluded {
+
+        let mut usable = Vec::with_capacity(events.usable.len());
+        for matched in events.usable {
+            match &matched.excluded {
                 None => {}
-                Some(Exclusion::Environment(own)) => prepared.source.log_exclusion(*own),
+                // The event has no plans. It is still applied, which records why it did nothing.
+                Some(Exclusion::Environment(environment)) => {
+                    matched.source.log_exclusion(*environment)
+                }
                 Some(Exclusion::Contradiction(problem)) => {
-                    self.fail_contradicted(&prepared.event, leases, problem)
+                    self.fail_contradicted(&matched.event, leases, problem)
                         .await;
                     continue;
                 }
             }
-            match self.fits.refusal(&prepared) {
-                Some(hold) => self.hold(&prepared, leases, hold, Duration::ZERO).await,
-                None => usable.push(prepared),
+            match self.fits.hold_before_try(&matched) {
+                Some(hold) => self.hold(&matched, leases, hold, Duration::ZERO).await,
+                None => usable.push(matched),
             }
         }
-        let is_forwarded = |prepared: &MatchedEvent| {
-            prepared.source.forward.is_some()
-                || prepared.event.stored_answer.is_some()
-                || prepared.event.has_damaged_answer
+
+        // Events without a forward go first, so that they do not wait for another source's application.
+        let is_forwarded = |matched: &MatchedEvent| {
+            matched.source.forward.is_some()
+                || matched.event.stored_answer.is_some()
+                || matched.event.has_damaged_answer
         };
         let forwarded = usable
-            .extract_if(.., |prepared| is_forwarded(prepared))
+            .extract_if(.., |matched| is_forwarded(matched))
             .collect();
-        // Events without a forward go first, so that they do not wait for another source's application.
         self.apply_usable(usable, leases).await;
-        let answered = self.forward_all(forwarded, leases).await;
-        let is_waited_for = |prepared: &MatchedEvent| {
-            lock_leases(leases)
-                .answers
-                .contains_key(&prepared.event.seq)
-        };
-        match <[MatchedEvent; 1]>::try_from(answered) {
-            // A retry is likely to fail again, and would roll back the others.
-            Ok([prepared]) if prepared.event.attempt == 1 && is_waited_for(&prepared) => {
-                self.commit_together(prepared, leases).await;
-            }
-            Ok(one) => self.commit_answered(one.into(), leases).await,
-            Err(answered) => self.commit_answered(answered, leases).await,
+        let mut answered = self.forward_all(forwarded, leases).await;
+
+        // The single event of a synchronous request shares its transaction with those of other requests. A retry does not,
+        // because it is likely to fail again, and would roll back the others.
+        let is_waited_for =
+            |matched: &MatchedEvent| lock_leases(leases).answers.contains_key(&matched.event.seq);
+        let can_share_transaction =
+            answered.len() == 1 && answered[0].event.attempt == 1 && is_waited_for(&answered[0]);
+        if can_share_transaction {
+            self.commit_together(answered.remove(0), leases).await;
+        } else {
+            self.commit_answered(answered, leases).await;
         }
     }
 
     /// Applies the event of a synchronous request together with those of other requests whose forwards have ended.
-    async fn commit_together(&self, prepared: MatchedEvent, leases: &Mutex<Leases>) {
-        let source = prepared.source.id.clone();
+    async fn commit_together(&self, matched: MatchedEvent, leases: &Mutex<Leases>) {
+        let source = matched.source.id.clone();
         let Some(groups) = self.forward_groups.get(&source) else {
-            return self.commit_answered(vec![prepared], leases).await;
+            return self.commit_answered(vec![matched], leases).await;
         };
+
         let max_len = || async {
             groups.gather().await;
             self.claims.scheduler.transaction_len(repeat(&*source))
         };
+
+        // This runs once for the whole group, under the leases of all members.
         let commit = |members: Vec<(MatchedEvent, Leases)>| async move {
-            let (events, all): (Vec<_>, Vec<_>) = members.into_iter().unzip();
-            let (len, joint) = (events.len(), Mutex::new(Leases::join_requests(all)));
+            let (events, leases_of_members): (Vec<_>, Vec<_>) = members.into_iter().unzip();
+            let group_len = events.len();
+            let joint = Mutex::new(Leases::join_requests(leases_of_members));
             self.commit_answered(events, &joint).await;
             let joint = Arc::new(joint.into_inner().unwrap_or_else(PoisonError::into_inner));
-            vec![joint; len]
+            vec![joint; group_len]
         };
-        let member = (prepared, lock_leases(leases).clone());
+
+        let member = (matched, lock_leases(leases).clone());
         if let Some(joint) = groups.commits.join(member, max_len, commit).await {
             lock_leases(leases).follow(&joint);
         }
     }
 
-    /// Applies events that their applications have answered.
+    /// Stores the answers that applications gave to forwarded events, and then applies the events.
     async fn commit_answered(&self, answered: Vec<MatchedEvent>, leases: &Mutex<Leases>) {
         self.store_answers(&answered).await;
         self.apply_usable(answered, leases).await;
     }
 
-    /// Applies events, those of the fastest sources first.
+    /// Applies events, those of the fastest sources first, and charges the time to their sources.
     async fn apply_usable(&self, mut usable: Vec<MatchedEvent>, leases: &Mutex<Leases>) {
         let began = Instant::now();
         self.claims.scheduler.sort(&mut usable, source_of);
         let usable: Arc<[MatchedEvent]> = usable.into();
         self.apply(&usable, leases).await;
+
         let sources = usable.iter().map(source_of);
         self.claims.scheduler.charge_time(sources, began.elapsed());
     }

@@ -1,5 +1,30 @@
-//! Applies the events of one transaction in order. Each event is compared with its entity's state after the previous
-//! one.
+//! Applies the events of one transaction in order. Each event is compared with its entity's state after the previous event.
+//!
+//! [`transaction`] creates a [`Batch`], calls [`Batch::process`] for each event, and stores the results. The writes of an event
+//! are usually not run at once. They are buffered, so that those of many events share a statement, until [`Batch::flush`].
+//!
+//! # If an event cannot be applied
+//!
+//! - **It is found out before any write.** The order makes the event wait, as for an earlier version, or refuses it. Or a value cannot
+//!   be converted to its column's type. The event writes nothing, and gets the status `received` if it waits, or else
+//!   `dead_letter`. The batch goes on and commits.
+//! - **An effect fails, and the batch has no savepoints.** The error ends the transaction, and all events are rolled back. The
+//!   worker runs them again, usually with savepoints. If the event was alone in its batch, the worker records its failure.
+//! - **An effect fails in a savepoint.** Only that event is rolled back, and the others commit. It is listed in
+//!   [`Batch::rolled_back`], and the worker records its failure afterwards. The whole transaction still ends if the effect timed
+//!   out or was preempted, or if the event has locked more of the order than the batch had locked before.
+//!
+//! Example: the second of three events violates a check constraint. The first transaction is rolled back. The next one commits
+//! the first and the third event, and the second then becomes a dead letter.
+//!
+//! # Checking rows first
+//!
+//! A batch first assumes that every row which its events need exists, because asking would cost round trips. If a write misses
+//! such a row, the transaction is rolled back. It runs again with `checks_rows_first`: each decision then asks whether the rows
+//! exist, and each event's writes are flushed before the next event is decided. On SQLite, rows are always checked first.
+//!
+//! If a write misses its row even then, the effect fails with the reason `waiting_for_row`. The event is rolled back as after any
+//! other failure, but then waits for the row without using up an attempt.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -11,7 +36,7 @@ use sekali_order::{ApplyOptions, Comparison, DecisionMode, Disposition, EffectDe
 
 use super::decide::decide;
 use super::decide::settlement::{
-    attempt_rows, dead_letter, encode_answers, lacks_grant, settlement, waiting,
+    attempt_rows, dead_letter, encode_answers, lacks_grant, status_update, waiting,
 };
 use super::load::{EventWithValues, SnapshotLoader, readable_ahead};
 use super::prepare::MatchedEvent;
@@ -39,19 +64,20 @@ use outcome::{EventOutcome, RolledBack};
 pub(crate) struct BatchOptions {
     /// Whether each event runs in a savepoint.
     pub(crate) uses_savepoints: bool,
-    /// Whether rows are checked before the events are decided, because a first try has failed.
+    /// Whether decisions ask if the rows that they need exist. It is set after a try has failed.
     pub(crate) checks_rows_first: bool,
     /// The default timeout for the statements of one event.
     pub(crate) effect_timeout: Duration,
-    /// After this time an effect is interrupted if deliveries are waiting.
+    /// On SQLite, an effect that has run for this long is interrupted if deliveries are waiting.
     pub(crate) preempt_after: Duration,
 }
 
 /// What became of one event, before its buffered writes have run.
 struct EventDecision<'e> {
-    settlement: StatusUpdate,
-    /// `None` if it waits.
+    update: StatusUpdate,
+    /// How the event compares with its entity. `None` if the event waits.
     comparison: Option<Comparison>,
+    /// What was decided for each plan. It is empty if the event waits or is a dead letter.
     effects: Vec<EffectDecision<'e>>,
 }
 
@@ -59,8 +85,8 @@ struct EventDecision<'e> {
 pub(crate) struct Batch<'e> {
     events: &'e [EventWithValues<'e>],
     pub(crate) loader: SnapshotLoader<'e>,
-    now: i64,
-    /// Whether rows are checked before an event is decided. Its writes are then flushed at once, instead of being grouped with others'.
+    now_ms: i64,
+    /// Whether decisions ask if rows exist. Each event's writes are then flushed at once, and not grouped with those of others.
     checks_rows_first: bool,
     /// Whether each event runs in a savepoint.
     uses_savepoints: bool,
@@ -73,14 +99,17 @@ pub(crate) struct Batch<'e> {
     /// Whether all positions were saved at the start of the transaction.
     positions_saved: bool,
     pub(crate) writes: WriteBuffer<'e>,
+    /// The events that were decided and not rolled back, in order. That includes dead letters and events that wait.
     pub(crate) done: Vec<EventOutcome>,
+    /// The events that failed and were rolled back to their savepoints.
     pub(crate) rolled_back: Vec<RolledBack>,
     /// The attempts of the last entries of `done`. They become rows at the next flush.
     pending_attempts: Vec<PendingAttempt<'e>>,
-    /// How many entries of `done` are already written to the inbox.
-    settled: usize,
+    /// How many entries of `done` have their status written to the inbox already.
+    saved_statuses: usize,
     /// How many waiting events became due.
     pub(crate) woken: u64,
+    /// The attempt rows of the events whose writes were flushed.
     pub(crate) attempts: Vec<Attempt>,
     /// The messages for the outbox.
     pub(crate) messages: MessageBuffer<'e>,
@@ -94,38 +123,45 @@ struct PendingAttempt<'e> {
 }
 
 impl<'e> Batch<'e> {
+    /// Creates a batch for events whose entities `loader` has locked.
     pub(crate) async fn begin(
         options: BatchOptions,
         conn: &mut Conn<'_>,
         events: &'e [EventWithValues<'e>],
         loader: SnapshotLoader<'e>,
-        now: i64,
+        now_ms: i64,
     ) -> Result<Self> {
         let entity_events: Vec<(&EntityKey, &ClaimedEvent)> = events
             .iter()
-            .filter_map(|planned| Some((planned.event.key()?, &planned.prepared.event)))
+            .filter_map(|event| Some((event.event.key()?, &event.prepared.event)))
             .collect();
-        let conflicts = if events
+
+        // Only a version that counts changes is unique, so only such versions can conflict.
+        let has_counted_versions = events
             .iter()
-            .any(|planned| planned.prepared.source.mapping.counts_changes())
-        {
+            .any(|event| event.prepared.source.mapping.counts_changes());
+        let conflicts = if has_counted_versions {
             conflicting(conn, &entity_events).await?
         } else {
             HashSet::new()
         };
-        // Events of one entity find each other by these rows, in this transaction or another.
+
+        // Some sources compare an event with the other events of its entity, in this transaction or another. Those are found
+        // by their positions, so the positions are saved now. Otherwise they are saved with the results.
         let positions_saved = events
             .iter()
-            .any(|planned| planned.prepared.source.needs_entity_history());
+            .any(|event| event.prepared.source.needs_entity_history());
         if positions_saved {
             record_positions(conn, entity_events.iter().map(position_row)).await?;
         }
-        // SQLite has no round trips to save.
+
+        // On SQLite a query needs no round trip, so assuming that rows exist would save nothing.
         let checks_rows_first = conn.is_local() || options.checks_rows_first;
+
         Ok(Self {
             events,
             loader,
-            now,
+            now_ms,
             checks_rows_first,
             uses_savepoints: options.uses_savepoints,
             entity_events,
@@ -140,22 +176,26 @@ impl<'e> Batch<'e> {
             done: Vec::with_capacity(events.len()),
             rolled_back: Vec::new(),
             pending_attempts: Vec::with_capacity(events.len()),
-            settled: 0,
+            saved_statuses: 0,
             woken: 0,
             attempts: Vec::with_capacity(events.len()),
             messages: MessageBuffer::default(),
         })
     }
 
-    /// Locks the guarded rows of many events at once, and reads their values.
+    /// Locks the guarded rows of many events at once, and reads their values. That saves each of those events a flush and a query.
+    ///
+    /// If a read fails, the error blames all events that shared it.
     pub(crate) async fn read_guards(&mut self, conn: &mut Conn<'_>) -> Result<()> {
-        // Each event's writes are flushed anyway.
+        // In these modes, each event's writes are flushed anyway.
         if self.checks_rows_first || self.uses_savepoints {
             return Ok(());
         }
+
         for plans in readable_ahead(self.events) {
-            let (index, place) = plans[0];
-            let owner = EventEffect::new(index, self.events[index].prepared, place);
+            let (event_index, plan_index) = plans[0];
+            let owner =
+                EventEffect::new(event_index, self.events[event_index].prepared, plan_index);
             let began = self.writes.begin_unbuffered(conn, owner.effect).await?;
             let read = self
                 .loader
@@ -172,36 +212,41 @@ impl<'e> Batch<'e> {
         Ok(())
     }
 
-    /// Applies the event at `index`, records its outcome, and wakes the events that waited for it.
+    /// Applies the event at `index`, adds its outcome to `done`, and wakes the events that waited for it.
+    ///
+    /// If the event was rolled back to its savepoint, it is added to `rolled_back` instead, and the result is still `Ok`. Any `Err`
+    /// ends the transaction. It may be caused by an earlier event, whose buffered writes were flushed here.
     pub(crate) async fn process(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<()> {
         let began = Instant::now();
-        let prepared = self.events[index].prepared;
+        let matched = self.events[index].prepared;
         let key = self.events[index].event.key();
-        let is_contiguous = prepared.source.ordering.contiguous;
+
+        // With contiguous versions, the gate asks the database for gaps. So the earlier events must be written first.
+        let is_contiguous = matched.source.ordering.contiguous;
         if is_contiguous {
-            // The gate asks the database for gaps, so the earlier events must be written first.
-            self.settle(conn).await?;
+            self.save_statuses(conn).await?;
         }
+
         let decided = if self.uses_savepoints {
             self.apply_in_savepoint(conn, index).await?
         } else {
             Some(self.apply(conn, index).await?)
         };
         let Some(EventDecision {
-            settlement,
+            update,
             comparison,
             effects,
         }) = decided
         else {
             return Ok(());
         };
+
         self.loader
             .snapshot
             .finished
-            .insert(settlement.seq, settlement.status);
-        // A new state may unblock waiting events.
+            .insert(update.seq, update.status);
         let took_transition = effects.iter().any(|effect| effect.new_state().is_some());
-        let is_finished = !settlement.status.is_pending();
+        let is_finished = !update.status.is_pending();
         self.done.push(EventOutcome {
             index,
             has_version_conflict: comparison
@@ -209,7 +254,7 @@ impl<'e> Batch<'e> {
             is_version_regressed: comparison
                 .is_some_and(|comparison| comparison.is_version_regressed),
             tie: comparison.and_then(|comparison| comparison.tie),
-            settlement,
+            update,
             took: Duration::ZERO,
         });
         self.pending_attempts.push(PendingAttempt {
@@ -217,137 +262,161 @@ impl<'e> Batch<'e> {
             effects,
             took: began.elapsed(),
         });
+
+        // Example: versions are contiguous, and version 3 arrived before version 2, so it waits. Finishing version 2 wakes it.
         if let Some(key) = key
             && is_contiguous
             && is_finished
         {
-            self.settle(conn).await?;
+            self.save_statuses(conn).await?;
             self.woken +=
-                wake_followers(conn, key, prepared.event.position.version, self.now).await?;
+                wake_followers(conn, key, matched.event.position.version, self.now_ms).await?;
         }
+
+        // Events of the entity may be waiting for the state that this event has led to.
         if let Some(key) = key
             && took_transition
         {
-            self.settle(conn).await?;
-            self.woken += wake_steps(conn, key, self.now).await?;
+            self.save_statuses(conn).await?;
+            self.woken += wake_steps(conn, key, self.now_ms).await?;
         }
         Ok(())
     }
 
-    /// Runs the buffered writes and creates the attempt rows of their events.
+    /// Runs the buffered writes. The outcomes of their events are then final, so it also builds their attempt rows.
     pub(crate) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.writes.flush(conn).await?;
         let mut results = self.writes.take_results();
-        let share = self.writes.take_unattributed()
-            / u32::try_from(self.pending_attempts.len().max(1)).unwrap_or(u32::MAX);
-        let first = self.done.len() - self.pending_attempts.len();
-        for (done, attempt) in self.done[first..]
+
+        // The time of a grouped write is split evenly among the events.
+        let sharing_events = u32::try_from(self.pending_attempts.len().max(1)).unwrap_or(u32::MAX);
+        let time_share = self.writes.take_unattributed() / sharing_events;
+
+        let first_pending = self.done.len() - self.pending_attempts.len();
+        for (outcome, attempt) in self.done[first_pending..]
             .iter_mut()
             .zip(self.pending_attempts.drain(..))
         {
-            let prepared = self.events[done.index].prepared;
+            let matched = self.events[outcome.index].prepared;
+
+            // A write may have found out what the decision could not know, such as that an update found no row. The event's
+            // status is then derived again. It keeps its message unless the new status has one.
             let mut decisions = attempt.effects;
             let mut has_results = false;
-            for result in results.extract_if(.., |result| result.index == done.index) {
+            for result in results.extract_if(.., |result| result.event_index == outcome.index) {
                 has_results = true;
-                note_result(prepared, &mut decisions, result);
+                note_result(matched, &mut decisions, result);
             }
             if has_results && let Some(comparison) = &attempt.comparison {
-                let settled = settlement(prepared, &decisions, comparison);
-                done.settlement = StatusUpdate {
-                    message: settled.message.or(done.settlement.message.take()),
-                    ..settled
+                let revised = status_update(matched, &decisions, comparison);
+                outcome.update = StatusUpdate {
+                    message: revised.message.or(outcome.update.message.take()),
+                    ..revised
                 };
             }
+
             let decisions_json = serde_json::to_string(&decisions).unwrap_or_default();
-            done.took = attempt.took + share;
+            outcome.took = attempt.took + time_share;
             let rows = attempt_rows(
-                prepared,
-                &done.settlement,
+                matched,
+                &outcome.update,
                 decisions_json,
-                self.now,
-                done.took,
+                self.now_ms,
+                outcome.took,
             );
             self.attempts.extend(rows);
         }
         Ok(())
     }
 
-    /// Flushes, then writes the status of each finished event to the inbox.
-    async fn settle(&mut self, conn: &mut Conn<'_>) -> Result<()> {
+    /// Flushes, and then writes the statuses so far to the inbox, so that later queries of this transaction see them.
+    async fn save_statuses(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.flush(conn).await?;
         let answers = encode_answers(&self.answers());
-        settle(conn, self.unsettled(), &answers, self.now).await?;
-        self.settled = self.done.len();
+        settle(conn, self.unsaved_statuses(), &answers, self.now_ms).await?;
+        self.saved_statuses = self.done.len();
         Ok(())
     }
 
-    pub(crate) fn unsettled(&self) -> impl Iterator<Item = &StatusUpdate> {
-        self.done[self.settled..]
+    /// Lists the status updates that still have to be written to the inbox.
+    pub(crate) fn unsaved_statuses(&self) -> impl Iterator<Item = &StatusUpdate> {
+        self.done[self.saved_statuses..]
             .iter()
-            .map(|done| &done.settlement)
+            .map(|outcome| &outcome.update)
     }
 
-    /// Returns the positions of finished events that still have to be saved.
+    /// Returns the positions of the events in `done`, unless all positions were saved at the start.
     pub(crate) fn unsaved_positions(&self) -> Vec<PositionRow<'e>> {
-        let done: HashSet<i64> = self.done.iter().map(|done| done.settlement.seq).collect();
+        if self.positions_saved {
+            return Vec::new();
+        }
+
+        let done: HashSet<i64> = self.done.iter().map(|outcome| outcome.update.seq).collect();
         self.entity_events
             .iter()
-            .filter(|(_, event)| !self.positions_saved && done.contains(&event.seq))
+            .filter(|(_, event)| done.contains(&event.seq))
             .map(position_row)
             .collect()
     }
 
-    /// Decides an event, and runs its writes unless it waits or fails.
+    /// Decides an event, and runs or buffers its writes.
+    ///
+    /// An event that the order makes wait, or that is refused, writes nothing, and is returned as `Ok` with that status. An effect
+    /// that fails is an `Err`.
     async fn apply(&mut self, conn: &mut Conn<'_>, index: usize) -> Result<EventDecision<'e>> {
-        let planned = &self.events[index];
-        let prepared = planned.prepared;
-        let occasion = DecisionMode::Apply(ApplyOptions {
-            now_ms: self.now,
+        let event = &self.events[index];
+        let matched = event.prepared;
+
+        let mode = DecisionMode::Apply(ApplyOptions {
+            now_ms: self.now_ms,
             checks_rows_first: self.checks_rows_first,
-            has_version_conflict: self.has_conflict(prepared),
+            has_version_conflict: self.has_version_conflict(matched),
         });
-        let decision = decide(
-            conn,
-            &mut self.loader,
-            &mut self.writes,
-            index,
-            planned,
-            occasion,
-        )
-        .await?;
+        let decision = decide(conn, &mut self.loader, &mut self.writes, index, event, mode).await?;
         let comparison = decision.comparison;
-        let unapplied = |settlement: StatusUpdate| EventDecision {
-            comparison: (!settlement.status.is_pending()).then_some(comparison),
-            settlement,
+
+        // All values are converted before the first write, so an event with a bad value has nothing to roll back.
+        let without_writes = |update: StatusUpdate| EventDecision {
+            comparison: if update.status.is_pending() {
+                None
+            } else {
+                Some(comparison)
+            },
+            update,
             effects: Vec::new(),
         };
-        let steps = match (
-            steps(conn, &self.loader, planned, decision.writes).await?,
-            decision.disposition,
-        ) {
-            (Ok(steps), Disposition::Apply) => steps,
-            (Err(failure), _) | (_, Disposition::Refuse(failure)) => {
-                return Ok(unapplied(dead_letter(prepared, &failure)));
-            }
-            (_, Disposition::LacksGrant(message)) => {
-                return Ok(unapplied(lacks_grant(prepared, message)));
-            }
-            (_, Disposition::Wait(reason, until)) => {
-                return Ok(unapplied(waiting(prepared, reason, until)));
-            }
+        let steps = match steps(conn, &self.loader, event, decision.writes).await? {
+            Ok(steps) => steps,
+            Err(failure) => return Ok(without_writes(dead_letter(matched, &failure))),
         };
-        self.writes.begin(conn, planned.event.key()).await?;
-        for (place, step) in steps {
-            let owner = EventEffect::new(index, prepared, place);
+        match decision.disposition {
+            Disposition::Apply => {}
+            Disposition::Refuse(failure) => {
+                return Ok(without_writes(dead_letter(matched, &failure)));
+            }
+            Disposition::LacksGrant(message) => {
+                return Ok(without_writes(lacks_grant(matched, message)));
+            }
+            Disposition::Wait(reason, until_ms) => {
+                return Ok(without_writes(waiting(matched, reason, until_ms)));
+            }
+        }
+
+        self.writes.begin_event(conn, event.event.key()).await?;
+        for (plan_index, step) in steps {
+            let owner = EventEffect::new(index, matched, plan_index);
             self.run_step(conn, owner, step, comparison.is_late())
                 .await?;
         }
         if self.checks_rows_first {
             self.writes.flush_event(conn).await?;
         }
+
+        // The next event is decided against the order as this event leaves it.
         self.loader.snapshot.record(decision.changes);
-        let mut settlement = settlement(prepared, &decision.effects, &comparison);
+        let mut update = status_update(matched, &decision.effects, &comparison);
+
+        // This event may show that two earlier events with the same time were applied in the wrong order.
         let mut note = None;
         for successor in &decision.successors {
             if self.write_again(conn, index, successor).await? {
@@ -357,18 +426,22 @@ impl<'e> Batch<'e> {
                 ));
             }
         }
-        settlement.message = settlement.message.or(note);
+        update.message = update.message.or(note);
+
         if let Some(placement) = decision.placement {
-            self.messages.place(conn, prepared, placement, None).await?;
+            self.messages.place(conn, matched, placement, None).await?;
         }
+
         Ok(EventDecision {
-            settlement,
+            update,
             comparison: Some(comparison),
             effects: decision.effects,
         })
     }
 
-    /// Runs or buffers a step. `is_stale` says whether a newer event of the entity was already applied.
+    /// Passes a row, statements or a message to its buffer. A transition or a handler runs at once, after a flush.
+    ///
+    /// `is_stale` says whether a newer event of the entity was already applied.
     async fn run_step(
         &mut self,
         conn: &mut Conn<'_>,
@@ -376,7 +449,8 @@ impl<'e> Batch<'e> {
         step: WriteStep<'e>,
         is_stale: bool,
     ) -> Result<()> {
-        let prepared = owner.prepared;
+        let matched = owner.matched;
+
         match step {
             WriteStep::Row(row) => self.writes.add_row(conn, owner, row).await?,
             WriteStep::Statements(run) => self.writes.add_statements(conn, owner, run).await?,
@@ -384,36 +458,41 @@ impl<'e> Batch<'e> {
                 take_transition(conn, &mut self.writes, owner, planned, on).await?
             }
             WriteStep::Message(planned) => self.messages.push(PendingMessage {
-                prepared,
+                prepared: matched,
                 effect: owner.effect,
                 planned,
                 is_stale,
-                has_derived_id: derives_ids(conn, prepared).await?,
+                has_derived_id: derives_ids(conn, matched).await?,
             }),
             WriteStep::Handler(handler) => {
-                let (headers, body) = prepared.payload.clone().unwrap_or_default();
-                let event = Event::of(&prepared.event, is_stale, headers, body);
+                let (headers, body) = matched.payload.clone().unwrap_or_default();
+                let event = Event::of(&matched.event, is_stale, headers, body);
                 let answer = self.writes.run_handler(conn, owner, handler, event).await?;
-                self.handler_answers.push((prepared.event.seq, answer));
+                self.handler_answers.push((matched.event.seq, answer));
             }
         }
         Ok(())
     }
 
-    /// Returns whether an earlier event, stored or in this batch, has the same version and different content.
-    fn has_conflict(&self, prepared: &MatchedEvent) -> bool {
-        let event = &prepared.event;
-        if !prepared.source.mapping.counts_changes() || event.position.is_import() {
+    /// Returns whether an earlier event of the entity, stored or in this batch, has the same version and different content.
+    ///
+    /// Example: two events both claim to be version 5 of an order, with different totals. The second has a conflict, and the first
+    /// has none. Imported objects never conflict, and neither do versions that are times.
+    fn has_version_conflict(&self, matched: &MatchedEvent) -> bool {
+        let event = &matched.event;
+        if !matched.source.mapping.counts_changes() || event.position.is_import() {
             return false;
         }
         if self.conflicts.contains(&event.seq) {
             return true;
         }
-        let index = self
-            .entity_events
-            .iter()
-            .position(|(_, other)| other.seq == event.seq);
-        let (Some(index), Some(version)) = (index, event.position.version) else {
+
+        // `conflicts` covers earlier transactions. That leaves the events before this one in the batch.
+        let Some(version) = event.position.version else {
+            return false;
+        };
+        let mut entity_events = self.entity_events.iter();
+        let Some(index) = entity_events.position(|(_, other)| other.seq == event.seq) else {
             return false;
         };
         let (key, _) = self.entity_events[index];
@@ -429,13 +508,9 @@ impl<'e> Batch<'e> {
 }
 
 /// Adds what a write has found out to the decision about its effect.
-fn note_result(
-    prepared: &MatchedEvent,
-    decisions: &mut [EffectDecision<'_>],
-    result: EffectResult,
-) {
-    let decision = &mut decisions[result.place];
-    let effect = prepared.effect(result.place);
+fn note_result(matched: &MatchedEvent, decisions: &mut [EffectDecision<'_>], result: EffectResult) {
+    let decision = &mut decisions[result.plan_index];
+    let effect = matched.effect(result.plan_index);
     match result.rows {
         RowsChanged::OneAbsent => decision.miss_row(),
         RowsChanged::OneDeleted => {
@@ -450,10 +525,10 @@ fn position_row<'e>((key, event): &(&'e EntityKey, &'e ClaimedEvent)) -> Positio
     (key, event.position.version, event.seq)
 }
 
-/// Compares the content of two events as the store does.
-fn is_same_content(one: &ClaimedEvent, other: &ClaimedEvent) -> bool {
-    match (&one.content_hash, &other.content_hash) {
-        (Some(one), Some(other)) => one == other,
-        _ => one.fingerprint == other.fingerprint,
+/// Compares the content of two events as the store does: by content hash if both have one, or else by fingerprint.
+fn is_same_content(event: &ClaimedEvent, other: &ClaimedEvent) -> bool {
+    match (&event.content_hash, &other.content_hash) {
+        (Some(hash), Some(other_hash)) => hash == other_hash,
+        _ => event.fingerprint == other.fingerprint,
     }
 }

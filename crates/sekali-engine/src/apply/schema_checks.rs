@@ -1,9 +1,30 @@
-//! Knows whether each effect still fits its table, so that a migration may come before or after its configuration.
+//! Checks whether each effect still matches its table, so that a migration may be deployed before or after its configuration.
 //!
-//! An effect is checked when the engine starts, and again if one of its events fails. If it no longer fits, its events are
-//! held: they wait without using up attempts. A task checks such an effect until it fits again, and then wakes them.
+//! # When effects are checked
 //!
-//! An effect whose table another session has locked is treated in the same way, so no worker waits for that lock.
+//! Each effect is checked against its table when the engine starts, and again after one of its events has failed. If the database
+//! refuses an effect at the start, and has never accepted it, the start fails, because that is probably a typo.
+//!
+//! # Held events
+//!
+//! If an effect that once matched no longer does, its events are held: they wait without using up attempts. A background task,
+//! [`SchemaChecks::watch`], checks such an effect every second, and wakes the events once it matches again.
+//!
+//! Example: a migration renames a column, and the new configuration is deployed ten minutes later. The first event fails, and the
+//! check finds that the database refuses the effect's statement. That event and all later ones of the effect are held. The engine
+//! with the new configuration wakes them, and none has become a dead letter.
+//!
+//! # Locked tables
+//!
+//! If another session has locked an effect's table, its events are held in the same way, so that no worker waits for the lock.
+//! `Store::write_unless_locked` finds such a lock: it watches a slow transaction from another connection, and rolls it back.
+//! Other locks, such as those on rows, show only when an event is tried. [`locked_rows`] limits how often that happens.
+//!
+//! # Cached column types
+//!
+//! Values are converted by the types of their columns, and those types are cached. So before an apply transaction commits, it
+//! compares a signature of each of its tables with the last one, using [`SchemaChecks::tables`]. If a table has changed, the cache
+//! is dropped and the transaction runs again.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,26 +52,27 @@ mod locked_rows;
 
 use locked_rows::LockedRows;
 
-/// The time between two checks of an effect that does not fit, or whose events keep failing.
+/// The time between two checks of an effect that does not match its table, or whose events keep failing.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The warnings that predict failures, although the database accepts the effect's statements.
+/// A flaw is one of these warnings. They predict that events will fail, although the database accepts the effect's statements.
 const FLAWS: [WarningCode; 3] = [
     WarningCode::UnfilledColumn,
     WarningCode::NoUniqueKey,
     WarningCode::TypeMismatch,
 ];
 
-/// How an effect suits its table.
+/// Whether an effect can write its table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum SchemaStatus {
+    /// The effect matches its table, or has a flaw and was never seen without one. Its events are tried, and may fail as usual.
     #[default]
-    Fits,
-    /// It has a flaw that it once did not have. Its events are tried, and held if they fail.
+    Matches,
+    /// The effect has a flaw, and once had none. Its events are tried, and held if they fail.
     Flawed(String),
-    /// The database refuses one of its statements. Its events are held without a try.
+    /// The database refuses one of the effect's statements. Its events are held without a try.
     Refused(String),
-    /// A lock keeps it from one of its tables. Its events are held without a try.
+    /// Another session has locked one of the effect's tables. Its events are held without a try.
     Locked(ForeignLock),
 }
 
@@ -63,92 +85,109 @@ type SchemaCheckResult = Result<Vec<Warning>, ForeignLock>;
 /// The last check of an effect.
 #[derive(Clone, Default)]
 struct LastSchemaCheck {
-    fit: SchemaStatus,
-    /// When it began, and the [revision](TableWatch::revision) of the tables at that time.
+    status: SchemaStatus,
+    /// When the check began, and the [revision](TableWatch::revision) of the tables at that time. `None` for the check at the start.
     began: Option<(Instant, u64)>,
 }
 
 /// One effect's checks, and their last result.
-struct EffectFit {
+struct EffectChecks {
     source: Arc<str>,
     name: String,
     checks: Vec<Check>,
-    /// The tables whose types it uses.
-    tables: Vec<String>,
-    /// The tables whose locks it would wait for.
-    used: Vec<UsedTable>,
+    /// The tables whose column types the effect uses.
+    typed_tables: Vec<String>,
+    /// The tables whose locks the effect would wait for.
+    used_tables: Vec<UsedTable>,
+    /// A hash of what the effect needs from its tables. It recognises the effect after a restart or a reload.
     digest: String,
+    /// Whether an engine's start, this one or an earlier one, has found the effect without a flaw.
     was_flawless: AtomicBool,
-    /// Whether events were held for it since they were last woken.
+    /// Whether events were held for the effect since they were last woken.
     has_held: AtomicBool,
-    review: Mutex<LastSchemaCheck>,
+    last_check: Mutex<LastSchemaCheck>,
 }
 
-impl EffectFit {
+impl EffectChecks {
     fn new(store: &Store, source: &Source, effect: &Effect) -> Self {
-        let own = source
+        let checks: Vec<Check> = source
             .checks_by_effect()
-            .filter(|(owner, _)| std::ptr::eq(*owner, effect));
-        let checks: Vec<Check> = own.map(|(_, check)| check).collect();
+            .filter(|(owner, _)| std::ptr::eq(*owner, effect))
+            .map(|(_, check)| check)
+            .collect();
         let needs = Vec::from_iter(checks.iter().map(Check::needs)).join("\0");
+
         Self {
             source: source.id.clone(),
             name: effect.name().to_owned(),
-            tables: checks
+            typed_tables: checks
                 .iter()
                 .flat_map(|check| check.tables(store.database()))
                 .collect(),
-            used: checks.iter().flat_map(Check::used_tables).collect(),
+            used_tables: checks.iter().flat_map(Check::used_tables).collect(),
             checks,
             digest: hex::encode(&Sha256::digest(needs)[..16]),
             was_flawless: AtomicBool::new(false),
             has_held: AtomicBool::new(false),
-            review: Mutex::default(),
+            last_check: Mutex::default(),
         }
     }
 
-    /// Checks it, unless it would wait for a lock. Fails with [`Error::Config`] if the database refuses a statement.
+    /// Checks the effect, unless that would wait for a lock. Fails with [`Error::Config`] if the database refuses a statement.
     async fn check(&self, store: &Store, locks: &TableLocks) -> Result<SchemaCheckResult> {
         if self.checks.is_empty() {
             return Ok(Ok(Vec::new()));
         }
-        if let Some((_, lock)) = locks.iter().find(|(table, _)| self.used.contains(table)) {
+        if let Some((_, lock)) = locks
+            .iter()
+            .find(|(table, _)| self.used_tables.contains(table))
+        {
             return Ok(Err(lock.clone()));
         }
+
         let checks = CheckAll::new(store.database(), None, self.checks.clone());
         let checked = store.write_unless_locked(checks.with_codes()).await?;
         Ok(checked.map(|warnings| warnings.concat()))
     }
 
-    /// Turns the result of a check into a fit. Other errors than a refused statement are passed on.
-    fn judge(&self, checked: Result<SchemaCheckResult>) -> Result<SchemaStatus> {
+    /// Turns the result of a check into a status. Any error other than a refused statement is passed on.
+    fn classify(&self, checked: Result<SchemaCheckResult>) -> Result<SchemaStatus> {
         let explain = |problem: &str| {
             let cause = problem.lines().next().unwrap_or_default();
             format!("{} no longer fits its table: {cause}", self.name)
         };
+
         match checked {
             Ok(Err(lock)) => Ok(SchemaStatus::Locked(lock)),
-            Ok(Ok(warnings)) => Ok(flaw(&warnings)
-                .filter(|_| self.was_flawless.load(Ordering::Relaxed))
-                .map_or(SchemaStatus::Fits, |flaw| {
-                    SchemaStatus::Flawed(explain(&flaw.to_string()))
-                })),
+            Ok(Ok(warnings)) => match flaw(&warnings) {
+                // A flaw that was always there is not caused by a migration, so waiting would not help.
+                Some(flaw) if self.was_flawless.load(Ordering::Relaxed) => {
+                    Ok(SchemaStatus::Flawed(explain(&flaw.to_string())))
+                }
+                _ => Ok(SchemaStatus::Matches),
+            },
             Err(Error::Config { problem, .. }) => Ok(SchemaStatus::Refused(explain(&problem))),
             Err(error) => Err(error),
         }
     }
 
-    fn review(&self) -> MutexGuard<'_, LastSchemaCheck> {
-        self.review.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_check(&self) -> MutexGuard<'_, LastSchemaCheck> {
+        self.last_check
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stores the result of a check, and logs it if it is new.
-    fn record(&self, review: LastSchemaCheck) {
-        let former = std::mem::replace(&mut *self.review(), review.clone());
-        let (source, effect) = (&*self.source, &*self.name);
-        match review.fit {
-            fit if fit == former.fit => {}
-            SchemaStatus::Fits => tracing::info!(
+    /// Stores the result of a check, and logs it if the status has changed.
+    fn record(&self, check: LastSchemaCheck) {
+        let previous = std::mem::replace(&mut *self.last_check(), check.clone());
+        if check.status == previous.status {
+            return;
+        }
+
+        let source = &*self.source;
+        let effect = &*self.name;
+        match check.status {
+            SchemaStatus::Matches => tracing::info!(
                 target: "sekali::worker::fit", event = "effect.fits_again", source, effect,
                 "the effect can write its table again"
             ),
@@ -163,32 +202,34 @@ impl EffectFit {
         }
     }
 
-    fn fitted(&self, is_flawless: bool) -> CheckedEffect {
+    /// Returns the stored record which says that the database has once accepted this effect, with or without a flaw.
+    fn as_checked(&self, is_flawless: bool) -> CheckedEffect {
         CheckedEffect {
             digest: self.digest.clone(),
             is_flawless,
         }
     }
 
-    /// Returns whether the task has to check it.
+    /// Returns whether the background task has to keep checking the effect, because events of it are or would be held.
     fn is_watched(&self) -> bool {
         self.has_held.load(Ordering::Relaxed)
             || matches!(
-                self.review().fit,
+                self.last_check().status,
                 SchemaStatus::Refused(_) | SchemaStatus::Locked(_)
             )
     }
 }
 
-/// Reads which tables of these effects are locked.
+/// Reads which tables of these effects are locked. On SQLite, none is.
 async fn read_locks(
     store: &Store,
-    effects: &[&EffectFit],
+    effects: &[&EffectChecks],
 ) -> Result<Vec<(UsedTable, ForeignLock)>> {
-    let used = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.used));
+    let used = BTreeSet::from_iter(effects.iter().flat_map(|effect| &effect.used_tables));
     if store.is_alone() || used.is_empty() {
         return Ok(Vec::new());
     }
+
     let used = used.into_iter().cloned().collect();
     store.read(ReadTableLocks(used)).await
 }
@@ -200,67 +241,91 @@ pub async fn find_table_lock(store: &Store, sources: &Sources) -> Result<Option<
     Ok(locks.into_iter().next().map(|(_, lock)| lock))
 }
 
+/// Returns the first warning that is one of the [`FLAWS`].
 fn flaw(warnings: &[Warning]) -> Option<&Warning> {
     warnings
         .iter()
         .find(|warning| FLAWS.contains(&warning.code))
 }
 
-/// The fit of all effects of an engine. The default has none, so it never holds an event.
+/// The schema checks of all effects of an engine. The default has no effects, so it never holds an event for a table.
 #[derive(Default)]
 pub(crate) struct SchemaChecks {
     /// Each source's effects, in their order.
-    effects: HashMap<Arc<str>, Vec<EffectFit>>,
+    effects: HashMap<Arc<str>, Vec<EffectChecks>>,
+    /// Notices altered tables, whose cached column types are out of date.
     pub(crate) tables: TableWatch,
+    /// The recent waits for locks that no check can show.
     pub(crate) rows: LockedRows,
-    /// Wakes the task when it gets an effect to watch.
+    /// Wakes the background task when it gets an effect to watch.
     has_work: Notify,
 }
 
 impl SchemaChecks {
-    /// Checks all effects. Fails if one does not fit, unless it has fitted before: a typo must stop a rollout, and a
+    /// Checks all effects when an engine starts.
+    ///
+    /// Fails if the database refuses an effect, unless it has accepted that effect before. A typo must stop a rollout, and a
     /// migration must not. An effect whose table is locked is checked once the lock is released.
     pub(crate) async fn check(store: &Store, sources: &Sources) -> Result<Self> {
-        let known = if_granted(store.read(ReadFitted).await)?.unwrap_or_default();
-        let (mut effects, mut new) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+        let accepted_before = if_granted(store.read(ReadFitted).await)?.unwrap_or_default();
         let all = Vec::from_iter(all_effects(store, sources));
         let locks = read_locks(store, &Vec::from_iter(&all)).await?;
+
+        let mut effects = HashMap::<_, Vec<_>>::new();
+        let mut accepted_now = HashSet::new();
         for effect in all {
-            let was_flawless = known.contains(&effect.fitted(true));
+            let was_flawless = accepted_before.contains(&effect.as_checked(true));
             effect.was_flawless.store(was_flawless, Ordering::Relaxed);
+
             let checked = effect.check(store, &locks).await;
             match &checked {
-                Ok(Err(_)) => {}
+                Ok(Err(_lock)) => {}
                 Ok(Ok(warnings)) => {
                     for warning in WarningCommand::Serve.select(warnings) {
                         tracing::warn!(target: "sekali::engine", event = "effect.warning", "{warning}");
                     }
                     let is_flawless = flaw(warnings).is_none();
                     effect.was_flawless.fetch_or(is_flawless, Ordering::Relaxed);
-                    new.extend((!effect.checks.is_empty()).then(|| effect.fitted(is_flawless)));
+                    if !effect.checks.is_empty() {
+                        accepted_now.insert(effect.as_checked(is_flawless));
+                    }
                 }
-                Err(_) if was_flawless || known.contains(&effect.fitted(false)) => {}
-                Err(_) => return checked.map(|_| Self::default()),
+                Err(_) => {
+                    let was_accepted =
+                        was_flawless || accepted_before.contains(&effect.as_checked(false));
+                    if !was_accepted {
+                        return checked.map(|_| Self::default());
+                    }
+                }
             }
-            let fit = effect.judge(checked)?;
-            effect.record(LastSchemaCheck { fit, began: None });
+
+            let status = effect.classify(checked)?;
+            effect.record(LastSchemaCheck {
+                status,
+                began: None,
+            });
             effects
                 .entry(effect.source.clone())
                 .or_default()
                 .push(effect);
         }
-        let new = Vec::from_iter(new.difference(&known).cloned());
-        if !new.is_empty() {
-            if_granted(store.write(RecordFitted(new)).await)?;
+
+        // Later starts have to know which effects were accepted.
+        let newly_accepted = Vec::from_iter(accepted_now.difference(&accepted_before).cloned());
+        if !newly_accepted.is_empty() {
+            if_granted(store.write(RecordFitted(newly_accepted)).await)?;
         }
+
         Ok(Self {
             effects,
             ..Self::default()
         })
     }
 
-    /// Fails if an effect of `next` does not fit, unless `running` has the same one. A reload must not stop events that
-    /// are being applied.
+    /// Checks the new effects of a configuration that is to replace the running one. Fails if the database refuses one of them, or
+    /// its table is locked. A reload must not stop events that are being applied.
+    ///
+    /// An effect that `running` has too is not checked.
     pub(crate) async fn check_replacement(
         store: &Store,
         next: &Sources,
@@ -271,6 +336,7 @@ impl SchemaChecks {
             .collect();
         let new = all_effects(store, next).filter(|effect| !running.contains(&effect.digest));
         let new = Vec::from_iter(new);
+
         let locks = read_locks(store, &Vec::from_iter(&new)).await?;
         for effect in &new {
             if let Err(lock) = effect.check(store, &locks).await? {
@@ -281,32 +347,39 @@ impl SchemaChecks {
         Ok(())
     }
 
-    fn of<'f>(&'f self, prepared: &'f MatchedEvent) -> impl Iterator<Item = &'f EffectFit> + Send {
-        let effects = self.effects.get(&prepared.source.id);
-        prepared
+    /// Lists the checks of the effects that an event has plans for.
+    fn of_event<'f>(
+        &'f self,
+        matched: &'f MatchedEvent,
+    ) -> impl Iterator<Item = &'f EffectChecks> + Send {
+        let effects = self.effects.get(&matched.source.id);
+        matched
             .plans
             .iter()
             .filter_map(move |(index, _)| effects?.get(*index))
     }
 
-    /// Lists the tables whose types these events use.
+    /// Lists the tables whose column types these events use.
     pub(crate) fn tables_of<'f>(&'f self, events: &'f [MatchedEvent]) -> BTreeSet<&'f str> {
         let mut tables = BTreeSet::new();
-        for effect in events.iter().flat_map(|prepared| self.of(prepared)) {
-            tables.extend(effect.tables.iter().map(String::as_str));
+        for effect in events.iter().flat_map(|matched| self.of_event(matched)) {
+            tables.extend(effect.typed_tables.iter().map(String::as_str));
         }
         tables
     }
 
-    /// Returns why an event must be held without a try, if it must.
-    pub(crate) fn refusal(&self, prepared: &MatchedEvent) -> Option<HoldDecision<'_>> {
-        self.hold(prepared, false).or_else(|| {
-            let cause = self.rows.likely_lock(prepared, Instant::now())?;
-            Some(self.hold_for_row(cause))
-        })
+    /// Returns why an event must be held without a try, or `None` if it can be tried. It runs no query.
+    pub(crate) fn hold_before_try(&self, matched: &MatchedEvent) -> Option<HoldDecision<'_>> {
+        let has_failed = false;
+        if let Some(hold) = self.hold_for_table(matched, has_failed) {
+            return Some(hold);
+        }
+
+        let lock = self.rows.likely_lock(matched, Instant::now())?;
+        Some(self.hold_for_row(lock))
     }
 
-    /// Checks the effects of events whose transaction has waited for a lock, if that is on a table.
+    /// Checks the effects of events again after their transaction has waited for a lock. It does nothing unless a table was locked.
     pub(crate) async fn after_lock(
         &self,
         store: &Store,
@@ -316,98 +389,121 @@ impl SchemaChecks {
         if lock.scope != LockScope::Table {
             return Ok(());
         }
-        let mut effects: Vec<&EffectFit> = Vec::new();
-        for effect in events.iter().flat_map(|prepared| self.of(prepared)) {
+
+        let mut effects: Vec<&EffectChecks> = Vec::new();
+        for effect in events.iter().flat_map(|matched| self.of_event(matched)) {
             if !effects.iter().any(|known| std::ptr::eq(*known, effect)) {
                 effects.push(effect);
             }
         }
-        self.review(store, &effects).await
+        self.recheck(store, &effects).await
     }
 
-    /// Notes that an event has waited alone for a lock that no check of its effects shows, and returns its hold.
-    pub(crate) fn locked_out(
+    /// Records that an event, alone in its transaction, has waited for a lock that no check of its effects shows. Returns its hold.
+    pub(crate) fn hold_after_lock_wait(
         &self,
-        prepared: &MatchedEvent,
+        matched: &MatchedEvent,
         mut lock: ForeignLock,
     ) -> HoldDecision<'_> {
-        let used = self.of(prepared).flat_map(|effect| &effect.used);
+        // If the database has not named the row's table, the message names the tables that the event writes.
+        let used = self
+            .of_event(matched)
+            .flat_map(|effect| &effect.used_tables);
         let written = Vec::from_iter(BTreeSet::from_iter(used.filter_map(UsedTable::written)));
         if lock.scope == LockScope::Row && lock.table.is_none() && !written.is_empty() {
             lock.table = Some(written.join(" or "));
         }
-        let cause = lock.to_string();
-        self.rows.note_wait(prepared, &cause, Instant::now());
-        self.hold_for_row(cause)
+
+        let description = lock.to_string();
+        self.rows.note_wait(matched, &description, Instant::now());
+        self.hold_for_row(description)
     }
 
-    fn hold_for_row(&self, cause: String) -> HoldDecision<'_> {
+    fn hold_for_row(&self, description: String) -> HoldDecision<'_> {
         HoldDecision {
-            cause,
-            obstacle: HoldCause::RowLock,
+            description,
+            cause: HoldCause::RowLock,
             effect: None,
-            fits: self,
+            schema_checks: self,
         }
     }
 
-    /// Checks the effects of a failed event again if their tables may have changed. Returns why it must be held, if it must.
+    /// Checks the effects of a failed event again if their tables may have changed. Returns why the event must be held, or `None` if
+    /// its failure counts as usual.
     pub(crate) async fn after_failure(
         &self,
         store: &Store,
-        prepared: &MatchedEvent,
+        matched: &MatchedEvent,
         reason: Reason,
     ) -> Result<Option<HoldDecision<'_>>> {
         use Reason::{Constraint, EffectFailed, ValueOutOfRange, WaitingForRow};
-        if !matches!(
+        let may_be_caused_by_table = matches!(
             reason,
             EffectFailed | Constraint | ValueOutOfRange | WaitingForRow
-        ) {
+        );
+        if !may_be_caused_by_table {
             return Ok(None);
         }
-        let is_last_try = prepared.event.attempt >= i64::from(prepared.source.retry.max_attempts);
-        let is_due = |effect: &&EffectFit| {
-            effect.review().began.is_none_or(|(at, revision)| {
-                // The tables of a user's own statements may not be watched.
-                let may_be_refused =
-                    reason == EffectFailed && (is_last_try || at.elapsed() > RECHECK);
-                may_be_refused || revision != self.tables.revision()
-            })
+
+        // A check is due if a watched table has changed since the last one. But the tables of a user's own statements may not be
+        // watched. So a refused statement also leads to a check, at most once per `RECHECK`, and always before a dead letter.
+        let is_last_try = matched.event.attempt >= i64::from(matched.source.retry.max_attempts);
+        let is_due = |effect: &&EffectChecks| {
+            effect
+                .last_check()
+                .began
+                .is_none_or(|(checked_at, revision)| {
+                    let may_be_refused =
+                        reason == EffectFailed && (is_last_try || checked_at.elapsed() > RECHECK);
+                    may_be_refused || revision != self.tables.revision()
+                })
         };
-        let due = Vec::from_iter(self.of(prepared).filter(is_due));
-        self.review(store, &due).await?;
-        Ok(self.hold(prepared, true))
+        let due = Vec::from_iter(self.of_event(matched).filter(is_due));
+        self.recheck(store, &due).await?;
+
+        let has_failed = true;
+        Ok(self.hold_for_table(matched, has_failed))
     }
 
-    fn hold(&self, prepared: &MatchedEvent, has_failed: bool) -> Option<HoldDecision<'_>> {
-        let effects = self.effects.get(&prepared.source.id)?;
-        prepared.plans.iter().find_map(|(index, _)| {
+    /// Returns a hold for the first of an event's effects whose last check calls for one.
+    ///
+    /// A flaw counts only if the event `has_failed`.
+    fn hold_for_table(&self, matched: &MatchedEvent, has_failed: bool) -> Option<HoldDecision<'_>> {
+        let effects = self.effects.get(&matched.source.id)?;
+        matched.plans.iter().find_map(|(index, _)| {
             let effect = effects.get(*index)?;
-            let (obstacle, cause) = match &effect.review().fit {
-                SchemaStatus::Refused(cause) => (HoldCause::Misfit, cause.clone()),
-                SchemaStatus::Flawed(cause) if has_failed => (HoldCause::Misfit, cause.clone()),
+            let (cause, description) = match &effect.last_check().status {
+                SchemaStatus::Refused(problem) => (HoldCause::TableMismatch, problem.clone()),
+                SchemaStatus::Flawed(problem) if has_failed => {
+                    (HoldCause::TableMismatch, problem.clone())
+                }
                 SchemaStatus::Locked(lock) => (HoldCause::TableLock, lock.to_string()),
-                SchemaStatus::Flawed(_) | SchemaStatus::Fits => return None,
+                SchemaStatus::Flawed(_) | SchemaStatus::Matches => return None,
             };
             Some(HoldDecision {
+                description,
                 cause,
-                obstacle,
                 effect: Some(effect),
-                fits: self,
+                schema_checks: self,
             })
         })
     }
 
-    /// Returns whether any event may be held. The rows that it would create are then missing for others.
+    /// Returns whether any event may be held for a table. Other events may then be missing the rows that it would create.
     pub(crate) fn is_any_held(&self) -> bool {
-        self.effects.values().flatten().any(EffectFit::is_watched)
+        self.effects
+            .values()
+            .flatten()
+            .any(EffectChecks::is_watched)
     }
 
-    async fn review(&self, store: &Store, effects: &[&EffectFit]) -> Result<()> {
+    /// Checks effects again, and wakes the background task if it has to watch one of them.
+    async fn recheck(&self, store: &Store, effects: &[&EffectChecks]) -> Result<()> {
         let began = Some((Instant::now(), self.tables.revision()));
         let locks = read_locks(store, effects).await?;
         for effect in effects {
-            let fit = effect.judge(effect.check(store, &locks).await)?;
-            effect.record(LastSchemaCheck { fit, began });
+            let status = effect.classify(effect.check(store, &locks).await)?;
+            effect.record(LastSchemaCheck { status, began });
             if effect.is_watched() {
                 self.has_work.notify_one();
             }
@@ -415,7 +511,10 @@ impl SchemaChecks {
         Ok(())
     }
 
-    /// Wakes the events that an earlier configuration held, and then those whose effects fit again. Never returns.
+    /// Runs the background task, and never returns.
+    ///
+    /// It first wakes the held events of all sources, since an earlier configuration may have held them. Then it keeps checking the
+    /// effects that hold events, and wakes their sources' events when they match again.
     pub(crate) async fn watch(&self, store: &Store, wake: &WakeSignal) {
         let mut to_wake: BTreeSet<&Arc<str>> = self.effects.keys().collect();
         loop {
@@ -425,6 +524,7 @@ impl SchemaChecks {
                     "could not check whether the effects fit their tables"
                 );
             }
+
             if to_wake.is_empty() && !self.is_any_held() {
                 self.has_work.notified().await;
             }
@@ -432,6 +532,7 @@ impl SchemaChecks {
         }
     }
 
+    /// Checks the watched effects, and wakes the held events of the sources in `to_wake`. A source stays there until that has worked.
     async fn recover<'f>(
         &'f self,
         store: &Store,
@@ -440,14 +541,16 @@ impl SchemaChecks {
     ) -> Result<()> {
         let watched = self.effects.values().flatten();
         let watched = Vec::from_iter(watched.filter(|effect| effect.is_watched()));
-        self.review(store, &watched).await?;
+        self.recheck(store, &watched).await?;
+
         for effect in watched {
-            // Another node may have held its events.
-            if effect.review().fit == SchemaStatus::Fits {
+            // The source is woken even if this node has held nothing, because another node may have.
+            if effect.last_check().status == SchemaStatus::Matches {
                 effect.has_held.store(false, Ordering::Relaxed);
                 to_wake.insert(&effect.source);
             }
         }
+
         while let Some(source) = to_wake.first() {
             if wake_held(store, source).await? > 0 {
                 wake.announce();
@@ -457,7 +560,7 @@ impl SchemaChecks {
         Ok(())
     }
 
-    /// Wakes the events that this engine has held. The next one may have a configuration that fits.
+    /// Wakes the events that this engine has held, when it stops. The next engine may have a configuration that matches the tables.
     pub(crate) async fn release(&self, store: &Store) -> Result<()> {
         for (source, effects) in &self.effects {
             if effects
@@ -471,49 +574,51 @@ impl SchemaChecks {
     }
 }
 
-fn all_effects(store: &Store, sources: &Sources) -> impl Iterator<Item = EffectFit> + Send {
+/// Builds the checks of each effect of each source. It runs none of them.
+fn all_effects(store: &Store, sources: &Sources) -> impl Iterator<Item = EffectChecks> + Send {
     sources.iter().flat_map(move |source| {
         source
             .effects
             .iter()
-            .map(move |effect| EffectFit::new(store, source, effect))
+            .map(move |effect| EffectChecks::new(store, source, effect))
     })
 }
 
 /// What a held event waits for.
 #[derive(Clone, Copy)]
 pub(crate) enum HoldCause {
-    /// An effect no longer fits its table.
-    Misfit,
+    /// An effect no longer matches its table.
+    TableMismatch,
     /// An effect's table is locked.
     TableLock,
-    /// Any other lock, whose end only another try can show.
+    /// Any other lock. Only another try can show that it has ended.
     RowLock,
 }
 
 /// The decision to hold an event.
 pub(crate) struct HoldDecision<'f> {
-    /// What does not fit, or what is locked. It contains no data from a sender.
-    pub(crate) cause: String,
-    pub(crate) obstacle: HoldCause,
-    /// The effect whose recovery wakes the event.
-    effect: Option<&'f EffectFit>,
-    fits: &'f SchemaChecks,
+    /// Says what does not match, or what is locked. It contains no data from a sender.
+    pub(crate) description: String,
+    pub(crate) cause: HoldCause,
+    /// The effect whose recovery wakes the event. `None` for [`HoldCause::RowLock`].
+    effect: Option<&'f EffectChecks>,
+    schema_checks: &'f SchemaChecks,
 }
 
 impl HoldDecision<'_> {
-    /// Notes that the event is stored as held. Before that, waking the source would miss it.
-    pub(crate) fn done(self) {
+    /// Tells the background task to watch the effect. Call it only after the event is stored as held, or the task could wake the
+    /// source too early and miss the event.
+    pub(crate) fn confirm_stored(self) {
         if let Some(effect) = self.effect {
             effect.has_held.store(true, Ordering::Relaxed);
-            self.fits.has_work.notify_one();
+            self.schema_checks.has_work.notify_one();
         }
     }
 }
 
-/// Looks for changes in the tables of some events, after their transaction has failed.
+/// The transaction that looks for changes in some tables, after an apply transaction has failed.
 pub(crate) struct RefreshTables {
-    pub(crate) fits: Arc<SchemaChecks>,
+    pub(crate) schema_checks: Arc<SchemaChecks>,
     pub(crate) tables: Vec<String>,
 }
 
@@ -523,7 +628,7 @@ impl Transaction for RefreshTables {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let tables = self.tables.iter().map(String::as_str).collect();
-        self.fits
+        self.schema_checks
             .tables
             .refresh(conn, &tables)
             .await

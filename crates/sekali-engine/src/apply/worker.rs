@@ -29,11 +29,15 @@ pub(super) mod watchdog;
 /// The state that all workers of a process share.
 #[derive(Clone)]
 pub(crate) struct Worker {
+    /// Claims, renews and releases events. It also has the store, the scheduler and the limits.
     pub(crate) claims: QueueConsumer,
     pub(crate) sources: Sources,
     pub(crate) owners: OwnerCache,
+    /// Knows whether each effect matches its table, and so which events must be held.
     pub(crate) fits: Arc<SchemaChecks>,
+    /// The events that wait for a row, to wake them when a worker writes it.
     pub(crate) waiters: Arc<WaitingEvents>,
+    /// Which optional tables of Sekali the database role may use.
     pub(crate) grants: Grants,
     pub(crate) clock: Clock,
     /// Sends events to applications.

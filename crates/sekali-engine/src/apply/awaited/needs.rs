@@ -1,4 +1,10 @@
-//! Says which row an event waits for: one that its writes need, and whose absence would fail it as its last try failed.
+//! Finds the rows that an event may be waiting for.
+//!
+//! Such a row is needed by one of the writes that the event would run now, and its absence would give the very error that is
+//! stored for the event's last try. Nothing here checks whether the row exists: `find` does that.
+//!
+//! Example: an event looks up a customer and a product, and its stored error says that the customer is missing. Only the
+//! customer's row is listed.
 
 use std::collections::HashMap;
 
@@ -9,40 +15,40 @@ use sekali_order::IfAbsent;
 use crate::apply::load::lookups::PendingLookup;
 use crate::apply::missing_row::MissingRow;
 use crate::apply::prepare::MatchedEvent;
-use crate::apply::write::{ConvertedWrite, WriteStep, absent_row, incomplete_row};
+use crate::apply::write::{ConvertedWrite, StatementsRun, WriteStep, absent_row, incomplete_row};
 use crate::sources::effect::{EffectPlan, RowKey};
 
 /// A row that an event needs.
 pub(super) struct AwaitedRow<'a> {
     pub(super) finder: &'a RowFinder,
     pub(super) key: Vec<Cell>,
-    /// Whether nothing but the row can end the wait. Otherwise a trigger or a user's statement might.
+    /// Whether a try is certain to fail while the row is absent. Otherwise a trigger or a user's statement might end the wait.
     pub(super) is_certain: bool,
 }
 
-/// The foreign keys of tables, each with a search for its parents.
+/// The foreign keys of each table, each with a finder for the rows that it refers to.
 #[derive(Default)]
 pub(super) struct ForeignKeys(HashMap<String, Vec<(ForeignKey, RowFinder)>>);
 
 /// What a waiting event would do now.
 pub(super) struct RetryPrediction<'e> {
-    pub(super) prepared: &'e MatchedEvent,
-    /// Each with the index of its plan.
+    pub(super) matched: &'e MatchedEvent,
+    /// The writes that a try would run, each with the index of its plan.
     pub(super) steps: Vec<(usize, WriteStep<'e>)>,
-    /// Why its last try failed.
+    /// The stored error of the last try.
     pub(super) message: &'e str,
 }
 
 impl RetryPrediction<'_> {
-    /// Reads the foreign keys that [`Self::needs`] has to know.
-    pub(super) async fn read_keys(
+    /// Reads the foreign keys that [`Self::awaited_rows`] has to know, unless `known` has them.
+    pub(super) async fn read_foreign_keys(
         &self,
         conn: &mut Conn<'_>,
         known: &mut ForeignKeys,
     ) -> Result<(), DbError> {
         for (plan, step) in &self.steps {
             if let WriteStep::Row(row) = step
-                && self.has_violated_key(*plan)
+                && self.has_violated_foreign_key(*plan)
                 && let table = row.write.table()
                 && !known.0.contains_key(table)
             {
@@ -58,119 +64,165 @@ impl RetryPrediction<'_> {
         Ok(())
     }
 
-    /// Lists the rows that it may be waiting for.
-    pub(super) fn needs<'a>(&'a self, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
-        let mut all = Vec::new();
-        for (place, (plan, step)) in self.steps.iter().enumerate() {
-            for mut row in self.needs_of(*plan, step, keys) {
-                row.is_certain &= place == 0;
-                if !self.may_create(row.finder.key().table(), place) {
-                    all.push(row);
+    /// Lists the rows that the event may be waiting for.
+    pub(super) fn awaited_rows<'a>(&'a self, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
+        let mut awaited = Vec::new();
+        for (step_index, (plan_index, step)) in self.steps.iter().enumerate() {
+            let rows = match step {
+                WriteStep::Row(write) => self.awaited_by_write(*plan_index, write, keys),
+                WriteStep::Statements(run) => self.awaited_by_statements(*plan_index, run),
+                WriteStep::Transition(..) | WriteStep::Message(_) | WriteStep::Handler(_) => {
+                    continue;
+                }
+            };
+
+            for mut row in rows {
+                // An earlier step might create the row, through a trigger or a user's statement.
+                if step_index > 0 {
+                    row.is_certain = false;
+                }
+                if !self.is_written_by_other_step(row.finder.key().table(), step_index) {
+                    awaited.push(row);
                 }
             }
         }
-        all
+        awaited
     }
 
-    fn needs_of<'a>(
+    /// Lists the rows that the write of a row may be waiting for.
+    fn awaited_by_write<'a>(
         &'a self,
-        plan: usize,
-        step: &'a WriteStep<'_>,
+        plan_index: usize,
+        write: &'a ConvertedWrite<'_>,
         keys: &'a ForeignKeys,
     ) -> Vec<AwaitedRow<'a>> {
-        let (lookups, others): (Vec<&PendingLookup>, _) = match step {
-            WriteStep::Row(row) if row.unresolved.iter().any(|one| row.is_skipped_without(one)) => {
-                return Vec::new();
-            }
-            WriteStep::Row(row) if row.may_miss_row() => {
-                (row.unresolved.iter().collect(), Vec::new())
-            }
-            WriteStep::Row(row) if self.has_violated_key(plan) => (Vec::new(), parents(row, keys)),
-            WriteStep::Row(row) => (
-                row.unresolved.iter().collect(),
-                Vec::from_iter(self.own_row(plan, row)),
-            ),
-            WriteStep::Statements(run) => {
-                let waits = run.if_absent == IfAbsent::Wait
-                    && self.has_failed_with(plan, &MissingRow::Unchanged);
-                let named = run.statements.row.as_ref().filter(|_| waits);
-                (
-                    run.unresolved.iter().collect(),
-                    Vec::from_iter(
-                        named.and_then(|(key, finder)| keyed(key, finder, run.key, false)),
-                    ),
-                )
-            }
-            WriteStep::Transition(..) | WriteStep::Message(_) | WriteStep::Handler(_) => {
-                return Vec::new();
-            }
+        // If a lookup of the key finds nothing, this write is skipped, and so needs no row at all.
+        let may_be_skipped = write
+            .unresolved
+            .iter()
+            .any(|lookup| write.is_skipped_without(lookup));
+        if may_be_skipped {
+            return Vec::new();
+        }
+
+        let looked_up = self.missed_lookups(plan_index, &write.unresolved);
+        if write.may_miss_row() {
+            looked_up.collect()
+        } else if self.has_violated_foreign_key(plan_index) {
+            referenced_rows(write, keys)
+        } else {
+            looked_up
+                .chain(self.missed_target_row(plan_index, write))
+                .collect()
+        }
+    }
+
+    /// Lists the rows that a user's statements may be waiting for: those that they look up, and the one that they name.
+    fn awaited_by_statements<'a>(
+        &'a self,
+        plan_index: usize,
+        run: &'a StatementsRun<'_>,
+    ) -> Vec<AwaitedRow<'a>> {
+        let has_missed_named_row = run.if_absent == IfAbsent::Wait
+            && self.has_failed_with(plan_index, &MissingRow::Unchanged);
+        let named_row = match &run.statements.row {
+            Some((key, finder)) if has_missed_named_row => row_by_key(key, finder, run.key, false),
+            _ => None,
         };
-        lookups
-            .into_iter()
-            .filter(|one| self.has_failed_with(plan, &one.missing_row()))
-            .map(|one| AwaitedRow {
-                finder: &one.lookup.finder,
-                key: vec![one.value.clone()],
-                is_certain: true,
-            })
-            .chain(others)
+
+        self.missed_lookups(plan_index, &run.unresolved)
+            .chain(named_row)
             .collect()
     }
 
-    /// Returns the row of a write that could not create it.
-    fn own_row(&self, plan: usize, write: &ConvertedWrite<'_>) -> Option<AwaitedRow<'_>> {
-        let planned = self.prepared.plan(plan).and_then(EffectPlan::row)?;
+    /// Lists the rows of those lookups that the stored error names.
+    fn missed_lookups<'a>(
+        &'a self,
+        plan_index: usize,
+        lookups: &'a [PendingLookup],
+    ) -> impl Iterator<Item = AwaitedRow<'a>> {
+        lookups
+            .iter()
+            .filter(move |pending| self.has_failed_with(plan_index, &pending.missing_row()))
+            .map(|pending| AwaitedRow {
+                finder: &pending.lookup.finder,
+                key: vec![pending.value.clone()],
+                is_certain: true,
+            })
+    }
+
+    /// Returns the row that a write changes, if the last try failed because it was absent and the write could not create it.
+    fn missed_target_row(
+        &self,
+        plan_index: usize,
+        write: &ConvertedWrite<'_>,
+    ) -> Option<AwaitedRow<'_>> {
+        let planned = self.matched.plan(plan_index).and_then(EffectPlan::row)?;
         let missing = if write.row.must_exist {
             absent_row(write.write, &write.row)
         } else {
             incomplete_row(&write.row)
         };
-        keyed(
+        let row = row_by_key(
             &planned.effect.key,
             &planned.effect.finder,
             &planned.cells,
             write.row.must_exist,
-        )
-        .filter(|_| self.has_failed_with(plan, &missing))
+        )?;
+
+        if self.has_failed_with(plan_index, &missing) {
+            Some(row)
+        } else {
+            None
+        }
     }
 
-    /// Returns whether another step than the one at `place` writes a table.
-    fn may_create(&self, table: &str, place: usize) -> bool {
-        self.steps.iter().enumerate().any(|(other, (_, step))| {
-            other != place
-                && matches!(step, WriteStep::Row(row) if is_same_table(row.write.table(), table))
-        })
+    /// Returns whether another step of the event writes a table. That step may create the missing row.
+    fn is_written_by_other_step(&self, table: &str, step_index: usize) -> bool {
+        self.steps.iter().enumerate().any(|(other_index, (_, step))| {
+other_index != step_index
+&& matches!(step, WriteStep::Row(row) if is_same_table(row.write.table(), table))
+})
     }
 
-    fn has_failed_with(&self, plan: usize, missing: &MissingRow) -> bool {
-        let effect = self.prepared.effect(plan).name();
-        missing.is_stored_as(effect, &self.prepared.event.private, self.message)
+    /// Returns whether the stored error is the one that a plan gets if this row is missing.
+    fn has_failed_with(&self, plan_index: usize, missing: &MissingRow) -> bool {
+        let effect = self.matched.effect(plan_index).name();
+        missing.is_stored_as(effect, &self.matched.event.private, self.message)
     }
 
-    /// Only the database's own words are stored. If it speaks another language, the event is simply tried.
-    fn has_violated_key(&self, plan: usize) -> bool {
-        self.message.starts_with(self.prepared.effect(plan).name())
+    /// Returns whether the stored error says that a plan violated a foreign key.
+    ///
+    /// Only the database's message is stored. If the server reports errors in another language, this is `false`, and the
+    /// event is tried.
+    fn has_violated_foreign_key(&self, plan_index: usize) -> bool {
+        self.message
+            .starts_with(self.matched.effect(plan_index).name())
             && Violation::ForeignKey.is_named_in(self.message)
     }
 }
 
-/// Returns the row whose key starts `cells`, unless a part of that key has to be looked up.
-pub(super) fn keyed<'a>(
+/// Returns the row whose key is at the start of `cells`. Returns `None` if a part of that key has to be looked up.
+pub(super) fn row_by_key<'a>(
     key: &RowKey,
     finder: &'a RowFinder,
     cells: &[Cell],
     is_certain: bool,
 ) -> Option<AwaitedRow<'a>> {
     let values = cells.get(..key.columns.len())?;
-    key.lookups.iter().all(Option::is_none).then(|| AwaitedRow {
+    if key.lookups.iter().any(Option::is_some) {
+        return None;
+    }
+
+    Some(AwaitedRow {
         finder,
         key: values.to_vec(),
         is_certain,
     })
 }
 
-/// Lists the rows that a write's foreign keys refer to.
-fn parents<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
+/// Lists the rows that a write's foreign keys refer to. A key is left out unless the write has a value for each of its columns.
+fn referenced_rows<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<AwaitedRow<'a>> {
     let value = |(column, _): &(String, String)| {
         let index = write
             .write
@@ -179,6 +231,7 @@ fn parents<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<Awaited
             .position(|name| name.eq_ignore_ascii_case(column))?;
         Some(write.row.cell(index).clone()).filter(|cell| cell.is_value() && *cell != Cell::Null)
     };
+
     let keys = keys.0.get(write.write.table()).into_iter().flatten();
     keys.filter_map(|(key, finder)| {
         Some(AwaitedRow {
@@ -190,11 +243,12 @@ fn parents<'a>(write: &ConvertedWrite<'_>, keys: &'a ForeignKeys) -> Vec<Awaited
     .collect()
 }
 
+/// Pairs a foreign key with a finder for the rows that it refers to.
 fn with_finder(key: ForeignKey) -> (ForeignKey, RowFinder) {
     let columns = key
         .columns
         .iter()
-        .map(|(own, parents)| (parents.clone(), own.clone()));
+        .map(|(column, parent_column)| (parent_column.clone(), column.clone()));
     let finder = RowFinder::new(key.parent.clone(), columns.collect(), None);
     (key, finder)
 }

@@ -1,9 +1,27 @@
-//! The apply transaction: effects, entity positions, attempt rows and inbox marks of a batch commit together.
+//! The apply transaction: the effects, entity positions, attempt rows and inbox statuses of a batch commit together.
 //!
 //! Entities and shared rows are locked first, in key order. Each event is then compared with its entity's state after the previous
-//! one. On a networked database, the writes of independent events share a round trip.
+//! event. On a networked database, the writes of independent events share a round trip.
 //!
-//! A failing effect rolls the whole transaction back. The worker then runs it again with a savepoint per event.
+//! # If one event fails
+//!
+//! If an effect fails, [`Apply`] returns the error, and the whole transaction is rolled back. The worker then runs the events again,
+//! usually with [`BatchOptions::uses_savepoints`]. This time only the faulty event is rolled back, and the others commit. It is
+//! returned in [`BatchResult::rolled_back`], and the worker schedules its retry or makes it a dead letter in another transaction.
+//! If savepoints cannot help, as after a timeout, the worker runs each event that may be at fault alone.
+//!
+//! A write that misses a row which it needs is such a failure too, but its event then waits for the row.
+//!
+//! An event causes no rollback if it is stopped before its first write, because it waits for an earlier version, or has a value
+//! that its column cannot store. Its status, `received` or `dead_letter`, commits with the others.
+//!
+//! # Limits
+//!
+//! A transaction has at most `Limits::apply_len` events. It starts no further event once [`Apply::budget`] or
+//! [`Apply::effects_budget`] is used up, and commits those that it has. The first event always runs. The rest stay leased.
+//!
+//! SQLite has one writer, so deliveries wait for the end of an apply transaction. The budget there is `Limits::apply_budget`,
+//! 20 ms by default. A statement that takes longer than that while deliveries wait is interrupted, and its event is retried.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -31,13 +49,15 @@ use crate::store::{AttemptResults, LeasedMessage, Leases, write_messages};
 /// The time allowed for Sekali's own statements in one transaction, including lock waits.
 const OWN_STATEMENTS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Applies a range of prepared events.
+/// The transaction that applies a range of a worker's events.
 pub(crate) struct Apply {
     pub(crate) events: Arc<[MatchedEvent]>,
+    /// The part of `events` that is this batch. Indexes in results and errors count from its start.
     pub(crate) range: Range<usize>,
     pub(crate) sources: Sources,
     pub(crate) owners: OwnerCache,
-    pub(crate) fits: Arc<SchemaChecks>,
+    pub(crate) schema_checks: Arc<SchemaChecks>,
+    /// Whether to store the keys of the events' rows, so that a search for a key finds its events.
     pub(crate) indexes_row_keys: bool,
     /// All leases of the worker, including those on these events.
     pub(crate) leases: Leases,
@@ -52,6 +72,7 @@ pub(crate) struct Apply {
     pub(crate) longest_effect: Duration,
     /// The destinations that receive each entity's messages in order.
     pub(crate) in_order: Arc<HashSet<Arc<str>>>,
+    /// Set if this process has a relay, to which new messages can be handed over in memory.
     pub(crate) relay: Option<RelayHandover>,
     /// A time before the transaction began.
     pub(crate) created_at: Instant,
@@ -59,9 +80,10 @@ pub(crate) struct Apply {
 
 /// The result of a committed transaction.
 pub(crate) struct BatchResult {
-    /// The finished events, in order. Events beyond the budget are neither here nor in `rolled_back`.
+    /// The events whose new status is committed, in order: applied events, dead letters, and events that the order makes wait.
+    /// Events beyond the budget are neither here nor in `rolled_back`.
     pub(crate) done: Vec<EventOutcome>,
-    /// The events that failed. They are still leased.
+    /// The events that failed in their savepoints. They are still leased, and their failures are not recorded yet.
     pub(crate) rolled_back: Vec<RolledBack>,
     /// The answers for synchronous senders, by `seq`.
     pub(crate) answers: Vec<(i64, StoredAnswer)>,
@@ -80,12 +102,14 @@ pub(crate) struct BatchResult {
 /// The new messages for one destination, written under the relay's lease.
 pub(crate) struct HandedChunk {
     pub(crate) reservation: RelayReservation,
+    /// The chunk's id, and the `seq`s of its messages.
     pub(crate) chunk: (i64, Vec<i64>),
+    /// `None` if the relay has to read the messages from the outbox.
     pub(crate) messages: Option<Vec<LeasedMessage>>,
 }
 
 impl Transaction for Apply {
-    /// `None` if it has only stored the owner of a table, and has to run again.
+    /// `None` if the transaction has only stored the owner of a table, and applied no event. The caller has to run it again.
     type Output = Option<BatchResult>;
     const STEP: &'static str = APPLY_STEP;
 
@@ -101,72 +125,98 @@ impl Transaction for Apply {
 
     fn runs_only_own_statements(&self) -> bool {
         let events = &self.events[self.range.clone()];
-        let mut effects = events.iter().flat_map(|prepared| &prepared.source.effects);
+        let mut effects = events.iter().flat_map(|matched| &matched.source.effects);
         !self.options.uses_savepoints && !effects.any(Effect::runs_user_code)
     }
 
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         self.events[self.range.clone()]
             .iter()
-            .flat_map(|prepared| {
-                prepared
+            .flat_map(|matched| {
+                matched
                     .plans
                     .iter()
-                    .map(|(effect, _)| &prepared.source.effects[*effect])
+                    .map(|(effect, _)| &matched.source.effects[*effect])
             })
             .flat_map(Effect::statement_batches)
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<BatchResult>> {
         let started = Instant::now();
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let events = &self.events[self.range.clone()];
-        let (watch, tables) = (&self.fits.tables, self.fits.tables_of(events));
-        let begun = watch.begin(conn, &tables).await.step(Self::STEP)?;
-        let mut planned = Vec::with_capacity(events.len());
-        for prepared in events {
-            planned.push(EventWithValues::of(conn, self.sources.tables(), prepared).await?);
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let batch_events = &self.events[self.range.clone()];
+
+        // Values are converted by cached column types. `confirm` below checks that those were still right.
+        let table_watch = &self.schema_checks.tables;
+        let tables = self.schema_checks.tables_of(batch_events);
+        let changes_at_start = table_watch.begin(conn, &tables).await.step(Self::STEP)?;
+
+        let mut events = Vec::with_capacity(batch_events.len());
+        for matched in batch_events {
+            events.push(EventWithValues::of(conn, self.sources.tables(), matched).await?);
         }
-        let ordered: Vec<_> = planned.iter().map(|planned| &planned.event).collect();
-        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now);
-        // A new owner is committed first. Otherwise a slow effect would hold up every other writer of its table.
-        if !conn.is_local() && loader.claim_owners(conn, &ordered).await? {
+        let order_events: Vec<_> = events.iter().map(|event| &event.event).collect();
+
+        // The first event that ever writes a table decides who owns its rows. Other writers of the table wait until that is
+        // committed, so it is committed at once, before any slow effect. SQLite has no other writers to hold up.
+        let mut loader = SnapshotLoader::new(&self.sources, &self.owners, now_ms);
+        if !conn.is_local() && loader.claim_owners(conn, &order_events).await? {
             return Ok(None);
         }
-        loader.lock_batch(conn, &ordered).await?;
-        let mut batch = Batch::begin(self.options, conn, &planned, loader, now).await?;
+
+        loader.lock_batch(conn, &order_events).await?;
+        let mut batch = Batch::begin(self.options, conn, &events, loader, now_ms).await?;
         batch.read_guards(conn).await?;
-        for index in 0..events.len() {
-            let is_full =
+
+        for index in 0..batch_events.len() {
+            let is_out_of_time =
                 started.elapsed() >= self.budget || batch.writes.took() >= self.effects_budget;
-            if index > 0 && is_full {
+            if index > 0 && is_out_of_time {
                 break;
             }
             batch.process(conn, index).await?;
         }
         batch.flush(conn).await?;
-        watch.confirm(conn, &tables, begun).await.step(Self::STEP)?;
-        self.record(conn, batch, now).await.map(Some)
+
+        // If one of the tables was altered meanwhile, this fails, and the transaction runs again with the new types.
+        table_watch
+            .confirm(conn, &tables, changes_at_start)
+            .await
+            .step(Self::STEP)?;
+        self.write_results(conn, batch, now_ms).await.map(Some)
     }
 }
 
 impl Apply {
-    /// Writes the results of a batch whose effects have run.
-    async fn record(&self, conn: &mut Conn<'_>, batch: Batch<'_>, now: i64) -> Result<BatchResult> {
+    /// Writes to Sekali's own tables what a batch has done, after its effects have run.
+    ///
+    /// Fails with [`Error::LostLease`] if another worker has taken over one of the events. The effects are then rolled back too.
+    async fn write_results(
+        &self,
+        conn: &mut Conn<'_>,
+        batch: Batch<'_>,
+        now_ms: i64,
+    ) -> Result<BatchResult> {
         let events = &self.events[self.range.clone()];
-        let done: HashSet<i64> = batch
+        let done_seqs: HashSet<i64> = batch
             .done
             .iter()
-            .map(|done| events[done.index].event.seq)
+            .map(|outcome| events[outcome.index].event.seq)
             .collect();
+
         let answers = batch.answers();
-        let encoded = encode_answers(&answers);
+        let encoded_answers = encode_answers(&answers);
         let delivery_answers = batch.delivery_answers(&self.leases, &answers);
-        let rows = batch.messages.rows(&self.in_order);
-        let mut written = write_messages(conn, &rows, now)
+
+        let message_rows = batch.messages.rows(&self.in_order);
+        let mut written = write_messages(conn, &message_rows, now_ms)
             .await
             .map_err(blame_refused_message)?;
-        let (mut queued, mut reserved) = (Vec::new(), Vec::new());
+
+        // If this process's relay can take a chunk of messages, the chunk is stored under the relay's lease, and handed over
+        // in memory after the commit. Any other chunk is queued for a relay to claim.
+        let mut queued = Vec::new();
+        let mut reserved = Vec::new();
         for chunk in std::mem::take(&mut written.chunks) {
             let (destination, seqs) = chunk.content();
             let reserve =
@@ -180,39 +230,42 @@ impl Apply {
             .iter()
             .map(|(chunk, reservation)| (chunk, &reservation.lease))
             .collect();
-        let indexed = if self.indexes_row_keys {
-            &batch.done[..]
-        } else {
-            &[]
-        };
-        let row_keys: Vec<_> = indexed
-            .iter()
-            .flat_map(|done| events[done.index].row_keys())
-            .collect();
+
+        let mut row_keys = Vec::new();
+        if self.indexes_row_keys {
+            for outcome in &batch.done {
+                row_keys.extend(events[outcome.index].row_keys());
+            }
+        }
+
+        // The events that are not in `done` stay in their chunks, under a renewed lease.
         let results = AttemptResults {
             row_keys: &row_keys,
-            kept: &encoded,
+            kept: &encoded_answers,
             answers: &delivery_answers,
             messages: &queued,
             handed: &leased,
-            settlements: batch.unsettled().collect(),
+            settlements: batch.unsaved_statuses().collect(),
             attempts: &batch.attempts,
             entities: Some(&batch.loader.snapshot.entities),
             origins: &batch.loader.changed(),
             positions: batch.unsaved_positions(),
-            left: &self.leases.remainders_after(|seq| done.contains(&seq)),
-            until: now.saturating_add(self.lease_ms),
+            left: &self.leases.remainders_after(|seq| done_seqs.contains(&seq)),
+            until: now_ms.saturating_add(self.lease_ms),
         };
-        let ids = results.write(conn, now).await?;
+        let chunk_ids = results.write(conn, now_ms).await?;
+
         let handed = reserved
             .into_iter()
-            .zip(ids)
+            .zip(chunk_ids)
             .map(|((chunk, reservation), id)| {
                 let (destination, seqs) = chunk.content();
                 HandedChunk {
                     reservation,
                     chunk: (id, seqs.to_vec()),
-                    messages: batch.messages.for_relay(destination, &rows, &written),
+                    messages: batch
+                        .messages
+                        .for_relay(destination, &message_rows, &written),
                 }
             });
         Ok(BatchResult {
@@ -228,8 +281,10 @@ impl Apply {
     }
 }
 
-/// Turns a refused outbox row into a failure of the batch, so that its event is isolated and does not block the others
-/// forever.
+/// Turns an outbox row that the database refused into a failure of all events of the batch. Other errors are returned unchanged.
+///
+/// After an error of the store, the same batch would be retried forever. After this failure, the worker runs each event alone,
+/// so only the event with that message fails.
 fn blame_refused_message(error: Error) -> Error {
     match error {
         Error::Store { source, .. }

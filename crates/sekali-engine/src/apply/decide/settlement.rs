@@ -1,4 +1,4 @@
-//! Turns the decision about an event into its status, its answer and its attempt rows. No I/O.
+//! Turns the decision about an event into its status update, its answer and its attempt rows. It does no I/O.
 
 use std::time::Duration;
 
@@ -13,138 +13,166 @@ use crate::apply::prepare::{Exclusion, MatchedEvent};
 use crate::sources::source::Source;
 use crate::store::{Attempt, DeliveryAnswer, EncodedAnswer, StatusUpdate};
 
-/// Returns the state in which an event is left after its effects have run.
-pub(crate) fn settlement(
-    prepared: &MatchedEvent,
+/// Returns the status of an event whose effects have run.
+///
+/// If the source's application refused the forward, the status is `processed` with the reason `message_refused`. Otherwise the
+/// decisions about the effects determine it.
+pub(crate) fn status_update(
+    matched: &MatchedEvent,
     effects: &[EffectDecision<'_>],
     comparison: &Comparison,
 ) -> StatusUpdate {
-    let mut settlement = StatusUpdate {
-        detail: forward_detail(prepared).or_else(|| mismatch(prepared)),
-        ..processed(prepared)
+    let mut update = StatusUpdate {
+        detail: forward_detail(matched).or_else(|| mismatch(matched)),
+        ..processed(matched)
     };
-    if let Some(status) = refusal(prepared) {
-        settlement.reason = Some(Reason::MessageRefused);
+
+    if let Some(status) = refused_status(matched) {
+        update.reason = Some(Reason::MessageRefused);
         let error = RequestError::Answered {
             status,
             body: "",
             clock: None,
         };
-        settlement.message = Some(error.to_string());
-        return settlement;
+        update.message = Some(error.to_string());
+        return update;
     }
-    let outcome = order::AppliedStatus::of(effects, comparison, prepared.answer.is_some());
-    settlement.status = outcome.status;
-    settlement.reason = outcome.reason;
-    settlement.message = match outcome.ignored_step {
+
+    let outcome = order::AppliedStatus::of(effects, comparison, matched.answer.is_some());
+    update.status = outcome.status;
+    update.reason = outcome.reason;
+    update.message = match outcome.ignored_step {
         Some([from, to]) => Some(format!("from {from} to {to}")),
-        None => notes(prepared, effects),
+        None => notes(matched, effects),
     };
-    settlement
+    update
 }
 
-/// Joins what an event's handlers, its exclusion and its effects have to say.
-fn notes(prepared: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<String> {
-    let handled = prepared.handled.iter().map(|answer| answer.summary.clone());
-    let excluded = prepared.excluded.as_ref().map(|exclusion| match exclusion {
-        Exclusion::Environment(own) => prepared.source.explain_exclusion(*own),
+/// Joins the notes of an event's handlers, its exclusion and its effects into one message. Returns `None` if there is no note.
+fn notes(matched: &MatchedEvent, effects: &[EffectDecision<'_>]) -> Option<String> {
+    let handled = matched.handled.iter().map(|answer| answer.summary.clone());
+    let excluded = matched.excluded.as_ref().map(|exclusion| match exclusion {
+        Exclusion::Environment(environment) => matched.source.explain_exclusion(*environment),
         Exclusion::Contradiction(problem) => problem.clone(),
     });
-    let notes = handled
-        .chain(excluded)
-        .chain(effects.iter().filter_map(EffectDecision::explanation));
-    let notes = notes.collect::<Vec<_>>().join("; ");
-    (!notes.is_empty()).then(|| storable(&notes))
+    let of_effects = effects.iter().filter_map(EffectDecision::explanation);
+
+    let notes: Vec<_> = handled.chain(excluded).chain(of_effects).collect();
+    let message = notes.join("; ");
+    if message.is_empty() {
+        None
+    } else {
+        Some(storable(&message))
+    }
 }
 
 /// Returns what the event's forward did, if nothing else that is stored would show it.
-fn forward_detail(prepared: &MatchedEvent) -> Option<Detail> {
-    if let Some(answer) = &prepared.handled {
-        return (answer.reason == Some(Reason::NoEffect)).then_some(Detail::NoHandler);
+fn forward_detail(matched: &MatchedEvent) -> Option<Detail> {
+    if let Some(answer) = &matched.handled {
+        let has_no_handler = answer.reason == Some(Reason::NoEffect);
+        return if has_no_handler {
+            Some(Detail::NoHandler)
+        } else {
+            None
+        };
     }
-    // If no handler wants its messages, such an event would seem to have done nothing.
-    let is_for_app = |(index, _): &(usize, _)| prepared.source.effects[*index].is_for_app();
-    let is_accepted = prepared
+
+    // The event was forwarded, and also has messages for handlers. If no handler wants those, it would seem to have done nothing.
+    let is_for_app = |(index, _): &(usize, _)| matched.source.effects[*index].is_for_app();
+    let is_accepted = matched
         .answer
         .as_ref()
         .is_some_and(StoredAnswer::is_success);
-    (is_accepted && prepared.plans.iter().any(is_for_app)).then_some(Detail::Forwarded)
-}
-
-/// Returns the status code with which the source's application refused the event.
-fn refusal(prepared: &MatchedEvent) -> Option<u16> {
-    // A handler's answer is stored instead, and a redrive would repeat the handler.
-    let has_handler = prepared
-        .plans
-        .iter()
-        .any(|(index, plan)| plan.is_ok() && prepared.source.effects[*index].is_handler());
-    let answer = prepared.answer.as_ref()?;
-    (!answer.is_success() && prepared.source.forward.is_some() && !has_handler)
-        .then_some(answer.status)
-}
-
-pub(crate) fn waiting(prepared: &MatchedEvent, reason: Reason, until: i64) -> StatusUpdate {
-    StatusUpdate {
-        status: Status::Received,
-        reason: Some(reason),
-        next_attempt_at: Some(until),
-        attempts: prepared.event.attempt - 1,
-        ..processed(prepared)
+    if is_accepted && matched.plans.iter().any(is_for_app) {
+        Some(Detail::Forwarded)
+    } else {
+        None
     }
 }
 
-pub(crate) fn dead_letter(prepared: &MatchedEvent, failure: &Failure) -> StatusUpdate {
+/// Returns the HTTP status with which the source's application refused the forwarded event, if it did.
+fn refused_status(matched: &MatchedEvent) -> Option<u16> {
+    // If the event also runs a Rust handler, it does not count as refused. The handler's answer is stored instead of the
+    // application's, and a redrive would repeat the handler.
+    let has_handler = matched
+        .plans
+        .iter()
+        .any(|(index, plan)| plan.is_ok() && matched.source.effects[*index].is_handler());
+    let answer = matched.answer.as_ref()?;
+
+    let is_refused = !answer.is_success() && matched.source.forward.is_some() && !has_handler;
+    if is_refused {
+        Some(answer.status)
+    } else {
+        None
+    }
+}
+
+/// Returns the status of an event that waits until `until_ms`, unless another event wakes it. Waiting uses up no attempt.
+pub(crate) fn waiting(matched: &MatchedEvent, reason: Reason, until_ms: i64) -> StatusUpdate {
+    StatusUpdate {
+        status: Status::Received,
+        reason: Some(reason),
+        next_attempt_at: Some(until_ms),
+        attempts: matched.event.attempt - 1,
+        ..processed(matched)
+    }
+}
+
+/// Returns the status of an event that cannot succeed. The event's private values are left out of the message.
+pub(crate) fn dead_letter(matched: &MatchedEvent, failure: &Failure) -> StatusUpdate {
     StatusUpdate {
         status: Status::DeadLetter,
         reason: Some(failure.reason),
         message: Some(storable(
-            &prepared.event.private.left_out_of(&failure.message),
+            &matched.event.private.left_out_of(&failure.message),
         )),
-        ..processed(prepared)
+        ..processed(matched)
     }
 }
 
-/// Makes a dead letter of an event whose effect needs a table that the role may not use.
-pub(crate) fn lacks_grant(prepared: &MatchedEvent, message: String) -> StatusUpdate {
+/// Returns the status of a dead letter whose effect needs a table that the database role may not use.
+pub(crate) fn lacks_grant(matched: &MatchedEvent, message: String) -> StatusUpdate {
     StatusUpdate {
         status: Status::DeadLetter,
         reason: Some(Reason::EffectFailed),
         detail: Some(Detail::GrantMissing),
         message: Some(message),
-        ..processed(prepared)
+        ..processed(matched)
     }
 }
 
-fn processed(prepared: &MatchedEvent) -> StatusUpdate {
+/// Returns the plain status `processed`, on which the other status updates are based.
+fn processed(matched: &MatchedEvent) -> StatusUpdate {
     StatusUpdate {
-        seq: prepared.event.seq,
-        token: prepared.event.token.clone(),
+        seq: matched.event.seq,
+        token: matched.event.token.clone(),
         status: Status::Processed,
         reason: None,
         detail: None,
-        was_tried: prepared.event.waited_for.is_some(),
+        was_tried: matched.event.waited_for.is_some(),
         message: None,
         next_attempt_at: None,
-        attempts: prepared.event.attempt,
+        attempts: matched.event.attempt,
     }
 }
 
 /// Returns the result to record for a delivery that waits for its event.
 pub(crate) fn delivery_answer(
     source: &Source,
-    settlement: &StatusUpdate,
-    received_at: i64,
+    update: &StatusUpdate,
+    received_at_ms: i64,
 ) -> DeliveryAnswer {
-    let outcome = match settlement.status {
-        status if status.awaits_retry(settlement.reason) => Outcome::Failed,
+    let outcome = match update.status {
+        status if status.awaits_retry(update.reason) => Outcome::Failed,
         status if status.is_pending() => Outcome::Accepted,
         _ => Outcome::Processed,
     };
     DeliveryAnswer {
-        seq: settlement.seq,
-        received_at,
-        status: settlement.status,
-        reason: settlement.reason,
+        seq: update.seq,
+        received_at: received_at_ms,
+        status: update.status,
+        reason: update.reason,
         http_status: source.http_status(outcome),
     }
 }
@@ -161,27 +189,31 @@ fn saturating_i64(number: u128) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// Builds the row of this attempt, and one for the previous attempt if its lease expired.
+/// Builds the row of this attempt. If the event was taken over from another worker, it first builds the row of that worker's
+/// attempt, which ended with an expired lease.
 ///
-/// Waiting does not count as an attempt. It gets a row only the first time.
+/// Waiting does not count as an attempt, and gets a row only when a wait begins.
+///
+/// Example: an event waits for an earlier version at three claims, and is applied at the fourth. It gets two rows.
 pub(crate) fn attempt_rows(
-    prepared: &MatchedEvent,
-    settlement: &StatusUpdate,
+    matched: &MatchedEvent,
+    update: &StatusUpdate,
     decisions: String,
-    now: i64,
+    now_ms: i64,
     took: Duration,
 ) -> Vec<Attempt> {
-    let event = &prepared.event;
+    let event = &matched.event;
     let row = Attempt {
         seq: event.seq,
         attempt: event.attempt,
-        started_at: now.saturating_sub(saturating_i64(prepared.took.as_millis())),
-        duration_us: saturating_i64((prepared.took + took).as_micros()),
-        status: settlement.status,
-        reason: settlement.reason,
-        message: settlement.message.clone(),
+        started_at: now_ms.saturating_sub(saturating_i64(matched.took.as_millis())),
+        duration_us: saturating_i64((matched.took + took).as_micros()),
+        status: update.status,
+        reason: update.reason,
+        message: update.message.clone(),
         decisions,
     };
+
     let mut rows = Vec::with_capacity(1);
     if event.was_taken_over {
         rows.push(Attempt {
@@ -193,8 +225,10 @@ pub(crate) fn attempt_rows(
             ..row.clone()
         });
     }
-    let has_waited = settlement.attempts < event.attempt;
-    let waits_again = has_waited && event.waited_for == settlement.reason;
+
+    // `waiting` has given the attempt back, which is how a wait shows here.
+    let is_waiting = update.attempts < event.attempt;
+    let waits_again = is_waiting && event.waited_for == update.reason;
     if !waits_again {
         rows.push(row);
     }

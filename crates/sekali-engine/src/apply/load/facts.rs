@@ -1,4 +1,7 @@
-//! Loads from Sekali's tables what the order finds missing, until it has an answer.
+//! Reads from Sekali's own tables the facts that `sekali_order` finds missing.
+//!
+//! That crate does no I/O. It answers a question from the snapshot, or names the facts that the snapshot lacks.
+//! [`SnapshotLoader::ask`] loads those and asks again, until it gets an answer.
 
 use foldhash::HashSet;
 use sekali_db::error::{Result, StepContext as _};
@@ -9,7 +12,7 @@ use sekali_order::{
 };
 
 use super::loader::SnapshotLoader;
-use super::plans::plan;
+use super::plans::describe;
 use crate::apply::prepare::prepare_stored;
 use crate::sources::effect::Effect;
 use crate::store::origins::{find_admission, was_requeued};
@@ -20,22 +23,31 @@ use crate::store::{
 
 impl<'s> SnapshotLoader<'s> {
     /// Locks all that a batch is likely to need, with a fixed number of statements.
+    ///
+    /// Entities are locked first, and then the entries of shared rows and lists. The fixed order avoids deadlocks.
     pub(crate) async fn lock_batch(
         &mut self,
         conn: &mut Conn<'_>,
         events: &[&OrderEvent<'_>],
     ) -> Result<()> {
         self.claim_owners(conn, events).await?;
+
         let mut locks = self.ask(conn, |snapshot| snapshot.locks(events)).await?;
         let entities = events
             .iter()
             .filter_map(|event| event.key().cloned())
             .collect();
         self.lock_entities(conn, entities, &locks.rows).await?;
+
+        // Only a locked entity shows whether its own rows have become shared. Those need their entries locked too.
         locks.add_shared(&self.snapshot);
         self.lock_entries(conn, &locks.rows, &locks.lists).await?;
+
+        // A list may delete its rows, and a row may belong to lists. The entries that were just read name those.
         let (members, lists) = self.snapshot.relatives();
         self.lock(conn, &members, &lists).await?;
+
+        // If only a shared row's owner knows some of the row's origins, they move into the row's entry.
         for id in &locks.rows {
             if self.snapshot.owner_of(id).is_some()
                 && let Some(changes) = self.ask(conn, |snapshot| snapshot.adopt(id)).await?
@@ -56,7 +68,11 @@ impl<'s> SnapshotLoader<'s> {
         self.ask(conn, |snapshot| snapshot.peek(id)).await
     }
 
-    /// Asks the order a question that needs none of the user's tables, and loads what the answer lacks.
+    /// Asks the order a question, and loads the missing facts until it is answered.
+    ///
+    /// # Panics
+    ///
+    /// If the question needs a fact from the user's tables. Only the decision of an event's plans does.
     pub async fn ask<T>(
         &mut self,
         conn: &mut Conn<'_>,
@@ -68,9 +84,9 @@ impl<'s> SnapshotLoader<'s> {
                 Ok(answer) => return Ok(answer),
                 Err(undecided) => undecided,
             };
-            let left = self.load(conn, undecided).await?;
+            let table_facts = self.load(conn, undecided).await?;
             assert!(
-                left.is_empty(),
+                table_facts.is_empty(),
                 "only an event's plans read the user's tables"
             );
         }
@@ -82,27 +98,36 @@ impl<'s> SnapshotLoader<'s> {
         self.past.clear();
     }
 
-    /// Loads what is missing, and returns the needs that are about the user's tables.
+    /// Loads the missing facts that are in Sekali's tables. Returns the facts that have to be read from the user's tables, each
+    /// with the index of the plan that needs it. Fails if the order could not decode an entity's stored state.
     pub(crate) async fn load(
         &mut self,
         conn: &mut Conn<'_>,
         undecided: NoDecision,
     ) -> Result<Vec<(usize, MissingTableFact)>> {
-        let needs = match undecided {
-            NoDecision::Missing(needs) => needs,
+        let missing = match undecided {
+            NoDecision::Missing(missing) => missing,
             NoDecision::Undecodable(key, cause) => return Err(undecodable::entity(&key, &cause)),
         };
+
         let mut seen = HashSet::default();
-        let mut rows = Vec::new();
-        let mut lists = Vec::new();
-        let mut of_tables = Vec::new();
-        for need in needs.into_iter().filter(|need| seen.insert(need.clone())) {
+        let mut rows_to_lock = Vec::new();
+        let mut lists_to_lock = Vec::new();
+        let mut table_facts = Vec::new();
+        for fact in missing {
+            let is_new = seen.insert(fact.clone());
+            if !is_new {
+                continue;
+            }
+
             let facts = &mut self.snapshot.facts;
-            match need {
-                MissingFact::LockRow(id) => rows.push(id),
-                MissingFact::LockList(id) => lists.push(id),
-                MissingFact::Table(plan, need) => of_tables.push((plan, need)),
-                MissingFact::Grants => _ = self.table_owners(conn).await?,
+            match fact {
+                MissingFact::LockRow(id) => rows_to_lock.push(id),
+                MissingFact::LockList(id) => lists_to_lock.push(id),
+                MissingFact::Table(plan_index, fact) => table_facts.push((plan_index, fact)),
+                MissingFact::Grants => {
+                    self.table_owners(conn).await?;
+                }
                 MissingFact::ListParents => {
                     self.snapshot.list_parents = Some(self.list_parents(conn).await?)
                 }
@@ -111,14 +136,12 @@ impl<'s> SnapshotLoader<'s> {
                     self.snapshot.facts.rows.insert(id, row);
                 }
                 MissingFact::Entity(key) => {
-                    _ = facts
-                        .entities
-                        .insert(key.clone(), read_entity(conn, &key).await?)
+                    let entity = read_entity(conn, &key).await?;
+                    facts.entities.insert(key, entity);
                 }
                 MissingFact::History(key) => {
-                    _ = facts
-                        .histories
-                        .insert(key.clone(), history(conn, &key).await?)
+                    let events = history(conn, &key).await?;
+                    facts.histories.insert(key, events);
                 }
                 MissingFact::Recent(key, bounds) => {
                     let events = recent_events(conn, &key, bounds).await?;
@@ -133,12 +156,12 @@ impl<'s> SnapshotLoader<'s> {
                     facts.admissions.insert(event, admission);
                 }
                 MissingFact::Attempts(seq) => {
-                    _ = facts.attempts.insert(seq, read_attempts(conn, seq).await?)
+                    let attempts = read_attempts(conn, seq).await?;
+                    facts.attempts.insert(seq, attempts);
                 }
                 MissingFact::Answer(question) => {
-                    _ = facts
-                        .answers
-                        .insert(question.clone(), answer(conn, question).await?)
+                    let answer = query_inbox(conn, question.clone()).await?;
+                    facts.answers.insert(question, answer);
                 }
                 MissingFact::Payload(seq) => {
                     let payload = self.payload(conn, seq).await?;
@@ -154,10 +177,13 @@ impl<'s> SnapshotLoader<'s> {
                 }
             }
         }
-        self.lock(conn, &rows, &lists).await?;
-        Ok(of_tables)
+
+        // The locks were collected, so that they share their statements and are taken in key order.
+        self.lock(conn, &rows_to_lock, &lists_to_lock).await?;
+        Ok(table_facts)
     }
 
+    /// Lists the configured lists whose table has a foreign key to their parent's row.
     async fn list_parents(&self, conn: &mut Conn<'_>) -> Result<Vec<ListParent<'s>>> {
         let tables = self.sources.tables();
         let mut parents = Vec::new();
@@ -180,42 +206,52 @@ impl<'s> SnapshotLoader<'s> {
         Ok(parents)
     }
 
+    /// Reads what the order needs to know of a stored event's payload. Returns `None` if the event or its source is gone.
     async fn payload(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PayloadFacts>> {
         let event = find_event(conn, seq).await?;
         Ok(event.and_then(|event| Some(self.sources.get(&event.source)?.mapping.payload(event))))
     }
 
-    /// Names the effects that ran for a stored event, unless its attempts are pruned or one of those names is gone.
+    /// Returns the names of the effects that ran for a stored event.
+    ///
+    /// Returns `None` if that is not known: the attempts name no effect, as after pruning, or the source has lost one of the names.
     async fn effects_that_ran(&self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<Vec<String>>> {
         let entity = find_entity(conn, seq).await?;
         let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
             return Ok(None);
         };
+
         let mut applied = ReadAppliedEffects { seqs: vec![seq] }.run(conn).await?;
         let names = Vec::from_iter(applied.remove(&seq).unwrap_or_default().into_keys());
         let exists = |name: &String| source.effects.iter().any(|effect| effect.name() == name);
-        Ok((!names.is_empty() && names.iter().all(exists)).then_some(names))
+        let is_known = !names.is_empty() && names.iter().all(exists);
+        Ok(if is_known { Some(names) } else { None })
     }
 
-    /// Reads the rows that a stored event writes under the current configuration.
+    /// Describes the rows that a stored event writes under the current configuration. Returns `None` if the event cannot be read.
+    ///
+    /// The order never sees values, so the loader keeps them, in case the decision takes a column from this event.
     async fn past_event(&mut self, conn: &mut Conn<'_>, seq: i64) -> Result<Option<PastEvent<'s>>> {
         let entity = find_entity(conn, seq).await?;
         let Some(source) = entity.and_then(|(entity, _)| self.sources.get(&entity.source)) else {
             return Ok(None);
         };
+
         let is_ordered = |effect: &Effect| {
             effect.any_row().is_some() || effect.statements().is_some() || effect.follows_states()
         };
-        let Some(prepared) = prepare_stored(conn, source, seq, is_ordered).await? else {
+        let Some(matched) = prepare_stored(conn, source, seq, is_ordered).await? else {
             return Ok(None);
         };
-        let (event, looked_up) = plan(conn, self.sources.tables(), source, &prepared).await?;
-        self.past.insert(seq, (prepared, looked_up));
+
+        let (event, looked_up) = describe(conn, self.sources.tables(), source, &matched).await?;
+        self.past.insert(seq, (matched, looked_up));
         Ok(Some(event.into()))
     }
 }
 
-async fn answer(conn: &mut Conn<'_>, question: InboxQuery) -> Result<bool> {
+/// Answers a yes-or-no question about the events in the inbox.
+async fn query_inbox(conn: &mut Conn<'_>, question: InboxQuery) -> Result<bool> {
     match question {
         InboxQuery::WasRequeued(seq) => was_requeued(conn, seq).await,
         InboxQuery::HasGap(key, versions) => {

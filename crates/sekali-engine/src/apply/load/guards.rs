@@ -1,7 +1,8 @@
 //! Locks rows of the user's tables, and reads their [guarded](sekali_order::Guard) columns.
 //!
-//! A value must be read after the earlier events' writes, which would cost each event a flush. So a batch first reads all
-//! values that none of its earlier events can change, with one statement for each effect and column.
+//! A guard keeps a value that the application wrote, such as SHIPPED, so the decision needs what the row really has. That must be
+//! read after the earlier events' writes, which would cost each event a flush. So a batch first reads all values that none of its
+//! earlier events can change, with one statement for each effect and column.
 
 use foldhash::HashSet;
 use sekali_db::error::DbError;
@@ -13,7 +14,7 @@ use super::lookups::{resolve, unresolved};
 use super::plans::EventWithValues;
 use crate::sources::effect::{Effect, EffectAction, RowEffect};
 
-/// The plans of one effect whose guarded values can be read together. Each is an event's index in its batch, and the plan's.
+/// The plans of one effect whose guarded values can be read together, each as its event's index in the batch and the plan's index.
 pub(crate) type GuardedPlans = Vec<(usize, usize)>;
 
 impl SnapshotLoader<'_> {
@@ -23,17 +24,19 @@ impl SnapshotLoader<'_> {
         conn: &mut Conn<'_>,
         effect: &RowEffect,
         cells: &[Cell],
-        offset: Option<&str>,
+        time_offset: Option<&str>,
     ) -> Result<Option<GuardedValues>, DbError> {
         let key = effect.key(cells);
-        let found = match resolve(conn, key, &unresolved(&effect.lookups, key), offset).await? {
-            Ok(key) => self.read_rows(conn, effect, &[&key], offset).await?.pop(),
-            Err(_) => None,
+        let Ok(key) = resolve(conn, key, &unresolved(&effect.lookups, key), time_offset).await?
+        else {
+            return Ok(None);
         };
-        Ok(found.flatten())
+
+        let mut rows = self.read_rows(conn, effect, &[&key], time_offset).await?;
+        Ok(rows.pop().flatten())
     }
 
-    /// Does the same for several plans, and keeps the values until their events are decided.
+    /// Locks the rows of several plans and reads their guarded columns. It keeps the values until their events are decided.
     pub(crate) async fn read_guarded_ahead(
         &mut self,
         conn: &mut Conn<'_>,
@@ -42,41 +45,47 @@ impl SnapshotLoader<'_> {
     ) -> Result<(), DbError> {
         let rows = plans
             .iter()
-            .map(|&(index, place)| events[index].row(place, 0));
+            .map(|&(event_index, plan_index)| events[event_index].row(plan_index, 0));
         let rows: Vec<_> = rows.collect::<Option<_>>().ok_or(DbError::Gone)?;
         let keys: Vec<_> = rows
             .iter()
             .map(|(effect, cells)| effect.key(cells))
             .collect();
-        let offset = events[plans[0].0].prepared.source.time_offset();
-        let found = self.read_rows(conn, rows[0].0, &keys, offset).await?;
-        for (&(index, place), values) in plans.iter().zip(found) {
-            let of_event = self.guarded_ahead.entry(events[index].event.seq);
-            of_event.or_default().insert(place, values);
+
+        let time_offset = events[plans[0].0].prepared.source.time_offset();
+        let found = self.read_rows(conn, rows[0].0, &keys, time_offset).await?;
+        for (&(event_index, plan_index), values) in plans.iter().zip(found) {
+            let of_event = self.guarded_ahead.entry(events[event_index].event.seq);
+            of_event.or_default().insert(plan_index, values);
         }
         Ok(())
     }
 
-    /// Returns the values of each key's row. It returns none if a key does not fit its columns.
+    /// Returns the guarded values of each key's row, or `None` for a row that is absent.
+    /// It locks the rows, unless the loader is read-only.
+    ///
+    /// The whole result is empty if one of the keys cannot be converted to its columns' types.
     async fn read_rows(
         &self,
         conn: &mut Conn<'_>,
         effect: &RowEffect,
         keys: &[&[Cell]],
-        offset: Option<&str>,
+        time_offset: Option<&str>,
     ) -> Result<Vec<Option<GuardedValues>>, DbError> {
         let mut rows = vec![Some(GuardedValues::new()); keys.len()];
         let readers: Vec<_> = self.sources.tables().guards(effect).collect();
         for (_, reader) in readers {
-            let unlocked = self.is_read_only.then(|| reader.clone().without_lock());
-            let Ok(found) = unlocked
-                .as_ref()
-                .unwrap_or(reader)
-                .find(conn, keys, offset)
-                .await?
-            else {
+            let without_lock;
+            let reader = if self.is_read_only {
+                without_lock = reader.clone().without_lock();
+                &without_lock
+            } else {
+                reader
+            };
+            let Ok(found) = reader.find(conn, keys, time_offset).await? else {
                 return Ok(Vec::new());
             };
+
             for (row, cell) in rows.iter_mut().zip(found) {
                 match (row.as_mut(), cell) {
                     (Some(values), Some(cell)) => values.push(cell.into_text()),
@@ -88,64 +97,88 @@ impl SnapshotLoader<'_> {
     }
 }
 
-/// Groups the plans whose guarded values may be needed, and are the same before the batch as at their turn.
+/// Finds the plans whose guarded values can be read before the batch begins, and groups them by effect.
+///
+/// Those are the plans whose row no earlier event of the batch can change. A group of one plan is left out, since reading it ahead
+/// saves no query.
+///
+/// Example: a batch has payments for the orders 1, 2 and 1. The rows of the first two events are read together. The third event
+/// reads its row later, after the first has written it.
 pub(crate) fn readable_ahead(events: &[EventWithValues<'_>]) -> Vec<GuardedPlans> {
-    let mut groups: Vec<(&RowEffect, GuardedPlans)> = Vec::new();
-    if !events
+    let has_guards = events
         .iter()
-        .any(|planned| guarded_places(planned).next().is_some())
-    {
+        .any(|event| guarded_plans(event).next().is_some());
+    if !has_guards {
         return Vec::new();
     }
-    let mut named = HashSet::default();
-    let mut earlier: Vec<&Effect> = Vec::new();
-    for (index, planned) in events.iter().enumerate() {
-        let plans = &planned.event.plans;
-        for place in guarded_places(planned) {
-            let Some((row, cells)) = planned.row(place, 0) else {
+
+    let mut groups: Vec<(&RowEffect, GuardedPlans)> = Vec::new();
+    let mut earlier_rows = HashSet::default();
+    let mut earlier_effects: Vec<&Effect> = Vec::new();
+    for (event_index, event) in events.iter().enumerate() {
+        let plans = &event.event.plans;
+        for plan_index in guarded_plans(event) {
+            let Some((guarded, cells)) = event.row(plan_index, 0) else {
                 continue;
             };
-            if plans[place].row(0).is_none_or(|id| named.contains(id))
-                || !unresolved(&row.lookups, row.key(cells)).is_empty()
-                || earlier.iter().any(|effect| may_reach_unnamed(effect, row))
-            {
+            let Some(id) = plans[plan_index].row(0) else {
+                continue;
+            };
+
+            // If the key has to be looked up, it is not known yet which row is meant.
+            let may_change = earlier_rows.contains(id)
+                || !unresolved(&guarded.lookups, guarded.key(cells)).is_empty()
+                || earlier_effects
+                    .iter()
+                    .any(|effect| may_reach_unnamed(effect, guarded));
+            if may_change {
                 continue;
             }
+
             match groups
                 .iter_mut()
-                .find(|(other, _)| std::ptr::eq(*other, row))
+                .find(|(effect, _)| std::ptr::eq(*effect, guarded))
             {
-                Some((_, group)) => group.push((index, place)),
-                None => groups.push((row, vec![(index, place)])),
+                Some((_, group)) => group.push((event_index, plan_index)),
+                None => groups.push((guarded, vec![(event_index, plan_index)])),
             }
         }
-        for (place, plan) in plans.iter().enumerate() {
-            named.extend(plan.rows());
-            let effect = planned.prepared.effect(place);
-            if !earlier.iter().any(|other| std::ptr::eq(*other, effect)) {
-                earlier.push(effect);
+
+        for (plan_index, plan) in plans.iter().enumerate() {
+            earlier_rows.extend(plan.rows());
+            let effect = event.prepared.effect(plan_index);
+            if !earlier_effects
+                .iter()
+                .any(|other| std::ptr::eq(*other, effect))
+            {
+                earlier_effects.push(effect);
             }
         }
     }
-    let groups = groups.into_iter().map(|(_, group)| group);
-    groups.filter(|group| group.len() > 1).collect()
+
+    groups
+        .into_iter()
+        .map(|(_, group)| group)
+        .filter(|group| group.len() > 1)
+        .collect()
 }
 
-fn guarded_places<'p>(planned: &'p EventWithValues<'_>) -> impl Iterator<Item = usize> + 'p {
-    let plans = planned.event.plans.iter().enumerate();
+/// Lists the indexes of an event's plans whose write a guard may stop.
+fn guarded_plans<'p>(event: &'p EventWithValues<'_>) -> impl Iterator<Item = usize> + 'p {
+    let plans = event.event.plans.iter().enumerate();
     plans
         .filter(|(_, plan)| matches!(&plan.action, PlanAction::Row(row) if row.may_be_guarded()))
-        .map(|(place, _)| place)
+        .map(|(plan_index, _)| plan_index)
 }
 
-/// Returns whether an effect may change one of another effect's rows, without naming it by the same key.
+/// Returns whether `effect` may change a row of the effect `guarded` without naming it by the same key.
 fn may_reach_unnamed(effect: &Effect, guarded: &RowEffect) -> bool {
     let shape = &guarded.key.shape;
     let is_of_table = effect
         .key()
         .is_some_and(|key| key.shape.table == shape.table);
     match effect.action() {
-        // The database may delete other rows with it.
+        // A delete may cascade to other rows.
         EffectAction::Row(row) if row.change() == RowChange::Delete => true,
         EffectAction::Row(row) => is_of_table && row.key.shape != *shape,
         EffectAction::List(_) => is_of_table,

@@ -14,7 +14,8 @@ use crate::sources::source::Sources;
 use crate::store::origins::{self, ChangedOrigins};
 use crate::store::save_entities;
 
-/// How long a loader starts with the owners that others have read. An owner never changes, but grants do, and a database may be restored.
+/// How long new loaders reuse the table owners that an earlier one has read. An owner never changes, but grants do, and a database
+/// may be restored from a backup.
 const KEEP_OWNERS: Duration = Duration::from_secs(60);
 
 /// Fills the snapshot of one transaction.
@@ -22,21 +23,21 @@ pub struct SnapshotLoader<'s> {
     /// What the transaction has locked and read, with its changes.
     pub snapshot: Snapshot<'s>,
     pub(crate) sources: &'s Sources,
-    pub(super) now: i64,
+    pub(super) now_ms: i64,
     pub(super) owners: OwnerCache,
-    /// Whether the transaction has stored an owner. Others that need it wait until that is committed.
+    /// Whether the transaction has claimed the owner of a table. Other writers of that table wait until this one commits.
     pub(super) has_claimed: bool,
-    /// The values of the stored events that the snapshot's facts have, by their numbers.
+    /// The values of the stored events that the last decision has read, by `seq`.
     pub(super) past: HashMap<i64, (MatchedEvent, LookedUp)>,
-    /// The guarded values that were read for a whole batch, by their events' numbers and plans.
+    /// The guarded values that were read for a whole batch, by the event's `seq` and the plan's index. `None` is an absent row.
     pub(crate) guarded_ahead: HashMap<i64, HashMap<usize, Option<GuardedValues>>>,
-    /// How often something was locked. A rollback to a savepoint releases the locks that were taken after it.
-    pub(crate) lockings: usize,
-    /// Whether it reads what it would lock, and stores nothing. Its decisions are then only forecasts.
+    /// How often the loader has taken locks. A rollback to a savepoint releases later locks, so it is safe only if this has not risen.
+    pub(crate) lock_count: usize,
+    /// Whether the loader only reads what it would otherwise lock, and stores nothing. Decisions are then only predictions.
     pub(crate) is_read_only: bool,
 }
 
-/// What the workers of one database know about its tables' owners, and since when. Clones share it.
+/// What the workers of one database know about its tables' owners, and when they began to collect it. Clones share it.
 #[derive(Clone, Default)]
 pub struct OwnerCache(Arc<Mutex<Option<(Instant, TableOwners)>>>);
 
@@ -48,32 +49,33 @@ impl OwnerCache {
 
 impl<'s> SnapshotLoader<'s> {
     /// Creates a loader that has locked nothing yet.
-    pub fn new(sources: &'s Sources, owners: &OwnerCache, now: i64) -> Self {
+    pub fn new(sources: &'s Sources, owners: &OwnerCache, now_ms: i64) -> Self {
         let mut snapshot = Snapshot::new(&sources.tables().schema);
-        if let Some((since, known)) = &*owners.lock()
-            && since.elapsed() < KEEP_OWNERS
+        if let Some((cached_at, cached)) = &*owners.lock()
+            && cached_at.elapsed() < KEEP_OWNERS
         {
-            snapshot.owners = Some(known.clone());
+            snapshot.owners = Some(cached.clone());
         }
+
         Self {
             snapshot,
             sources,
-            now,
+            now_ms,
             owners: owners.clone(),
             has_claimed: false,
             past: HashMap::default(),
             guarded_ahead: HashMap::default(),
-            lockings: 0,
+            lock_count: 0,
             is_read_only: false,
         }
     }
 
-    /// Returns a stored event that the last decision has read.
+    /// Returns a stored event that the last decision has read. Panics for any other `seq`.
     pub(crate) fn past(&self, seq: i64) -> &MatchedEvent {
         &self.past[&seq].0
     }
 
-    /// Encodes the rows and lists that have changed.
+    /// Encodes the entries of the rows and lists that have changed. Returns none if the database role may not store them.
     pub(crate) fn changed(&self) -> Vec<ChangedOrigins> {
         match &self.snapshot.owners {
             Some(owners) if owners.is_stored => self.snapshot.entries.changed(),
@@ -81,16 +83,16 @@ impl<'s> SnapshotLoader<'s> {
         }
     }
 
-    /// Stores all that has changed.
+    /// Stores the entities, rows and lists that have changed.
     pub async fn save(&self, conn: &mut Conn<'_>) -> Result<()> {
-        save_entities(conn, &self.snapshot.entities, self.now).await?;
+        save_entities(conn, &self.snapshot.entities, self.now_ms).await?;
         self.save_entries(conn).await
     }
 
     /// Stores the rows and lists that have changed.
     pub(crate) async fn save_entries(&self, conn: &mut Conn<'_>) -> Result<()> {
         let changed = self.changed();
-        let saved = conn.change(origins::save(&changed, self.now)).await;
+        let saved = conn.change(origins::save(&changed, self.now_ms)).await;
         saved.step("save the origins of rows").map(drop)
     }
 }

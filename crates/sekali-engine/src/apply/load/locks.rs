@@ -1,4 +1,7 @@
 //! Locks entities, and then the entries of shared rows and lists, each in key order.
+//!
+//! An entry is a row of `webhook_origins`, which says which event gave each column of a user's row its value. No row of the user's
+//! tables is locked here. A read-only loader runs the same steps, but only reads.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -13,7 +16,7 @@ use crate::store::origins::{lock_origins, mark_shared, read_origins};
 use crate::store::{lock_entities, undecodable};
 
 impl SnapshotLoader<'_> {
-    /// Locks rows and lists, unless they are locked. The rows are shared from now on.
+    /// Locks rows and lists, unless they are locked already. The rows count as shared from then on, even if an entity owns them.
     pub async fn lock(
         &mut self,
         conn: &mut Conn<'_>,
@@ -27,7 +30,7 @@ impl SnapshotLoader<'_> {
         self.lock_entries(conn, rows, lists).await
     }
 
-    /// Locks entities and the owners of shared rows, and tells each owner that its rows are shared.
+    /// Locks the entities `keys`, and the entities that own one of the `shared` rows. Each such owner is marked as having shared rows.
     pub async fn lock_entities(
         &mut self,
         conn: &mut Conn<'_>,
@@ -38,28 +41,34 @@ impl SnapshotLoader<'_> {
             .iter()
             .filter_map(|id| self.snapshot.owner_of(id))
             .collect();
+
         let entities = &mut self.snapshot.entities;
         keys.extend(owners.iter().cloned());
         keys.retain(|key| !entities.contains_key(key));
         if self.is_read_only {
             entities.append(&mut read_entities(conn, keys.into_iter()).await?);
         } else if !keys.is_empty() {
-            self.lockings += 1;
-            entities.append(&mut lock_entities(conn, keys.into_iter(), self.now).await?);
+            self.lock_count += 1;
+            entities.append(&mut lock_entities(conn, keys.into_iter(), self.now_ms).await?);
         }
+
+        // Only the owners that were not marked before need a statement.
         owners.retain(|owner| {
-            entities
-                .get_mut(owner)
-                .is_some_and(|state| !std::mem::replace(&mut state.is_shared, true))
+            let Some(state) = entities.get_mut(owner) else {
+                return false;
+            };
+            let was_shared = state.is_shared;
+            state.is_shared = true;
+            !was_shared
         });
         if !owners.is_empty() && !self.is_read_only {
-            self.lockings += 1;
-            mark_shared(conn, &owners, self.now).await?;
+            self.lock_count += 1;
+            mark_shared(conn, &owners, self.now_ms).await?;
         }
         Ok(())
     }
 
-    /// Locks and reads entries. If the role may not use their table, they count as never written.
+    /// Locks and reads the entries of rows and lists. If the database role may not use their table, they count as never written.
     pub(crate) async fn lock_entries(
         &mut self,
         conn: &mut Conn<'_>,
@@ -73,23 +82,29 @@ impl SnapshotLoader<'_> {
         if rows.is_empty() && lists.is_empty() {
             return Ok(());
         }
+
+        // If a list owns a row, the list's entry is locked in place of the row's.
         let owners = self.table_owners(conn).await?;
         let is_stored = owners.is_stored;
         let rows = owners.with_lists(rows);
         let entries = &mut self.snapshot.entries;
         let wanted = entries.to_lock(&rows, lists);
-        self.lockings += usize::from(!wanted.is_empty());
-        let stored = if is_stored && self.is_read_only {
-            read_origins(conn, &Vec::from_iter(wanted.keys())).await?
-        } else if is_stored {
-            lock_origins(conn, &Vec::from_iter(wanted.keys()), self.now).await?
-        } else {
+        if !wanted.is_empty() {
+            self.lock_count += 1;
+        }
+        let stored = if !is_stored {
             HashMap::new()
+        } else if self.is_read_only {
+            read_origins(conn, &Vec::from_iter(wanted.keys())).await?
+        } else {
+            lock_origins(conn, &Vec::from_iter(wanted.keys()), self.now_ms).await?
         };
-        add(entries, wanted, stored)?;
+        add_entries(entries, wanted, stored)?;
+
+        // The list's entry may store the state of such a row too. Otherwise the row's entry is read, under the list's lock.
         let unread = entries.add_residents(rows);
         let stored = read_origins(conn, &Vec::from_iter(unread.keys())).await?;
-        add(entries, unread, stored)
+        add_entries(entries, unread, stored)
     }
 
     /// Changes a list, and locks it first if need be.
@@ -135,12 +150,15 @@ impl SnapshotLoader<'_> {
         if !owners.is_stored {
             return Ok(SharedRow::default());
         }
-        if let Some((_, Some(home))) = owners.with_lists([id]).pop() {
-            self.peek_list(conn, &home).await?;
-            if let Some(row) = self.snapshot.entries.state_at_home(&home, id) {
+
+        // The row's state may be stored in the entry of its parent's list.
+        if let Some((_, Some(list))) = owners.with_lists([id]).pop() {
+            self.peek_list(conn, &list).await?;
+            if let Some(row) = self.snapshot.entries.state_at_home(&list, id) {
                 return Ok(row);
             }
         }
+
         let key = LockedEntries::row_key(id);
         match read_one(conn, &key).await? {
             Some(json) => {
@@ -151,8 +169,8 @@ impl SnapshotLoader<'_> {
     }
 }
 
-/// Adds entries. `stored` has the JSON of those that have any, by their indexes.
-fn add(
+/// Decodes entries into the snapshot. `stored` has the JSON of those that were written before, by their index in `wanted`.
+fn add_entries(
     entries: &mut LockedEntries,
     wanted: BTreeMap<EntryKey, UnreadEntry<'_>>,
     mut stored: HashMap<usize, Option<String>>,
@@ -166,6 +184,7 @@ fn add(
     Ok(())
 }
 
+/// Reads the JSON of one entry, without a lock.
 async fn read_one(conn: &mut Conn<'_>, key: &EntryKey) -> Result<Option<String>> {
     Ok(read_origins(conn, &[key]).await?.remove(&0).flatten())
 }

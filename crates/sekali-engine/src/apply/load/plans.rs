@@ -1,4 +1,7 @@
-//! Describes an event's plans to the order. Naming their rows needs the types of key columns, and runs no lookup.
+//! Describes an event's plans in the terms of `sekali_order`: which rows they name, and which columns they have values for.
+//!
+//! A row is named by its key in one canonical spelling, which depends on the types of the key columns. Those types may have to be
+//! read from the database. No lookup is run here.
 
 use std::collections::BTreeMap;
 
@@ -22,12 +25,14 @@ use crate::sources::effect::{
 };
 use crate::sources::source::Source;
 
-/// For each row that an event looks up, a value that searches for it.
+/// For each row that an event looks up, one of the lookups that search for it.
 pub(crate) type LookedUp = HashMap<RowId, PendingLookup>;
 
-/// An event with its values, and as the order sees it. The plans of both have the same indexes.
+/// An event in two forms, whose plans have the same indexes.
 pub(crate) struct EventWithValues<'e> {
+    /// The event with the values that its effects would write.
     pub(crate) prepared: &'e MatchedEvent,
+    /// The event as the order sees it.
     pub(crate) event: OrderEvent<'e>,
     pub(crate) looked_up: LookedUp,
 }
@@ -36,42 +41,43 @@ impl<'e> EventWithValues<'e> {
     pub(crate) async fn of(
         conn: &mut Conn<'_>,
         tables: &'e WrittenTables,
-        prepared: &'e MatchedEvent,
+        matched: &'e MatchedEvent,
     ) -> Result<Self> {
-        let (event, looked_up) = plan(conn, tables, &prepared.source, prepared).await?;
+        let (event, looked_up) = describe(conn, tables, &matched.source, matched).await?;
         Ok(Self {
-            prepared,
+            prepared: matched,
             event,
             looked_up,
         })
     }
 
-    /// Returns the effect and the cells of a plan's row, or of an element of its list.
+    /// Returns the effect and the cells of a plan's row. `element` selects a row of a list, and is 0 for any other plan.
     pub(crate) fn row(&self, index: usize, element: usize) -> Option<(&'e RowEffect, &'e [Cell])> {
         let shape = self.event.plans[index].key()?.shape;
         self.prepared.plan(index)?.row_values(shape, element)
     }
 }
 
-/// Describes an event. The result borrows from its `source` alone, so that it can outlive a stored event.
-pub(super) async fn plan<'s>(
+/// Describes an event to the order. The result borrows from `source`, which is the event's source, and so can outlive `matched`.
+pub(super) async fn describe<'s>(
     conn: &mut Conn<'_>,
     tables: &'s WrittenTables,
     source: &'s Source,
-    prepared: &MatchedEvent,
+    matched: &MatchedEvent,
 ) -> Result<(OrderEvent<'s>, LookedUp)> {
-    let mut planner = PlanDescriber {
+    let mut describer = PlanDescriber {
         conn,
         tables,
         source,
-        offset: source.time_offset(),
+        time_offset: source.time_offset(),
         looked_up: LookedUp::new(),
     };
-    let mut event = prepared.for_order(source);
-    event.plans.reserve_exact(prepared.plans.len());
-    for (index, plan) in &prepared.plans {
+
+    let mut event = matched.for_order(source);
+    event.plans.reserve_exact(matched.plans.len());
+    for (index, plan) in &matched.plans {
         let effect = &source.effects[*index];
-        let action = planner.action(effect, plan.as_ref().ok()).await;
+        let action = describer.action(effect, plan.as_ref().ok()).await;
         event.plans.push(order::Plan {
             name: effect.name(),
             order: effect.order(),
@@ -79,15 +85,16 @@ pub(super) async fn plan<'s>(
             failure: plan.as_ref().err().cloned(),
         });
     }
-    Ok((event, planner.looked_up))
+
+    Ok((event, describer.looked_up))
 }
 
-/// Describes the plans of one event. Each method takes an effect, and its values if they could be read.
+/// Describes the plans of one event. Most methods take an effect and its planned values, which are `None` if planning failed.
 struct PlanDescriber<'p, 'c, 's> {
     conn: &'p mut Conn<'c>,
     tables: &'s WrittenTables,
     source: &'s Source,
-    offset: Option<&'s str>,
+    time_offset: Option<&'s str>,
     looked_up: LookedUp,
 }
 
@@ -136,6 +143,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 guards: Vec::new(),
             });
         };
+
+        // A delete has no values, but it affects every ordered column that an effect of the table writes.
         let mut values = self.values(effect, &planned.cells).await?;
         if effect.change() == RowChange::Delete {
             let mapped = table.widened(effect).columns().others.iter();
@@ -144,6 +153,8 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 .map(String::as_str)
                 .collect();
         }
+
+        // A guard compares what the row has with what the event would write.
         let guards: Vec<_> = self.tables.guards(effect).map(|(guard, _)| guard).collect();
         for guard in &guards {
             let text = effect.cell(&planned.cells, &guard.column).into_text();
@@ -151,15 +162,20 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 .guarded
                 .extend(text.map(|text| (&*guard.column, text)));
         }
+
+        // The values in these columns say to which lists the row belongs.
         let mut parents = BTreeMap::new();
         for (name, _) in table.lists.iter().flat_map(|list| list.parent_columns()) {
             let cell = effect.cell(&planned.cells, name);
             if cell.is_value() {
-                let value = effect.spell(self.conn, name, &cell, self.offset).await?;
+                let value = effect
+                    .spell(self.conn, name, &cell, self.time_offset)
+                    .await?;
                 let signature = column_signature(name, effect.lookup(name).map(|lookup| &**lookup));
                 parents.insert(name.to_owned(), parent_digest(&signature, value.as_deref()));
             }
         }
+
         Ok(RowPlan {
             effect: effect.for_order(),
             values,
@@ -173,13 +189,17 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         })
     }
 
+    /// Describes one row: its id, the columns that have a value, and its lookups.
     async fn values(
         &mut self,
         effect: &'s RowEffect,
         cells: &[Cell],
     ) -> Result<RowValues<'s>, DbError> {
         let mut values = RowValues {
-            id: effect.key.identify(self.conn, cells, self.offset).await?,
+            id: effect
+                .key
+                .identify(self.conn, cells, self.time_offset)
+                .await?,
             columns: effect.given(Some(cells)),
             new_row_columns: effect
                 .write
@@ -190,6 +210,7 @@ impl<'s> PlanDescriber<'_, '_, 's> {
             lookups: Vec::new(),
             guarded: Vec::new(),
         };
+
         if effect.lookups.iter().any(Option::is_some) {
             let speller = effect.write.speller(self.conn, None).await?;
             let column = |index| {
@@ -203,33 +224,34 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         Ok(values)
     }
 
-    /// Describes the cells that are looked up. `name` returns the name of the one with an index, and whether it may be null.
+    /// Describes the cells that are looked up. `column` maps a cell's index to its name, and to whether it may be null.
     async fn lookups(
         &mut self,
         lookups: &'s ColumnLookups,
         cells: &[Cell],
-        name: impl Fn(usize) -> (&'s str, bool),
+        column: impl Fn(usize) -> (&'s str, bool),
     ) -> Result<Vec<Lookup<'s>>, DbError> {
         let mut described = Vec::new();
-        for one in unresolved(lookups, cells) {
-            let row = one
+        for pending in unresolved(lookups, cells) {
+            let row = pending
                 .lookup
-                .identify(self.conn, &one.value, self.offset)
+                .identify(self.conn, &pending.value, self.time_offset)
                 .await?;
-            let (name, is_optional) = name(one.index);
+            let (name, is_optional) = column(pending.index);
             described.push(Lookup {
                 name,
                 row: row.clone(),
-                table: lookups[one.index]
+                table: lookups[pending.index]
                     .as_ref()
                     .map_or("", |lookup| lookup.table()),
                 is_optional,
             });
-            self.looked_up.entry(row).or_insert(one);
+            self.looked_up.entry(row).or_insert(pending);
         }
         Ok(described)
     }
 
+    /// Describes the lookups in a key. None of them is optional.
     async fn key_lookups(
         &mut self,
         key: &'s RowKey,
@@ -244,7 +266,7 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         if cells.is_empty() || self.tables.get(&key.shape.table).is_none() {
             return Ok(None);
         }
-        key.identify(self.conn, cells, self.offset).await
+        key.identify(self.conn, cells, self.time_offset).await
     }
 
     async fn list(
@@ -261,18 +283,24 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         let Some(planned) = planned.filter(|planned| planned.is_present()) else {
             return Ok(plan);
         };
+
         let upsert = &*effect.rows(self.conn).await?.upsert;
         let mut rows = Vec::with_capacity(planned.rows.len());
         for cells in &planned.rows {
             rows.push(self.values(upsert, cells).await?);
         }
+
+        // The parent's values, in their canonical spelling, identify the list.
         let mut parent = Vec::new();
         let mut digests = BTreeMap::new();
         for ((name, signature), cell) in effect.parent_columns().zip(&planned.parent) {
-            let value = upsert.spell(self.conn, name, cell, self.offset).await?;
+            let value = upsert
+                .spell(self.conn, name, cell, self.time_offset)
+                .await?;
             digests.insert(name.to_owned(), parent_digest(signature, value.as_deref()));
             parent.push(value);
         }
+
         let list = self
             .tables
             .schema
@@ -291,7 +319,7 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         Ok(plan)
     }
 
-    /// Describes a list's parent. `spelled` has the one spelling of each of its `cells`.
+    /// Describes how to find the row of a list's parent. `spelled` has the canonical spelling of each of the parent's `cells`.
     async fn parent(
         &mut self,
         effect: &'s ListEffect,
@@ -302,9 +330,11 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         if !lookups.is_empty() {
             return Ok(ParentReference::LookedUp(lookups));
         }
+
         let Some(parent) = effect.parent_row(self.conn).await? else {
             return Ok(ParentReference::Unknown);
         };
+
         let mut values: Vec<_> = parent.columns.iter().zip(spelled).collect();
         values.sort();
         let id = RowId {
@@ -329,9 +359,24 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 write: effect.keyed_write().map(|(_, write)| write),
             });
         }
-        let tables = self.source.ordered_tables().iter();
+
+        let ordered_tables = self.source.ordered_tables().iter();
+        let writes = ordered_tables
+            .filter_map(|table| Some((table, effect.write_to(&table.name)?)))
+            .collect();
         let are_changes_known = effect.all().iter().all(|sql| sql.changes().is_some())
             && effect.changes().next().is_some();
+
+        // If the effect is one statement that makes one update, this is the number of columns that it sets.
+        let only_sets = if let [statement] = effect.all()
+            && let Some([change]) = statement.changes()
+            && let ChangeKind::Update(columns) = &change.kind
+        {
+            Some(columns.len())
+        } else {
+            None
+        };
+
         let cells = planned.map_or(&[][..], |planned| &planned.cells);
         let parameter = |index| {
             let (name, value) = effect.parameter(index);
@@ -339,19 +384,9 @@ impl<'s> PlanDescriber<'_, '_, 's> {
         };
         Ok(StatementsPlan {
             row,
-            writes: tables
-                .filter_map(|table| Some((table, effect.write_to(&table.name)?)))
-                .collect(),
+            writes,
             compares_columns: effect.compares_columns && are_changes_known,
-            only_sets: match effect.all() {
-                [only]
-                    if let Some([change]) = only.changes()
-                        && let ChangeKind::Update(columns) = &change.kind =>
-                {
-                    Some(columns.len())
-                }
-                _ => None,
-            },
+            only_sets,
             waits_for_row: effect.no_row == Some(NoRow::Wait),
             lookups: self.lookups(&effect.lookups, cells, parameter).await?,
         })
@@ -369,7 +404,10 @@ impl<'s> PlanDescriber<'_, '_, 's> {
             row: None,
             on: None,
         };
-        if let (Some(key), Some(column)) = (&effect.key, &effect.column) {
+
+        if let Some(key) = &effect.key
+            && let Some(column) = &effect.column
+        {
             let cells = planned.map_or(&[][..], |planned| &planned.key);
             plan.row = Some(StateRow {
                 key: key.for_order(),
@@ -378,6 +416,7 @@ impl<'s> PlanDescriber<'_, '_, 's> {
                 column: column.column(),
             });
         }
+
         if let Some(on) = plan.to.as_ref().and_then(|state| effect.on.get(state)) {
             let planned = planned.and_then(|planned| planned.on.as_ref());
             plan.on = Some(Box::new(self.statements(on, planned).await?));
@@ -386,14 +425,16 @@ impl<'s> PlanDescriber<'_, '_, 's> {
     }
 }
 
-/// Checks that each element of a list names a row. Two with one key must be equal, or one of them would be lost.
+/// Checks that each element of a list names a row. Two elements with the same key must be equal, or one of them would be lost.
+///
+/// Example: an order's items are keyed by `sku`, and the same `sku` appears with the quantities 1 and 2. The list is refused.
 fn check_keys(
     name: &str,
     list: &PlannedList,
     upsert: &RowEffect,
     rows: &[RowValues<'_>],
 ) -> Result<(), Failure> {
-    let mut first_with = HashMap::with_capacity(rows.len());
+    let mut first_index_by_id = HashMap::with_capacity(rows.len());
     for (index, (row, cells)) in rows.iter().zip(&list.rows).enumerate() {
         let refuse = |reason, problem| {
             let key = upsert.names().zip(upsert.key(cells));
@@ -409,13 +450,16 @@ fn check_keys(
                 retry_after: None,
             })
         };
+
         let Some(id) = &row.id else {
             return refuse(Reason::FieldMissing, "which names no row");
         };
-        let first = *first_with.entry(id).or_insert(index);
+
+        let first = *first_index_by_id.entry(id).or_insert(index);
         let differs = |column| upsert.cell(&list.rows[first], column) != upsert.cell(cells, column);
         if first != index && upsert.ordered_columns().any(differs) {
-            let problem = "as an earlier one with other values has; add item:index or another field to the key";
+            let problem = "as an earlier one with other values has; \
+                           add item:index or another field to the key";
             return refuse(Reason::FieldInvalid, problem);
         }
     }

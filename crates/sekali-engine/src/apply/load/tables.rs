@@ -1,4 +1,6 @@
-//! Reads from the user's tables what a decision finds missing.
+//! Reads from the user's tables the facts that a decision finds missing.
+//!
+//! `DbError::Gone` is returned if the order asks about something that the event's plans do not have.
 
 use sekali_db::error::DbError;
 use sekali_db::{Cell, Conn, RowFinder};
@@ -10,37 +12,37 @@ use super::plans::EventWithValues;
 use crate::sources::effect::{EffectPlan, PlannedList, PlannedTransition, RowEffect};
 
 impl<'s> SnapshotLoader<'s> {
-    /// Reads what an event's plan with this index needs.
+    /// Reads a fact that the event's plan with this index needs, and adds it to the snapshot.
     pub(crate) async fn read_table(
         &mut self,
         conn: &mut Conn<'_>,
-        planned: &EventWithValues<'_>,
+        event: &EventWithValues<'_>,
         index: usize,
-        need: MissingTableFact,
+        fact: MissingTableFact,
     ) -> Result<(), DbError> {
-        let offset = planned.prepared.source.time_offset();
-        let row = |element| planned.row(index, element).ok_or(DbError::Gone);
-        match (need, planned.prepared.plan(index)) {
+        let time_offset = event.prepared.source.time_offset();
+        let row = |element| event.row(index, element).ok_or(DbError::Gone);
+
+        match (fact, event.prepared.plan(index)) {
             (MissingTableFact::Found(rows), _) => {
-                let found = self.find(conn, planned, &rows).await?;
-                for (place, id) in rows.into_iter().enumerate() {
-                    let is_found = found
-                        .as_ref()
-                        .map(|found| found[place])
-                        .map_err(String::clone);
+                let found = self.find(conn, event, &rows).await?;
+                for (row_index, id) in rows.into_iter().enumerate() {
+                    let is_found = match &found {
+                        Ok(found) => Ok(found[row_index]),
+                        Err(problem) => Err(problem.clone()),
+                    };
                     self.snapshot.facts.found.insert(id, is_found);
                 }
             }
             (MissingTableFact::FoundLater(id), _) => {
-                let found = self.find(conn, planned, std::slice::from_ref(&id)).await?;
-                self.snapshot
-                    .facts
-                    .found_later
-                    .insert(id, found != Ok(vec![false]));
+                let found = self.find(conn, event, std::slice::from_ref(&id)).await?;
+                // A refused value does not count as an absent row.
+                let is_absent = found == Ok(vec![false]);
+                self.snapshot.facts.found_later.insert(id, !is_absent);
             }
             (MissingTableFact::Exists(element), _) => {
                 let (effect, cells) = row(element)?;
-                let exists = exists(conn, effect, cells, offset).await?;
+                let exists = exists(conn, effect, cells, time_offset).await?;
                 self.snapshot.facts.exists.insert((index, element), exists);
             }
             (MissingTableFact::Required, _) => {
@@ -48,20 +50,22 @@ impl<'s> SnapshotLoader<'s> {
                 self.snapshot.facts.required.insert(index, required);
             }
             (MissingTableFact::ParentExists, Some(EffectPlan::List(list))) => {
-                let exists = parent_exists(conn, list, offset).await?;
+                let exists = parent_exists(conn, list, time_offset).await?;
                 self.snapshot.facts.parent_exists.insert(index, exists);
             }
             (MissingTableFact::State, Some(EffectPlan::Transition(transition))) => {
-                let state = read_state(conn, transition, offset).await?;
+                let state = read_state(conn, transition, time_offset).await?;
                 self.snapshot.facts.states.insert(index, state);
             }
             (MissingTableFact::Guarded, _) => {
                 let (effect, cells) = row(0)?;
-                let values = self.read_guarded(conn, effect, cells, offset).await?;
+                let values = self.read_guarded(conn, effect, cells, time_offset).await?;
                 self.snapshot.facts.guarded.insert(index, values);
             }
             (MissingTableFact::Children(list, parent), plan) => {
-                let rows = self.children(conn, &list, parent, plan, offset).await?;
+                let rows = self
+                    .children(conn, &list, parent, plan, time_offset)
+                    .await?;
                 self.snapshot.facts.children.insert(list, rows);
             }
             (MissingTableFact::ParentExists | MissingTableFact::State, _) => {
@@ -71,11 +75,12 @@ impl<'s> SnapshotLoader<'s> {
         Ok(())
     }
 
-    /// Returns whether lookups of the event, or of a stored one, find these rows. The inner error names a refused value.
+    /// Returns for each of the rows whether its lookup finds it. The lookup is the event's, or that of a stored event that the
+    /// decision has read. The inner error names a value that cannot be converted to its column's type.
     async fn find(
         &self,
         conn: &mut Conn<'_>,
-        planned: &EventWithValues<'_>,
+        event: &EventWithValues<'_>,
         rows: &[RowId],
     ) -> Result<Result<Vec<bool>, String>, DbError> {
         let lookup_of = |id| {
@@ -84,42 +89,45 @@ impl<'s> SnapshotLoader<'s> {
                     .values()
                     .find_map(|(_, looked_up)| looked_up.get(id))
             };
-            planned
+            event
                 .looked_up
                 .get(id)
                 .or_else(of_past)
                 .ok_or(DbError::Gone)
         };
         let lookups: Vec<_> = rows.iter().map(lookup_of).collect::<Result<_, _>>()?;
+
         let found =
-            LookupResults::of(conn, lookups.clone(), planned.prepared.source.time_offset()).await?;
+            LookupResults::of(conn, lookups.clone(), event.prepared.source.time_offset()).await?;
         Ok(found.map(|found| {
             lookups
                 .into_iter()
-                .map(|one| found.get(one).is_some())
+                .map(|lookup| found.get(lookup).is_some())
                 .collect()
         }))
     }
 
-    /// Lists the rows that a table has for the list under a `parent`, or else for the list of a `plan`.
+    /// Lists the rows that the user's table has for a list. Its parent is the row `parent`, or else the one that `plan` names.
     async fn children(
         &self,
         conn: &mut Conn<'_>,
         list: &ListId,
         parent: Option<RowId>,
         plan: Option<&EffectPlan>,
-        offset: Option<&str>,
+        time_offset: Option<&str>,
     ) -> Result<Vec<RowId>, DbError> {
         let table = self.sources.tables().get(&list.table);
         let effect = table.and_then(|table| table.list(&list.name));
         let effect = effect.ok_or(DbError::Gone)?;
-        let (cells, offset) = match (parent, plan.and_then(EffectPlan::list)) {
+
+        let (cells, time_offset) = match (parent, plan.and_then(EffectPlan::list)) {
             (Some(parent), _) => (effect.parent_cells(conn, &parent).await?, None),
-            (None, Some(planned)) => (planned.parent.clone(), offset),
+            (None, Some(planned)) => (planned.parent.clone(), time_offset),
             (None, None) => return Err(DbError::Gone),
         };
+
         let reader = &effect.rows(conn).await?.reader;
-        let rows = reader.rows(conn, &[&cells], offset, None).await?;
+        let rows = reader.rows(conn, &[&cells], time_offset, None).await?;
         Ok(rows.into_iter().filter_map(|row| row.id).collect())
     }
 
@@ -130,15 +138,14 @@ impl<'s> SnapshotLoader<'s> {
         effect: &RowEffect,
     ) -> Result<Vec<&'s str>, DbError> {
         let table = self.sources.tables().get(&effect.key.shape.table);
-        let own = table.and_then(|table| {
-            Some((
-                table,
-                table.rows().find(|row| std::ptr::eq(&***row, effect))?,
-            ))
-        });
-        let write = own
-            .map(|(table, effect)| table.widened(effect))
+        let table = table.ok_or(DbError::Gone)?;
+        let effect = table
+            .rows()
+            .find(|row| std::ptr::eq(&***row, effect))
             .ok_or(DbError::Gone)?;
+
+        // The widened write has the columns of all effects of the table.
+        let write = table.widened(effect);
         let speller = write.speller(conn, None).await?;
         let others = write.columns().names().enumerate().skip(write.key_len());
         Ok(others
@@ -150,38 +157,41 @@ impl<'s> SnapshotLoader<'s> {
     }
 }
 
+/// Returns whether the row that an effect writes with these cells exists. It does not if a lookup of its key fails.
 async fn exists(
     conn: &mut Conn<'_>,
     effect: &RowEffect,
     cells: &[Cell],
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<bool, DbError> {
     let key = effect.key(cells);
-    match resolve(conn, key, &unresolved(&effect.lookups, key), offset).await? {
-        Ok(key) => finds(conn, &effect.finder, &key, offset).await,
+    match resolve(conn, key, &unresolved(&effect.lookups, key), time_offset).await? {
+        Ok(key) => has_row(conn, &effect.finder, &key, time_offset).await,
         Err(_) => Ok(false),
     }
 }
 
+/// Returns whether the row exists that a list's foreign key refers to.
 async fn parent_exists(
     conn: &mut Conn<'_>,
     list: &PlannedList,
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<bool, DbError> {
     let parent = list.effect.parent_row(conn).await?.ok_or(DbError::Gone)?;
     let columns = parent.names.into_iter().map(|name| (name, String::new()));
     let finder = RowFinder::new(parent.table, columns.collect(), None);
-    finds(conn, &finder, &list.parent, offset).await
+    has_row(conn, &finder, &list.parent, time_offset).await
 }
 
-async fn finds(
+/// Returns whether a finder finds a row. A key that cannot be converted to its columns' types finds none.
+async fn has_row(
     conn: &mut Conn<'_>,
     finder: &RowFinder,
     key: &[Cell],
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<bool, DbError> {
     Ok(matches!(
-        finder.find(conn, &[key], offset).await?.as_deref(),
+        finder.find(conn, &[key], time_offset).await?.as_deref(),
         Ok([Some(_)])
     ))
 }
@@ -190,7 +200,7 @@ async fn finds(
 pub(crate) async fn resolved_key(
     conn: &mut Conn<'_>,
     planned: &PlannedTransition,
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<Result<Vec<Cell>, LookupFailure>, DbError> {
     let lookups = planned
         .transition
@@ -201,29 +211,30 @@ pub(crate) async fn resolved_key(
         conn,
         &planned.key,
         &unresolved(lookups, &planned.key),
-        offset,
+        time_offset,
     )
     .await
 }
 
-/// Locks the row that holds the state, and reads the state if there is such a row. The inner error names a refused value.
+/// Locks the row that holds a machine's state, and reads the state. That is `None` if there is no such row.
+///
+/// The inner error names a value that cannot be converted to its column's type.
 async fn read_state(
     conn: &mut Conn<'_>,
     planned: &PlannedTransition,
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<Result<Option<String>, String>, DbError> {
     let transition = &planned.transition;
-    let (column, to) = transition
-        .column
-        .as_ref()
-        .zip(planned.to.as_ref())
-        .ok_or(DbError::Gone)?;
-    let key = match resolved_key(conn, planned, offset).await? {
+    let column = transition.column.as_ref().ok_or(DbError::Gone)?;
+    let to = planned.to.as_ref().ok_or(DbError::Gone)?;
+
+    let key = match resolved_key(conn, planned, time_offset).await? {
         Ok(key) => key,
         Err(LookupFailure::Refused(problem)) => return Ok(Err(problem)),
         Err(LookupFailure::Absent(_)) => return Ok(Ok(None)),
     };
-    match column.row(conn, &key, to, offset).await? {
+
+    match column.row(conn, &key, to, time_offset).await? {
         Ok(row) => row.read(conn, &transition.machine).await.map(Ok),
         Err(problem) => Ok(Err(problem)),
     }

@@ -1,4 +1,15 @@
 //! Records a failed attempt, and schedules a retry, holds the event or makes it a dead letter.
+//!
+//! The event's effects were rolled back or never ran, so this is a transaction of its own. It needs the event's lease.
+//!
+//! | failure                                       | status        | uses up an attempt |
+//! | --------------------------------------------- | ------------- | ------------------ |
+//! | temporary, and attempts are left              | `failed`      | yes                |
+//! | permanent, or on the last attempt             | `dead_letter` | yes                |
+//! | a row is missing, within `wait_for_row`       | `received`    | no                 |
+//! | a row is still missing after `wait_for_row`   | `dead_letter` | yes                |
+//! | the event is held for a table or a lock       | `received`    | no                 |
+//! | preempted within a minute of its arrival      | `received`    | no                 |
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
@@ -24,7 +35,7 @@ use crate::store::{
 /// Up to this age, an event can be preempted by incoming deliveries without using up attempts.
 const PREEMPTION_GRACE: Duration = Duration::from_secs(60);
 
-/// A held event is tried again after its own age, within these bounds. Usually the node that held it wakes it sooner.
+/// A held event is tried again after a pause as long as its age, within these bounds. Usually the node that held it wakes it sooner.
 const MIN_HOLD: Duration = Duration::from_secs(10);
 const MAX_HOLD: Duration = Duration::from_secs(300);
 
@@ -37,7 +48,9 @@ pub(in crate::apply) struct NextState {
     pub(in crate::apply) status: Status,
     pub(in crate::apply) reason: Reason,
     pub(in crate::apply) detail: Option<Detail>,
+    /// `None` for a dead letter.
     pub(in crate::apply) next_attempt_in: Option<Duration>,
+    /// Whether this attempt does not count towards the source's `max_attempts`.
     pub(in crate::apply) refunds_attempt: bool,
 }
 
@@ -45,7 +58,7 @@ pub(in crate::apply) struct NextState {
 pub(super) struct FailingEvent<'e> {
     pub(super) event: &'e ClaimedEvent,
     pub(super) failure: &'e Failure,
-    /// The keys of its planned rows, so that a search for those finds it.
+    /// The keys of the rows that the event would have written, so that a search for one of them finds the event.
     pub(super) row_keys: Vec<RowKeyEntry>,
     pub(super) took: Duration,
 }
@@ -71,9 +84,10 @@ impl Worker {
         self.fail_all(vec![failed], leases).await;
     }
 
-    pub(super) fn row_keys(&self, prepared: &MatchedEvent) -> Vec<RowKeyEntry> {
+    /// Returns an event's entries for the index of row keys, or none if the database role may not write that index.
+    pub(super) fn row_keys(&self, matched: &MatchedEvent) -> Vec<RowKeyEntry> {
         if self.grants.row_keys {
-            prepared.row_keys()
+            matched.row_keys()
         } else {
             Vec::new()
         }
@@ -81,6 +95,7 @@ impl Worker {
 
     /// Records failed attempts in one transaction, and reports them to the observer.
     pub(super) async fn fail_all(&self, all: Vec<FailingEvent<'_>>, leases: &Mutex<Leases>) {
+        // The next pause of an event that was already waiting for a row depends on when that wait began.
         let waiting: Vec<i64> = all
             .iter()
             .filter(|failed| failed.event.waited_for == Some(Reason::WaitingForRow))
@@ -94,6 +109,7 @@ impl Worker {
                 Err(error) => return self.claims.store_failed("record a failed attempt", &error),
             }
         };
+
         let mut records = Vec::with_capacity(all.len());
         for FailingEvent {
             event,
@@ -102,36 +118,43 @@ impl Worker {
             took,
         } in all
         {
-            let next =
-                self.next_state(event, failure, waits.get(&event.seq).map(|wait| wait.since));
+            let waits_since_ms = waits.get(&event.seq).map(|wait| wait.since);
+            let next = self.next_state(event, failure, waits_since_ms);
             let record = self.failure_record(event, leases, &failure.message, took, next);
             records.push((event, FailedAttempt { row_keys, ..record }, took));
         }
+
         self.record(&records, leases).await;
     }
 
-    /// Makes an event wait for its effect to fit its table again, or for a lock. That uses up no attempt.
+    /// Makes an event wait until its effect matches its table again, or until a lock is released. That uses up no attempt.
     pub(crate) async fn hold(
         &self,
-        prepared: &MatchedEvent,
+        matched: &MatchedEvent,
         leases: &Mutex<Leases>,
         hold: HoldDecision<'_>,
         took: Duration,
     ) {
-        let (event, row_keys) = (&prepared.event, self.row_keys(prepared));
+        let event = &matched.event;
+        let row_keys = self.row_keys(matched);
+
         let age = age(event, self.clock.now_ms());
-        let pause = match hold.obstacle {
-            HoldCause::Misfit | HoldCause::TableLock => age.clamp(MIN_HOLD, MAX_HOLD),
-            // With jitter, each event is sometimes the first to be tried.
+        let pause = match hold.cause {
+            HoldCause::TableMismatch | HoldCause::TableLock => age.clamp(MIN_HOLD, MAX_HOLD),
+            // With jitter, it is not always the same event that is due first, and so gets the try.
             HoldCause::RowLock => (age / 4)
                 .clamp(MIN_ROW_HOLD, MAX_ROW_HOLD)
                 .mul_f64(0.5 + fastrand::f64() / 2.0),
         };
-        let (detail, message) = match hold.obstacle {
-            HoldCause::Misfit => (Detail::WaitingForTable, StallMessage::Database(&hold.cause)),
-            HoldCause::TableLock | HoldCause::RowLock => {
-                (Detail::WaitingForLock, StallMessage::Lock(&hold.cause))
-            }
+        let (detail, message) = match hold.cause {
+            HoldCause::TableMismatch => (
+                Detail::WaitingForTable,
+                StallMessage::Database(&hold.description),
+            ),
+            HoldCause::TableLock | HoldCause::RowLock => (
+                Detail::WaitingForLock,
+                StallMessage::Lock(&hold.description),
+            ),
         };
         let next = NextState {
             status: Status::Received,
@@ -140,6 +163,7 @@ impl Worker {
             next_attempt_in: Some(pause),
             refunds_attempt: true,
         };
+
         let message = message.to_string();
         let record = self.failure_record(event, leases, &message, took, next);
         self.record(
@@ -147,7 +171,7 @@ impl Worker {
             leases,
         )
         .await;
-        hold.done();
+        hold.confirm_stored();
     }
 
     /// Makes a dead letter of an event that contradicts its signature.
@@ -181,7 +205,7 @@ impl Worker {
         self.leave(event, leases, problem, next).await;
     }
 
-    /// Gives an event that has run nothing its next state.
+    /// Stores the next state of an event that has run nothing, and ends its lease.
     pub(in crate::apply) async fn leave(
         &self,
         event: &ClaimedEvent,
@@ -194,24 +218,26 @@ impl Worker {
             .await;
     }
 
-    /// Writes records together. If that fails, it writes each alone, so that a lost lease affects only its own event.
+    /// Writes records in one transaction. If that fails, it writes each alone, so that a lost lease affects only its own event.
     async fn record(&self, records: &[FailureRecord<'_>], leases: &Mutex<Leases>) {
         if records.len() > 1 && self.try_record(records, leases).await.is_ok() {
             return;
         }
+
         for record @ (event, ..) in records {
-            // It may have been in the chunk of an earlier one, whose lease was lost.
-            if lock_leases(leases).holding([event.seq].into_iter()) == 0 {
+            // A lease is lost for a whole chunk, so this event may have gone with an earlier one.
+            let is_leased = lock_leases(leases).holding([event.seq].into_iter()) > 0;
+            if !is_leased {
                 continue;
             }
+
             match self.try_record(std::slice::from_ref(record), leases).await {
                 Ok(()) => {}
                 Err(Error::LostLease { .. }) => self.drop_lost_lease(event, leases).await,
                 Err(error) => {
                     self.claims.store_failed("record a failed attempt", &error);
                     // Each further record would wait for its own timeout.
-                    if matches!(error, Error::Store { source, .. } if matches!(source.kind(), DbErrorKind::Unavailable | DbErrorKind::Interrupted))
-                    {
+                    if is_store_unresponsive(&error) {
                         return;
                     }
                 }
@@ -219,6 +245,7 @@ impl Worker {
         }
     }
 
+    /// Writes records in one transaction. After the commit, it drops the events' leases and reports them to the observer.
     async fn try_record(
         &self,
         records: &[FailureRecord<'_>],
@@ -234,9 +261,12 @@ impl Worker {
             lease_ms: self.claims.lease_ms(),
         };
         self.claims.store.write(transaction).await?;
-        // They may be due again at once, and so may the events that waited for them.
+
+        // The events may be due again at once, and so may the events that waited for them.
         self.claims.wake.announce();
         lock_leases(leases).finish(|seq| done.contains(&seq));
+
+        // A synchronous request may be waiting for the result.
         for (event, failed, took) in records {
             let StatusUpdate { status, reason, .. } = failed.settlement;
             lock_leases(leases).note(event.seq, || Answered {
@@ -256,31 +286,41 @@ impl Worker {
     }
 
     /// Decides whether the event waits, is retried or becomes a dead letter.
+    ///
+    /// `waits_since_ms` is when the event began to wait for a row, if it was waiting before this attempt.
     fn next_state(
         &self,
         event: &ClaimedEvent,
         failure: &Failure,
-        waits_since: Option<i64>,
+        waits_since_ms: Option<i64>,
     ) -> NextState {
-        let (source, now_ms) = (self.sources.get(&event.source), self.clock.now_ms());
+        let source = self.sources.get(&event.source);
+        let now_ms = self.clock.now_ms();
+
         if let Some(source) = source
             && failure.reason == Reason::WaitingForRow
         {
-            // Time in a backlog or as a dead letter does not count as waiting.
-            let since = if event.waited_for == Some(Reason::WaitingForRow) {
-                waits_since.unwrap_or(event.received_at)
+            // The wait begins with the first try that misses the row. Time in a backlog or as a dead letter does not count.
+            //
+            // Example: a dead letter from last week is redriven, and its row is absent. It gets the full `wait_for_row`.
+            let since_ms = if event.waited_for == Some(Reason::WaitingForRow) {
+                waits_since_ms.unwrap_or(event.received_at)
             } else {
                 now_ms
             };
-            let waited = Duration::from_secs(u64::try_from((now_ms - since) / 1000).unwrap_or(0));
-            // The event that creates the row may be held.
-            let limit = if self.fits.is_any_held() || self.fits.rows.is_any_held() {
+            let waited =
+                Duration::from_secs(u64::try_from((now_ms - since_ms) / 1000).unwrap_or(0));
+
+            // While any event is held, no wait runs out, because the held event may be the one that creates the row.
+            let is_any_held = self.fits.is_any_held() || self.fits.rows.is_any_held();
+            let limit = if is_any_held {
                 Duration::MAX
             } else {
                 source.wait_for_row
             };
             return wait_for_row(waited, limit);
         }
+
         let retry = source.map(|source| source.retry).unwrap_or_default();
         retry_or_give_up(event, failure, retry, now_ms)
     }
@@ -303,38 +343,50 @@ impl Worker {
             next_attempt_in,
             refunds_attempt,
         } = next_state;
+        let message = event.private.to_stored(message);
+        let to_ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
+
+        // An event that goes on waiting, or stays held, gets an attempt row only the first time.
         let waits_again = matches!(reason, Reason::WaitingForRow | Reason::EffectFailed)
             && status == Status::Received
             && event.waited_for == Some(reason);
-        let message = event.private.to_stored(message);
-        let reason = Some(reason);
-        let ms = |span: Duration| i64::try_from(span.as_millis()).unwrap_or(i64::MAX);
-        let settlement = StatusUpdate {
+        let attempt = if waits_again {
+            None
+        } else {
+            Some(Attempt {
+                seq: event.seq,
+                attempt: event.attempt,
+                started_at: now_ms.saturating_sub(to_ms(took)),
+                duration_us: i64::try_from(took.as_micros()).unwrap_or(i64::MAX),
+                status,
+                reason: Some(reason),
+                message: Some(message.clone()),
+                decisions: "[]".into(),
+            })
+        };
+
+        let update = StatusUpdate {
             seq: event.seq,
             token: event.token.clone(),
             status,
-            reason,
+            reason: Some(reason),
             detail,
             was_tried: event.waited_for.is_some(),
-            message: Some(message.clone()),
+            message: Some(message),
             next_attempt_at: None,
             attempts: event.attempt - i64::from(refunds_attempt),
         };
-        let waits = source.zip(lock_leases(leases).waited_for(event.seq));
+
+        // If a synchronous delivery waits for the event, its answer is recorded too.
+        let waiting_delivery = source.zip(lock_leases(leases).waited_for(event.seq));
+        let answer = waiting_delivery
+            .map(|(source, received_at_ms)| delivery_answer(source, &update, received_at_ms));
+
         FailedAttempt {
-            answer: waits.map(|(source, at)| delivery_answer(source, &settlement, at)),
-            settlement,
-            next_attempt_in_ms: next_attempt_in.map(ms),
-            attempt: (!waits_again).then(|| Attempt {
-                seq: event.seq,
-                attempt: event.attempt,
-                started_at: now_ms.saturating_sub(ms(took)),
-                duration_us: i64::try_from(took.as_micros()).unwrap_or(i64::MAX),
-                status,
-                reason,
-                message: Some(message.clone()),
-                decisions: "[]".into(),
-            }),
+            answer,
+            settlement: update,
+            next_attempt_in_ms: next_attempt_in.map(to_ms),
+            attempt,
             row_keys: Vec::new(),
             entity: event.entity(),
             version: event.position.version,
@@ -343,7 +395,18 @@ impl Worker {
     }
 }
 
-/// Reschedules an event that needs a missing row, until `limit`.
+/// Returns whether the database could not be reached, or did not answer in time.
+fn is_store_unresponsive(error: &Error) -> bool {
+    let Error::Store { source, .. } = error else {
+        return false;
+    };
+    matches!(
+        source.kind(),
+        DbErrorKind::Unavailable | DbErrorKind::Interrupted
+    )
+}
+
+/// Reschedules an event that needs a missing row. Once it has `waited` for `limit`, it becomes a dead letter.
 fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     if let Some(pause) = pause_of_wait(waited, limit) {
         NextState {
@@ -364,17 +427,20 @@ fn wait_for_row(waited: Duration, limit: Duration) -> NextState {
     }
 }
 
+/// Returns the time since the event arrived.
 pub(in crate::apply) fn age(event: &ClaimedEvent, now_ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(now_ms.saturating_sub(event.received_at)).unwrap_or(0))
 }
 
+/// Schedules a retry with backoff. The event becomes a dead letter if the failure is permanent, or no attempt is left.
 pub(in crate::apply) fn retry_or_give_up(
     event: &ClaimedEvent,
     failure: &Failure,
     retry: Retry,
     now_ms: i64,
 ) -> NextState {
-    // Preemption is not the event's fault. It only costs attempts if it keeps happening.
+    // On SQLite, a slow effect is preempted when deliveries wait. That is not the event's fault, so it only costs attempts if it
+    // keeps happening.
     if failure.reason == Reason::Preempted && age(event, now_ms) < PREEMPTION_GRACE {
         return NextState {
             status: Status::Received,
@@ -384,6 +450,8 @@ pub(in crate::apply) fn retry_or_give_up(
             refunds_attempt: true,
         };
     }
+
+    // A failure may ask for its own pause. That replaces the backoff, but adds no attempt.
     let attempt = u32::try_from(event.attempt).unwrap_or(u32::MAX);
     let next_attempt_in = if failure.is_permanent {
         None

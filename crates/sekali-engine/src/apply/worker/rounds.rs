@@ -1,6 +1,9 @@
 //! Runs apply transactions until each leased event is applied, has failed or was taken over by another worker.
 //!
-//! [`JobSchedule`] chooses the events of each round. This module runs the round and handles its outcome.
+//! A round is one transaction. [`JobSchedule`] chooses its events. This module runs it, and handles its [`RoundOutcome`].
+//!
+//! Example: the second of three events violates a check constraint. The first round is rolled back as a whole. The second round
+//! has a savepoint for each event, and commits the first and the third. The second event is then recorded as a dead letter.
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -31,70 +34,81 @@ use crate::store::{Leases, ReadLeasedEvents};
 
 /// How a transaction ended.
 enum RoundOutcome {
-    Applied(BatchResult),
-    /// Several events were rolled back, and not all of them need be faulty.
+    /// The transaction has committed. Some of its events may have failed in their savepoints.
+    Committed(BatchResult),
+    /// The transaction was rolled back, and it is not certain which event is at fault, if any. The events run again.
     FailedTogether(Error),
+    /// The only event of the round has failed.
     FailedAlone(Failure),
-    /// The one event needs a stored order that cannot be decoded.
+    /// The only event of the round needs a stored order that cannot be decoded.
     OrderUndecodable(Error),
-    /// It has waited for another session's lock, and was rolled back.
+    /// The transaction has waited for another session's lock, and was rolled back.
     Locked(ForeignLock),
+    /// Another worker has taken over the only event of the round.
     LeaseLost,
+    /// Any other error, such as an unavailable database. It ends the job.
     StoreDown(Error),
 }
 
 impl RoundOutcome {
     fn of(result: Result<Result<BatchResult, ForeignLock>, Error>, round: &NextBatch) -> Self {
-        match result.map_err(blame_deferred_constraint) {
-            Ok(Ok(applied)) => Self::Applied(applied),
-            Ok(Err(lock)) => Self::Locked(lock),
-            Err(
-                error @ (Error::Effect { .. } | Error::Together { .. } | Error::LostLease { .. }),
-            ) if round.range.len() > 1 => Self::FailedTogether(error),
-            // A row was absent, which may mean something else if rows are checked first.
-            Err(Error::Together { places, failure })
+        let error = match result {
+            Ok(Ok(committed)) => return Self::Committed(committed),
+            Ok(Err(lock)) => return Self::Locked(lock),
+            Err(error) => blame_deferred_constraint(error),
+        };
+
+        let has_several_events = round.range.len() > 1;
+        match error {
+            Error::Effect { .. } | Error::Together { .. } | Error::LostLease { .. }
+                if has_several_events =>
+            {
+                Self::FailedTogether(error)
+            }
+            // The event assumed that a row exists, and it was absent. If rows are checked first, the event may still succeed.
+            Error::Together { ref places, .. }
                 if !round.checks_rows_first && !places.is_empty() =>
             {
-                Self::FailedTogether(Error::Together { places, failure })
+                Self::FailedTogether(error)
             }
-            Err(Error::Effect { failure, .. } | Error::Together { failure, .. }) => {
+            Error::Effect { failure, .. } | Error::Together { failure, .. } => {
                 Self::FailedAlone(failure)
             }
-            Err(Error::LostLease { .. }) => Self::LeaseLost,
-            Err(error) if error.is_undecodable_order() => {
-                if round.range.len() > 1 {
-                    Self::FailedTogether(error)
-                } else {
-                    Self::OrderUndecodable(error)
-                }
-            }
-            Err(error) => Self::StoreDown(error),
+            Error::LostLease { .. } => Self::LeaseLost,
+            _ if !error.is_undecodable_order() => Self::StoreDown(error),
+            _ if has_several_events => Self::FailedTogether(error),
+            _ => Self::OrderUndecodable(error),
         }
     }
 }
 
 impl Worker {
-    /// Applies events in short transactions. If effects take much longer than they did recently, the remaining events
-    /// wait for a later claim.
+    /// Applies events in short transactions.
+    ///
+    /// It leaves the remaining events leased, for the caller to release, if the store fails, the node stops, or effects take much
+    /// longer than they did recently.
     pub(crate) async fn apply(&self, events: &Arc<[MatchedEvent]>, leases: &Mutex<Leases>) {
         let events = &self.postpone_awaiting(events, leases).await;
         let mut schedule = JobSchedule::new(events);
+
         while let Some(round) = schedule.next(&self.claims, leases) {
             let batch = &events[round.range.clone()];
             let began = Instant::now();
             let result = self.run_round(events, &round, leases).await;
             let took = began.elapsed();
+
             match RoundOutcome::of(result, &round) {
-                RoundOutcome::Applied(mut applied) => {
-                    let finished = applied.done.len() + applied.rolled_back.len();
+                RoundOutcome::Committed(mut committed) => {
+                    let finished = committed.done.len() + committed.rolled_back.len();
                     let attempted = &batch[..finished];
-                    self.record_cost(attempted, applied.took);
+                    self.record_cost(attempted, committed.took);
                     self.fits.rows.note_applied(attempted);
-                    for handed in applied.handed.drain(..) {
+                    for handed in committed.handed.drain(..) {
                         handed.reservation.hand_over(handed.chunk, handed.messages);
                     }
-                    self.finish(events, round.range, &applied, leases).await;
-                    schedule.advance(finished, applied.took);
+                    self.after_commit(events, round.range, &committed, leases)
+                        .await;
+                    schedule.advance(finished, committed.took);
                 }
                 RoundOutcome::FailedTogether(error) => {
                     self.claims.observer.rolled_back(batch.len());
@@ -103,20 +117,15 @@ impl Worker {
                 }
                 RoundOutcome::FailedAlone(failure) => {
                     self.record_cost(batch, took);
-                    let index = round.range.start;
-                    self.effects_failed(
-                        events,
-                        &[RolledBack {
-                            index,
-                            failure,
-                            took,
-                        }],
-                        leases,
-                    )
-                    .await;
+                    let failed = RolledBack {
+                        index: round.range.start,
+                        failure,
+                        took,
+                    };
+                    self.effects_failed(events, &[failed], leases).await;
                     schedule.advance(1, took);
                 }
-                // A retry might run while an operator is halfway through the repair.
+                // The event gets no retry, because that might run while an operator is halfway through repairing the order.
                 RoundOutcome::OrderUndecodable(error) => {
                     self.give_up(
                         &batch[0].event,
@@ -133,17 +142,22 @@ impl Worker {
                     {
                         return self.back_off(&[], leases, &error).await;
                     }
-                    let is_explained = batch.iter().any(|one| self.fits.refusal(one).is_some());
+
+                    // If a check has found the locked table, `hold_obstructed` holds its events. Otherwise only a transaction
+                    // with a single event shows which event meets the lock.
+                    let is_lock_known = batch
+                        .iter()
+                        .any(|matched| self.fits.hold_before_try(matched).is_some());
                     let remaining = &events[round.range.start..];
-                    match batch {
-                        _ if is_explained => {}
-                        [prepared] => {
-                            self.claims.scheduler.record_failure(source_of(prepared));
-                            let hold = self.fits.locked_out(prepared, lock);
-                            self.hold(prepared, leases, hold, took).await;
+                    if !is_lock_known {
+                        if let [matched] = batch {
+                            self.claims.scheduler.record_failure(source_of(matched));
+                            let hold = self.fits.hold_after_lock_wait(matched, lock);
+                            self.hold(matched, leases, hold, took).await;
                             schedule.advance(1, took);
+                        } else {
+                            schedule.separate(round);
                         }
-                        _ => schedule.separate(round),
                     }
                     self.hold_obstructed(remaining, leases).await;
                 }
@@ -158,17 +172,19 @@ impl Worker {
         }
     }
 
-    /// Holds those of some events that are still leased, and would wait for a lock that is known by now.
+    /// Holds those of the events that are still leased and would meet an obstacle that is known by now, such as a lock.
     async fn hold_obstructed(&self, events: &[MatchedEvent], leases: &Mutex<Leases>) {
-        for prepared in events {
-            let is_leased = lock_leases(leases).holding([prepared.event.seq].into_iter()) > 0;
-            if is_leased && let Some(hold) = self.fits.refusal(prepared) {
-                self.hold(prepared, leases, hold, Duration::ZERO).await;
+        for matched in events {
+            let is_leased = lock_leases(leases).holding([matched.event.seq].into_iter()) > 0;
+            if is_leased && let Some(hold) = self.fits.hold_before_try(matched) {
+                self.hold(matched, leases, hold, Duration::ZERO).await;
             }
         }
     }
 
-    /// Runs a round's transaction. If it fails after one of its tables was altered, it runs again with the new types.
+    /// Runs a round's transaction. The inner error is another session's lock, to which the transaction has given way.
+    ///
+    /// If the transaction fails after one of its tables was altered, it runs again with the new column types.
     async fn run_round(
         &self,
         events: &Arc<[MatchedEvent]>,
@@ -177,24 +193,27 @@ impl Worker {
     ) -> Result<Result<BatchResult, ForeignLock>, Error> {
         let store = &self.claims.store;
         loop {
-            let changes = self.fits.tables.changes();
+            let changes_before = self.fits.tables.changes();
             let transaction = self.transaction(events, round, lock_leases(leases).clone());
             let error = match store.write_unless_locked(transaction).await {
-                Ok(Ok(Some(applied))) => return Ok(Ok(applied)),
+                Ok(Ok(Some(committed))) => return Ok(Ok(committed)),
+                // The transaction has only stored the owner of a table.
                 Ok(Ok(None)) => continue,
                 Ok(Err(lock)) => return Ok(Err(lock)),
                 Err(error) => error,
             };
+
+            // The cached column types may be to blame. On SQLite they are not, since each transaction begins by refreshing them.
             let tables = self.fits.tables_of(&events[round.range.clone()]);
             if store.is_alone() || tables.is_empty() || !is_caused_by_statement(&error) {
                 return Err(error);
             }
-            let (fits, tables) = (
-                self.fits.clone(),
-                tables.into_iter().map(str::to_owned).collect(),
-            );
-            let refreshed = store.read(RefreshTables { fits, tables }).await;
-            if refreshed.is_err() || self.fits.tables.changes() == changes {
+            let refresh = RefreshTables {
+                schema_checks: self.fits.clone(),
+                tables: tables.into_iter().map(str::to_owned).collect(),
+            };
+            let refreshed = store.read(refresh).await;
+            if refreshed.is_err() || self.fits.tables.changes() == changes_before {
                 return Err(error);
             }
         }
@@ -214,57 +233,59 @@ impl Worker {
         failed: &[RolledBack],
         leases: &Mutex<Leases>,
     ) {
-        for one in failed {
+        for event in failed {
             self.claims
                 .scheduler
-                .record_failure(source_of(&events[one.index]));
+                .record_failure(source_of(&events[event.index]));
         }
         self.fail_or_hold(events, failed, leases).await;
     }
 
-    /// Records the failures of events, or holds those whose effects no longer fit their tables.
+    /// Records the failures of events. If an event's effect no longer matches its table, the event is held instead.
     pub(super) async fn fail_or_hold(
         &self,
         events: &Arc<[MatchedEvent]>,
         failed: &[RolledBack],
         leases: &Mutex<Leases>,
     ) {
+        // An event that waits for a row is noted with that row, so that the event which creates the row can take its values.
         let waiting = failed
             .iter()
-            .filter(|one| one.failure.reason == Reason::WaitingForRow);
+            .filter(|event| event.failure.reason == Reason::WaitingForRow);
         let note = NoteWaiting {
             sources: self.sources.clone(),
             owners: self.owners.clone(),
             events: events.clone(),
-            indexes: waiting.map(|one| one.index).collect(),
+            indexes: waiting.map(|event| event.index).collect(),
         };
         if note.is_useful()
             && let Err(error) = self.claims.store.write(note).await
         {
-            // The next attempt notes them.
+            // The events are noted again at their next attempt.
             self.claims.store_failed(NoteWaiting::STEP, &error);
         }
-        let mut all = Vec::with_capacity(failed.len());
+
+        let mut failing = Vec::with_capacity(failed.len());
         for RolledBack {
             index,
             failure,
             took,
         } in failed
         {
-            let prepared = &events[*index];
+            let matched = &events[*index];
             match self
                 .fits
-                .after_failure(&self.claims.store, prepared, failure.reason)
+                .after_failure(&self.claims.store, matched, failure.reason)
                 .await
             {
-                Ok(None) => all.push(FailingEvent {
-                    event: &prepared.event,
+                Ok(None) => failing.push(FailingEvent {
+                    event: &matched.event,
                     failure,
-                    row_keys: self.row_keys(prepared),
+                    row_keys: self.row_keys(matched),
                     took: *took,
                 }),
-                Ok(Some(hold)) => self.hold(prepared, leases, hold, *took).await,
-                // The leases of the rest are released, so they run again without having used up an attempt.
+                Ok(Some(hold)) => self.hold(matched, leases, hold, *took).await,
+                // This event and the later ones stay leased. They are released with the job, and run again without losing an attempt.
                 Err(error) => {
                     self.claims.store_failed("check a failed effect", &error);
                     tokio::time::sleep(ERROR_BACKOFF).await;
@@ -272,11 +293,12 @@ impl Worker {
                 }
             }
         }
-        self.fail_all(all, leases).await;
+
+        self.fail_all(failing, leases).await;
     }
 
-    /// Drops an event that another worker took over. A chunk is taken over as a whole, so this checks all other leases
-    /// too.
+    /// Drops an event that another worker has taken over. A chunk is taken over as a whole, so this also reads which of the other
+    /// events are still leased.
     pub(crate) async fn drop_lost_lease(&self, event: &ClaimedEvent, leases: &Mutex<Leases>) {
         tracing::warn!(
             target: "sekali::worker::rounds",
@@ -287,6 +309,7 @@ impl Worker {
             event_type = event.event_type,
             "the event was taken over by another worker; this attempt was rolled back"
         );
+
         if let Err(error) = self
             .claims
             .read(leases, |taken| ReadLeasedEvents { taken })
@@ -295,99 +318,102 @@ impl Worker {
             self.claims
                 .store_failed("read what is still claimed", &error);
         }
+
         // If the event still appears to be leased to this worker, that lease is left to expire.
         lock_leases(leases).forget(event.seq);
     }
 
+    /// Builds a round's transaction, with its time limits.
     fn transaction(
         &self,
         events: &Arc<[MatchedEvent]>,
         round: &NextBatch,
         leases: Leases,
     ) -> Apply {
-        let range = round.range.clone();
-        let longest = events[range.clone()]
-            .iter()
-            .flat_map(|prepared| &prepared.source.effects)
-            .filter_map(Effect::timeout)
-            .max();
-        let only = (range.len() == 1).then(|| &events[range.start]);
-        let is_last_try = only
-            .is_some_and(|only| only.event.attempt >= i64::from(only.source.retry.max_attempts));
+        let limits = &self.claims.limits;
+        let batch = &events[round.range.clone()];
+
+        // SQLite has one writer, so deliveries wait for the whole transaction. Elsewhere it only has to end well within its lease.
         let budget = if self.claims.store.is_alone() {
-            self.claims.limits.apply_budget
+            limits.apply_budget
         } else {
-            self.claims.limits.lease / 3
+            limits.lease / 3
+        };
+
+        // On an event's last attempt, deliveries wait longer. Otherwise a slow event could never be applied under steady load.
+        let is_last_try = match batch {
+            [only] => only.event.attempt >= i64::from(only.source.retry.max_attempts),
+            _ => false,
+        };
+        let preempt_after = if is_last_try {
+            limits.effect_timeout / 4
+        } else {
+            limits.apply_budget
         };
         let options = BatchOptions {
             uses_savepoints: round.has_savepoints,
             checks_rows_first: round.checks_rows_first,
-            effect_timeout: self.claims.limits.effect_timeout,
-            preempt_after: if is_last_try {
-                // On the last attempt, deliveries wait longer. Otherwise a slow event could never be applied under
-                // steady load.
-                self.claims.limits.effect_timeout / 4
-            } else {
-                self.claims.limits.apply_budget
-            },
+            effect_timeout: limits.effect_timeout,
+            preempt_after,
         };
-        let plans = events[range.clone()]
+
+        // An effect may have a timeout of its own, and a write of many rows gets more time.
+        let longest_timeout = batch
             .iter()
-            .flat_map(|prepared| &prepared.plans);
-        let rows = plans.flat_map(|(_, plan)| plan).map(EffectPlan::len).sum();
+            .flat_map(|matched| &matched.source.effects)
+            .filter_map(Effect::timeout)
+            .fold(limits.effect_timeout, Duration::max);
+        let plans = batch.iter().flat_map(|matched| &matched.plans);
+        let row_count = plans.flat_map(|(_, plan)| plan).map(EffectPlan::len).sum();
+
         Apply {
             events: events.clone(),
-            range,
+            range: round.range.clone(),
             sources: self.sources.clone(),
             owners: self.owners.clone(),
-            fits: self.fits.clone(),
+            schema_checks: self.fits.clone(),
             indexes_row_keys: self.grants.row_keys,
             leases,
             options,
             budget,
             effects_budget: self.claims.scheduler.claim_time_limit(),
             lease_ms: self.claims.lease_ms(),
-            longest_effect: time_limit(
-                longest
-                    .unwrap_or_default()
-                    .max(self.claims.limits.effect_timeout),
-                rows,
-            ),
+            longest_effect: time_limit(longest_timeout, row_count),
             in_order: self.in_order.clone(),
             relay: self.relay.clone(),
             created_at: Instant::now(),
         }
     }
 
-    /// Follows up on a commit: drops the leases, wakes consumers, reports the events and records those that failed.
-    async fn finish(
+    /// Follows up on the commit of `all[range]`: drops the leases, wakes consumers, reports the events and records those that failed.
+    async fn after_commit(
         &self,
         all: &Arc<[MatchedEvent]>,
         range: Range<usize>,
-        applied: &BatchResult,
+        committed: &BatchResult,
         leases: &Mutex<Leases>,
     ) {
         let events = &all[range.clone()];
-        self.claims.observer.applied_batch(applied.done.len());
-        let done: HashSet<i64> = applied
+        self.claims.observer.applied_batch(committed.done.len());
+
+        // The committed events are no longer leased, and synchronous requests can have their answers.
+        let done_seqs: HashSet<i64> = committed
             .done
             .iter()
-            .map(|done| events[done.index].event.seq)
+            .map(|outcome| events[outcome.index].event.seq)
             .collect();
-        lock_leases(leases).finish(|seq| done.contains(&seq));
-        for done in &applied.done {
-            let settlement = &done.settlement;
-            let answer = applied
-                .answers
-                .iter()
-                .find(|(seq, _)| *seq == settlement.seq);
-            lock_leases(leases).note(settlement.seq, || Answered {
-                status: settlement.status,
-                reason: settlement.reason,
+        lock_leases(leases).finish(|seq| done_seqs.contains(&seq));
+        for outcome in &committed.done {
+            let update = &outcome.update;
+            let answer = committed.answers.iter().find(|(seq, _)| *seq == update.seq);
+            lock_leases(leases).note(update.seq, || Answered {
+                status: update.status,
+                reason: update.reason,
                 answer: answer.map(|(_, answer)| answer.clone()),
             });
         }
-        for problem in &applied.message_errors {
+
+        for problem in &committed.message_errors {
             tracing::error!(
                 target: "sekali::worker::rounds",
                 event = "message.build_failed",
@@ -395,33 +421,39 @@ impl Worker {
                 "could not build a message; it is now a dead letter"
             );
         }
-        if applied.has_woken {
+
+        // Announce the work that the commit has made due or scheduled. Otherwise idle workers and relays would find it late.
+        let is_waiting = |outcome: &EventOutcome| outcome.update.status.is_pending();
+        if committed.has_woken {
             self.claims.wake.announce();
-        } else if applied
-            .done
-            .iter()
-            .any(|done| done.settlement.status.is_pending())
-        {
+        } else if committed.done.iter().any(is_waiting) {
             self.claims.wake.announce_scheduled();
         }
-        if applied.has_messages {
+        if committed.has_messages {
             self.relay.iter().for_each(RelayHandover::note_queued);
             self.delivery_wakes.iter().for_each(WakeSignal::announce);
         }
-        self.report(events, &applied.done);
-        let failed = applied.rolled_back.iter().map(|one| RolledBack {
-            index: range.start + one.index,
-            failure: one.failure.clone(),
-            took: one.took,
+
+        self.report(events, &committed.done);
+
+        // The events that were rolled back to their savepoints are still leased. Their failures get a transaction of their own.
+        let failed = committed.rolled_back.iter().map(|event| RolledBack {
+            index: range.start + event.index,
+            failure: event.failure.clone(),
+            took: event.took,
         });
         self.effects_failed(all, &Vec::from_iter(failed), leases)
             .await;
-        self.wake_awaiting(events, &applied.done).await;
+        self.wake_awaiting(events, &committed.done).await;
     }
 
+    /// Reports an error of the store, and pauses before the job ends. No event uses up an attempt, unless it has caused a panic.
     async fn back_off(&self, batch: &[MatchedEvent], leases: &Mutex<Leases>, error: &Error) {
         self.claims.store_failed("apply events", error);
-        if let ([prepared], Error::Closed) = (batch, error) {
+
+        if let [matched] = batch
+            && matches!(error, Error::Closed)
+        {
             // The store is running but the transaction returned nothing, so this event caused a panic.
             let failure = Failure {
                 reason: Reason::EffectFailed,
@@ -430,42 +462,44 @@ impl Worker {
                 retry_after: None,
             };
             return self
-                .fail(&prepared.event, leases, &failure, Duration::ZERO)
+                .fail(&matched.event, leases, &failure, Duration::ZERO)
                 .await;
         }
-        // Sekali's own reads of a user's table fail in this way. The next claim holds the events whose effects do not fit.
-        let failed = if is_caused_by_statement(error) {
-            batch
-        } else {
-            &[]
-        };
-        for prepared in failed {
-            let checked =
-                self.fits
-                    .after_failure(&self.claims.store, prepared, Reason::EffectFailed);
-            if checked.await.is_err() {
-                break;
+
+        // If a user's table was altered, one of Sekali's own reads of it may be refused, which is an error of the store. Check the
+        // effects now, so that the next claim holds the events of those that no longer match.
+        if is_caused_by_statement(error) {
+            for matched in batch {
+                let checked = self
+                    .fits
+                    .after_failure(&self.claims.store, matched, Reason::EffectFailed)
+                    .await;
+                if checked.is_err() {
+                    break;
+                }
             }
         }
+
         tokio::time::sleep(ERROR_BACKOFF).await;
     }
 
+    /// Reports the outcomes of committed events to the observer.
     fn report(&self, events: &[MatchedEvent], done: &[EventOutcome]) {
-        for done in done {
-            let event = &events[done.index].event;
+        for outcome in done {
+            let event = &events[outcome.index].event;
             let since_occurred_ms = event
                 .position
                 .occurred_at
-                .map(|at| self.clock.now_ms().saturating_sub(at / 1_000_000));
+                .map(|time_ns| self.clock.now_ms().saturating_sub(time_ns / 1_000_000));
             self.claims.observer.settled(Settled {
-                status: done.settlement.status,
-                reason: done.settlement.reason,
-                message: done.settlement.message.as_deref(),
+                status: outcome.update.status,
+                reason: outcome.update.reason,
+                message: outcome.update.message.as_deref(),
                 since_occurred_seconds: since_occurred_ms.map(|ms| ms as f64 / 1000.0),
-                has_version_conflict: done.has_version_conflict,
-                is_version_regressed: done.is_version_regressed,
-                tie: done.tie,
-                seconds: done.took.as_secs_f64(),
+                has_version_conflict: outcome.has_version_conflict,
+                is_version_regressed: outcome.is_version_regressed,
+                tie: outcome.tie,
+                seconds: outcome.took.as_secs_f64(),
                 ..settled(event)
             });
         }

@@ -4,6 +4,9 @@
 //! for the same entity or row flushes the buffer first. One event's writes keep their order.
 //!
 //! The user's own statements may touch any row. They are grouped in event order, and no write is moved in front of them.
+//!
+//! Example: each event upserts an order and then an invoice, and a batch has events for the orders 1, 2 and 1. The first two events
+//! give two groups: both orders, and then both invoices. The third event flushes those before it adds its own writes.
 
 use std::time::{Duration, Instant};
 
@@ -24,20 +27,26 @@ use crate::sources::handler::{ErasedHandler, Event, HandlerOutcome, run};
 
 /// Buffered writes and statements.
 pub(crate) struct WriteBuffer<'e> {
+    /// The timeout of an effect that has none of its own.
     timeout: Duration,
+    /// On SQLite, a write that has run for this long is interrupted if deliveries are waiting.
     preempt_after: Duration,
-    /// Whether rows were checked before the steps were decided, so that an absent one is no reason to decide again.
+    /// Whether the decisions have asked if rows exist. If so, an absent row is no reason to decide again.
     checks_rows_first: bool,
+    /// The buffered writes, in the order in which they will run.
     groups: Vec<EffectGroup<'e>>,
-    /// The index of the first group that the current event's next write may join.
+    /// The index of the first group that the current event's next write may join. That keeps an event's writes in order.
     first_open: usize,
-    /// The current event's entity. It stays in `entities`, those with buffered writes, across a flush.
+    /// The current event's entity. It stays in `entities` across a flush, because the event may add more writes.
     entity: Option<&'e EntityKey>,
+    /// The entities that may have buffered writes.
     entities: HashSet<&'e EntityKey>,
+    /// The rows that have buffered writes.
     rows: HashSet<RowId>,
     results: Vec<EffectResult>,
+    /// The time spent on effects so far.
     took: Duration,
-    /// Time not yet attributed to events.
+    /// The time spent on flushes that is not yet attributed to events.
     unattributed: Duration,
 }
 
@@ -55,34 +64,47 @@ impl<'e> EffectGroup<'e> {
         }
     }
 
-    /// Returns whether a write can be run with its rows.
-    fn takes(&self, owner: EventEffect<'_>, step: &ConvertedWrite<'_>) -> bool {
+    /// Returns whether a write can share this group's statement.
+    fn can_take(&self, owner: EventEffect<'_>, step: &ConvertedWrite<'_>) -> bool {
         let Self::Rows(rows) = self else { return false };
-        let (other, first) = &rows[0];
+        let (first_owner, first) = &rows[0];
         std::ptr::eq(first.write, step.write)
-            && std::ptr::eq(other.effect, owner.effect)
+            && std::ptr::eq(first_owner.effect, owner.effect)
             && first.is_guarded == step.is_guarded
             && first.unlocked.is_some() == step.unlocked.is_some()
     }
 
-    /// Returns whether a write of another event must not be run before it.
+    /// Returns whether the group has rows of this effect, and was last added to by another event.
+    fn has_same_effect_of_earlier_event(&self, owner: EventEffect<'_>) -> bool {
+        let Self::Rows(rows) = self else { return false };
+        let (first_owner, _) = &rows[0];
+        let (last_owner, _) = &rows[rows.len() - 1];
+        std::ptr::eq(first_owner.effect, owner.effect)
+            && last_owner.event_index != owner.event_index
+    }
+
+    /// Returns whether this group has to run before a new write, so that the write must not join an earlier group.
     fn must_precede(&self, step: &ConvertedWrite<'_>) -> bool {
         let Self::Rows(rows) = self else {
             return true;
         };
-        let (first, write) = (&rows[0].1, step.write);
+        let buffered = rows[0].1.write;
+        if buffered.table() != step.write.table() {
+            return false;
+        }
+
         // Another key may find the same row, and a delete may free a unique value that an upsert needs.
-        first.write.table() == write.table()
-            && (first.write.columns().keys != write.columns().keys
-                || (first.write.kind() != write.kind() && !step.has_left_list))
+        let has_other_key = buffered.columns().keys != step.write.columns().keys;
+        let has_other_kind = buffered.kind() != step.write.kind();
+        has_other_key || (has_other_kind && !step.has_left_list)
     }
 }
 
-/// Returns the time limit for writing this many rows.
+/// Returns the time limit for writing this many rows: one `timeout` for each thousand rows or part of it.
 pub(crate) fn time_limit(timeout: Duration, rows: usize) -> Duration {
     const ROWS_PER_TIMEOUT: usize = 1000;
-    timeout
-        .saturating_mul(u32::try_from(rows.div_ceil(ROWS_PER_TIMEOUT).max(1)).unwrap_or(u32::MAX))
+    let timeouts = rows.div_ceil(ROWS_PER_TIMEOUT).max(1);
+    timeout.saturating_mul(u32::try_from(timeouts).unwrap_or(u32::MAX))
 }
 
 impl<'e> WriteBuffer<'e> {
@@ -122,74 +144,96 @@ impl<'e> WriteBuffer<'e> {
         std::mem::take(&mut self.results)
     }
 
-    /// Returns whether a buffered write may give a parent a row in this table, without a list knowing of it.
+    /// Returns whether a buffered write may add a row to this table that its parent's list does not know of.
+    ///
+    /// An effect for single rows of the table may do that, and so may any statement of the user.
     pub(crate) fn may_add_unlisted(&self, table: &str) -> bool {
         self.groups.iter().any(|group| match group {
-            EffectGroup::Rows(rows) => rows[0]
-                .0
-                .effect
-                .row()
-                .is_some_and(|row| row.key.shape.table == table),
+            EffectGroup::Rows(rows) => {
+                let (owner, _) = &rows[0];
+                owner
+                    .effect
+                    .row()
+                    .is_some_and(|row| row.key.shape.table == table)
+            }
             EffectGroup::Statements(_) => true,
         })
     }
 
     /// Starts the next event. Flushes first if its entity may already have buffered writes.
-    pub(crate) async fn begin(
+    pub(crate) async fn begin_event(
         &mut self,
         conn: &mut Conn<'_>,
         entity: Option<&'e EntityKey>,
     ) -> Result<()> {
         self.entity = entity;
         self.first_open = 0;
-        if entity.is_some_and(|entity| !self.entities.insert(entity)) {
-            self.flush(conn).await?;
+
+        if let Some(entity) = entity {
+            let is_first_of_entity = self.entities.insert(entity);
+            if !is_first_of_entity {
+                self.flush(conn).await?;
+            }
         }
         Ok(())
     }
 
-    /// Buffers a row write. It joins a group that lies after all that must come first, or else starts one.
+    /// Buffers the write of a row. It flushes first if that row has a buffered write, or if statements of the user are buffered.
     pub(crate) async fn add_row(
         &mut self,
         conn: &mut Conn<'_>,
         owner: EventEffect<'e>,
         mut step: ConvertedWrite<'e>,
     ) -> Result<()> {
+        // A row whose key is null cannot be told apart from others, so it counts as repeated.
         let is_repeated = step.id.as_ref().is_none_or(|id| self.rows.contains(id));
-        if is_repeated
-            || self
-                .groups
-                .iter()
-                .any(|group| matches!(group, EffectGroup::Statements(_)))
-        {
+        let has_statements = self
+            .groups
+            .iter()
+            .any(|group| matches!(group, EffectGroup::Statements(_)));
+        if is_repeated || has_statements {
             self.flush(conn).await?;
         }
         self.rows.extend(step.id.take());
-        let after = self
-            .groups
-            .iter()
-            .rposition(|group| group.must_precede(&step));
-        let first = after.map_or(0, |after| after + 1).max(self.first_open);
-        let joined = self.groups[first..]
-            .iter()
-            .position(|group| group.takes(owner, &step));
-        self.first_open = match joined {
-            Some(joined) => first + joined,
-            None => {
-                // The list's upserts follow, and can then join those of earlier events.
-                let is_of_effect = |group: &EffectGroup<'_>| matches!(group, EffectGroup::Rows(rows) if std::ptr::eq(rows[0].0.effect, owner.effect) && rows[rows.len() - 1].0.index != owner.index);
-                let place = match self.groups[first..].iter().position(is_of_effect) {
-                    Some(upserts) if step.has_left_list => first + upserts,
-                    _ => self.groups.len(),
-                };
-                self.groups.insert(place, EffectGroup::Rows(Vec::new()));
-                place
-            }
-        };
-        if let EffectGroup::Rows(rows) = &mut self.groups[self.first_open] {
+
+        let group_index = self.find_or_add_group(owner, &step);
+        if let EffectGroup::Rows(rows) = &mut self.groups[group_index] {
             rows.push((owner, step));
         }
+        self.first_open = group_index;
         Ok(())
+    }
+
+    /// Returns the index of the group for a row's write. If no group can take the write, it adds an empty one, which the caller fills.
+    fn find_or_add_group(&mut self, owner: EventEffect<'_>, step: &ConvertedWrite<'_>) -> usize {
+        // The write must not run before a group that has to precede it, nor before the earlier writes of its own event.
+        let last_preceding = self
+            .groups
+            .iter()
+            .rposition(|group| group.must_precede(step));
+        let earliest = last_preceding
+            .map_or(0, |index| index + 1)
+            .max(self.first_open);
+        let candidates = &self.groups[earliest..];
+        if let Some(offset) = candidates
+            .iter()
+            .position(|group| group.can_take(owner, step))
+        {
+            return earliest + offset;
+        }
+
+        // A new group goes last, except for the deletes of a list. Those go before the upserts that earlier events have for the same
+        // effect. This event's upserts come next, and can then join that group.
+        let mut index = self.groups.len();
+        if step.has_left_list
+            && let Some(offset) = candidates
+                .iter()
+                .position(|group| group.has_same_effect_of_earlier_event(owner))
+        {
+            index = earliest + offset;
+        }
+        self.groups.insert(index, EffectGroup::Rows(Vec::new()));
+        index
     }
 
     /// Buffers an effect's statements, or runs them at once if the connection cannot batch them.
@@ -204,6 +248,7 @@ impl<'e> WriteBuffer<'e> {
             // Buffering gains nothing here, and after a flush any error must be this event's.
             self.flush(conn).await?;
         }
+
         // Only the last group can be joined, because the statements must stay in order.
         match self.groups.last_mut() {
             Some(EffectGroup::Statements(runs))
@@ -215,6 +260,7 @@ impl<'e> WriteBuffer<'e> {
                 .groups
                 .push(EffectGroup::Statements(vec![(owner, run)])),
         }
+
         if can_batch {
             Ok(())
         } else {
@@ -249,13 +295,13 @@ impl<'e> WriteBuffer<'e> {
                 Ok(value)
             }
             Err(error) => Err(Error::Effect {
-                index: owner.index,
+                index: owner.event_index,
                 failure: failure(conn, owner.effect, error)?,
             }),
         }
     }
 
-    /// Runs a handler under the effect's timeout, however it uses the connection.
+    /// Flushes, and then runs a Rust handler under the effect's timeout, however the handler uses the connection.
     pub(crate) async fn run_handler(
         &mut self,
         conn: &mut Conn<'_>,
@@ -263,11 +309,12 @@ impl<'e> WriteBuffer<'e> {
         handler: &dyn ErasedHandler,
         event: Event<()>,
     ) -> Result<StoredAnswer> {
-        let EventEffect { index, effect, .. } = owner;
+        let effect = owner.effect;
         let began = self.begin_unbuffered(conn, effect).await?;
         let timeout = effect.timeout().unwrap_or(self.timeout);
+
         let handled = if conn.is_local() {
-            // SQLite's single writer must not wait for anything else.
+            // SQLite's single writer must not wait for anything else, so the handler has to finish in one poll.
             match run(handler, event, conn).now_or_never() {
                 Some(handled) => handled,
                 None => Err(HandlerOutcome::Failed(handler_blocked(effect))),
@@ -278,16 +325,21 @@ impl<'e> WriteBuffer<'e> {
                 Err(_) => Err(HandlerOutcome::Database(DbError::TooSlow(timeout))),
             }
         };
-        let handled = match handled {
-            Ok(answer) => Ok(answer),
-            Err(HandlerOutcome::Database(error)) => Err(error),
+
+        match handled {
+            Ok(answer) => self.end_unbuffered(conn, owner, began, Ok(answer)),
+            Err(HandlerOutcome::Database(error)) => {
+                self.end_unbuffered(conn, owner, began, Err(error))
+            }
             Err(HandlerOutcome::Failed(failure)) => {
                 conn.unguard();
                 self.took += began.elapsed();
-                return Err(Error::Effect { index, failure });
+                Err(Error::Effect {
+                    index: owner.event_index,
+                    failure,
+                })
             }
-        };
-        self.end_unbuffered(conn, owner, began, handled)
+        }
     }
 
     /// Flushes the writes of a single event. The caller counts the time as that event's own.
@@ -297,32 +349,39 @@ impl<'e> WriteBuffer<'e> {
         Ok(())
     }
 
-    /// Runs all buffered writes. The buffer is empty afterwards, even on failure.
+    /// Runs all buffered writes, group by group. It stops at the first group that fails, but the buffer is empty afterwards anyway.
+    ///
+    /// A failure is [`Error::Effect`] if one event is certain to be at fault. Otherwise it is [`Error::Together`], with the events
+    /// of the group that failed.
     pub(crate) async fn flush(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         self.entities.clear();
         self.entities.extend(self.entity);
         if self.groups.is_empty() {
             return Ok(());
         }
+
         self.rows.clear();
         self.first_open = 0;
         let began = Instant::now();
         let groups = std::mem::take(&mut self.groups);
-        let owners: Vec<Vec<EventEffect<'e>>> = groups.iter().map(EffectGroup::owners).collect();
-        let timeout = owners
+        let owners_by_group: Vec<Vec<EventEffect<'e>>> =
+            groups.iter().map(EffectGroup::owners).collect();
+
+        // All groups share one deadline.
+        let longest_timeout = owners_by_group
             .iter()
             .map(|owners| owners[0].effect.timeout().unwrap_or(self.timeout))
-            .max();
-        let rows = owners.iter().map(Vec::len).sum();
-        conn.guard(
-            time_limit(timeout.unwrap_or(self.timeout), rows),
-            self.preempt_after,
-        );
-        let is_one_event = owners
+            .max()
+            .unwrap_or(self.timeout);
+        let row_count = owners_by_group.iter().map(Vec::len).sum();
+        conn.guard(time_limit(longest_timeout, row_count), self.preempt_after);
+
+        let first_event = owners_by_group[0][0].event_index;
+        let is_one_event = owners_by_group
             .iter()
             .flatten()
-            .all(|owner| owner.index == owners[0][0].index);
-        for (group, owners) in groups.into_iter().zip(owners) {
+            .all(|owner| owner.event_index == first_event);
+        for (group, owners) in groups.into_iter().zip(owners_by_group) {
             let written = match group {
                 EffectGroup::Rows(rows) => run_rows(conn, rows, &mut self.results).await,
                 EffectGroup::Statements(runs) => {
@@ -330,22 +389,25 @@ impl<'e> WriteBuffer<'e> {
                 }
             };
             if let Err(error) = written {
-                let needs_check = !self.checks_rows_first
-                    && matches!(error, GroupError::Unresolvable(LookupFailure::Absent(_)));
+                // If the decision only assumed that a row exists, the event is not at fault yet. `Together` makes the worker
+                // run it again, and check rows first.
+                let is_row_absent =
+                    matches!(error, GroupError::Unresolvable(LookupFailure::Absent(_)));
+                let must_decide_again = is_row_absent && !self.checks_rows_first;
                 let failure = error.into_failure(conn, owners[0].effect)?;
-                return Err(if is_one_event && !needs_check {
-                    Error::Effect {
-                        index: owners[0].index,
+                if is_one_event && !must_decide_again {
+                    return Err(Error::Effect {
+                        index: first_event,
                         failure,
-                    }
-                } else {
-                    Error::Together {
-                        places: owners.iter().map(|owner| owner.index).collect(),
-                        failure,
-                    }
+                    });
+                }
+                return Err(Error::Together {
+                    places: owners.iter().map(|owner| owner.event_index).collect(),
+                    failure,
                 });
             }
         }
+
         conn.unguard();
         let took = began.elapsed();
         self.took += took;

@@ -14,6 +14,7 @@ use crate::sources::effect::Effect;
 pub(crate) const APPLY_STEP: &str = "apply events";
 
 impl GroupError {
+    /// Ends the effect's timeout, and turns the error into a failure of an event. Contention stays an `Err`, as in [`classify`].
     pub(super) fn into_failure(self, conn: &mut Conn<'_>, effect: &Effect) -> Result<Failure> {
         let interruption = conn.unguard();
         Ok(match self {
@@ -32,7 +33,7 @@ impl GroupError {
                 is_permanent: false,
                 retry_after: None,
             },
-            Self::BlockedByGuard => guard_failure(effect),
+            Self::BlockedByGuard => version_guard_failure(effect),
         })
     }
 }
@@ -48,7 +49,7 @@ pub(super) fn handler_blocked(effect: &Effect) -> Failure {
     }
 }
 
-/// Returns the failure of an effect with a value that cannot fit its column.
+/// Returns the permanent failure of an effect with a value that cannot be converted to its column's type.
 pub(super) fn refused(effect: &Effect, problem: &str) -> Failure {
     Failure {
         reason: Reason::Constraint,
@@ -59,7 +60,7 @@ pub(super) fn refused(effect: &Effect, problem: &str) -> Failure {
 }
 
 /// Returns the failure of a write whose row has a higher version than the event.
-fn guard_failure(effect: &Effect) -> Failure {
+fn version_guard_failure(effect: &Effect) -> Failure {
     Failure {
         reason: Reason::WriteGuard,
         message: format!("{}: {}", effect.name(), Reason::WriteGuard.sentence()),
@@ -68,7 +69,7 @@ fn guard_failure(effect: &Effect) -> Failure {
     }
 }
 
-/// Turns a database error into a failure of the event. Contention stays an `Err`, because it is not the event's fault.
+/// Ends the effect's timeout, and turns a database error into a failure of the event. Contention stays an `Err`, as in [`classify`].
 pub(super) fn failure(conn: &mut Conn<'_>, effect: &Effect, error: DbError) -> Result<Failure> {
     classify(effect.name(), error, conn.unguard())
 }
@@ -85,11 +86,12 @@ pub(crate) fn blame_deferred_constraint(error: Error) -> Error {
     }
 }
 
-/// Blames a query of the user's table on the effect that needs it.
+/// Turns a failed query of a user's table into a failure of the transaction's events. The message names the effect that needed it.
 pub(crate) fn blame_query(effect: &Effect, error: DbError) -> Error {
     blame_all(effect.name(), error)
 }
 
+/// Turns a database error into a failure that names no event, so that the worker runs each event of the batch alone.
 fn blame_all(culprit: &str, error: DbError) -> Error {
     match classify(culprit, error, None) {
         Ok(failure) => Error::Together {
@@ -100,6 +102,10 @@ fn blame_all(culprit: &str, error: DbError) -> Error {
     }
 }
 
+/// Decides on the reason for a database error, and whether a retry can help. `culprit` starts the message.
+///
+/// Contention, such as a deadlock, is not the event's fault. It is returned as an error of the store, which runs the
+/// transaction again.
 fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -> Result<Failure> {
     let (reason, is_permanent) = match (error.kind(), interruption) {
         (DbErrorKind::Contended, _) => {
@@ -108,6 +114,7 @@ fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -
                 source: error,
             });
         }
+        // The row that the key refers to may yet be created, so the event waits for it.
         (DbErrorKind::Constraint, _) if error.violates_foreign_key() => {
             (Reason::WaitingForRow, false)
         }
@@ -119,6 +126,7 @@ fn classify(culprit: &str, error: DbError, interruption: Option<Interruption>) -
             (Reason::EffectFailed, false)
         }
     };
+
     Ok(Failure {
         reason,
         message: format!("{culprit}: {error}"),

@@ -1,4 +1,7 @@
 //! Turns the message effects of events into outbox rows.
+//!
+//! A message for an application's handlers carries a sort key, by which the application orders events. A new event can change the
+//! order of earlier ones. Those are then "raised": they are sent again, with a higher key.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -25,17 +28,19 @@ pub(crate) struct PendingMessage<'e> {
     pub(crate) planned: &'e PlannedMessage,
     /// Whether a newer event of the entity was already applied.
     pub(crate) is_stale: bool,
-    /// Whether its id is derived from its event. One that is sent again on purpose needs a new id.
+    /// Whether the message's id is derived from its event. A message that is sent again on purpose needs a new id instead.
     pub(crate) has_derived_id: bool,
 }
 
 /// The messages of one transaction.
 #[derive(Default)]
 pub(crate) struct MessageBuffer<'e> {
+    /// The messages of the batch's events. Those for handlers get their position in [`Self::place`].
     pending: Vec<(PendingMessage<'e>, Option<HandlerPosition>)>,
-    /// Stored events that are sent to applications again, with a higher sort key.
+    /// Stored events that are sent again with a higher sort key, each with its destination.
     raised: Vec<(Arc<MatchedEvent>, Arc<str>, HandlerPosition)>,
-    /// A dead letter for each event that had to be sent again and cannot be. It belongs to the event that showed this.
+    /// A dead letter, with its explanation, for each stored event that should be sent again but cannot be. The dead letter is a
+    /// message of the new event that has changed the order.
     lost: Vec<(PendingMessage<'e>, HandlerPosition, String)>,
 }
 
@@ -49,7 +54,9 @@ impl<'e> MessageBuffer<'e> {
         self.pending.truncate(len);
     }
 
-    /// Adds a message. An event reaches an application's handlers once, however many effects name them.
+    /// Adds a message. An event reaches an application's handlers only once, however many of its effects name that application.
+    ///
+    /// Example: two effects send an event to the application `shop`, and two to a Kafka destination. It gets three messages.
     pub(crate) fn push(&mut self, message: PendingMessage<'e>) {
         let seq = message.prepared.event.seq;
         let mut of_event = self
@@ -57,23 +64,24 @@ impl<'e> MessageBuffer<'e> {
             .iter()
             .rev()
             .take_while(|(other, _)| other.prepared.event.seq == seq);
-        if !message.effect.is_for_app()
-            || of_event.all(|(other, _)| other.planned.to != message.planned.to)
-        {
+        let is_duplicate = message.effect.is_for_app()
+            && of_event.any(|(other, _)| other.planned.to == message.planned.to);
+        if !is_duplicate {
             self.pending.push((message, None));
         }
     }
 
-    /// Gives the messages that were just added for an event their sort key, and adds those of the events that it raises.
-    /// `replayed_to` is the destination of a replay that only delivers it.
+    /// Gives the messages that were just added for an event their sort key, and adds messages for the earlier events that it raises.
+    ///
+    /// `replayed_to` is set for a replay that only delivers the event, and names its destination.
     pub(crate) async fn place(
         &mut self,
         conn: &mut Conn<'_>,
-        prepared: &'e MatchedEvent,
+        matched: &'e MatchedEvent,
         placement: Placement,
         replayed_to: Option<&str>,
     ) -> Result<()> {
-        let MatchedEvent { source, event, .. } = prepared;
+        let MatchedEvent { source, event, .. } = matched;
         let of_event = self
             .pending
             .iter_mut()
@@ -82,13 +90,18 @@ impl<'e> MessageBuffer<'e> {
         let for_apps: Vec<_> = of_event
             .filter(|(message, _)| message.effect.is_for_app())
             .collect();
+
         for (message, placed) in for_apps {
             let replayed_at = match replayed_to {
                 Some(_) => None,
                 None => forced_replay(conn, event, Some(&message.planned.to)).await?,
             };
-            let mut by_states = placement.by_states.iter();
-            let sort_key = match by_states.find(|own| own.destination == message.planned.to) {
+            // Handlers that follow states get a key from the payment history instead.
+            let by_states = placement
+                .by_states
+                .iter()
+                .find(|by_states| by_states.destination == message.planned.to);
+            let sort_key = match by_states {
                 Some(by_states) => by_states.sort_key.clone(),
                 None => placement.sort_key.to_string(),
             };
@@ -98,52 +111,63 @@ impl<'e> MessageBuffer<'e> {
                 is_latest_only: false,
             });
         }
+
+        // Example: A and B have the same time, and were sent with B as the newer one. This event shows that A is newer. So A is sent
+        // again with a key above B's, but only to the applications that it was sent to before.
         for (EventSummary { seq, .. }, placed) in placement.raised {
-            let Some(other) = prepare_stored(conn, source, seq, Effect::is_for_app).await? else {
+            let Some(raised) = prepare_stored(conn, source, seq, Effect::is_for_app).await? else {
                 continue;
             };
-            let other = Arc::new(other);
-            for to in BTreeSet::from_iter(planned(&other).map(|message| &message.planned.to)) {
-                // States decide whether such an event is sent again.
-                if other.followed_by(to).is_some() {
+            let raised = Arc::new(raised);
+            for to in BTreeSet::from_iter(planned(&raised).map(|message| &message.planned.to)) {
+                // If the handlers follow states, `resend_latest` decides what they get again.
+                if raised.followed_by(to).is_some() {
                     continue;
                 }
-                let is_pending = || {
-                    self.pending.iter().any(|(message, _)| {
-                        message.prepared.event.seq == seq && message.planned.to == *to
-                    })
-                };
+
                 let was_sent = match replayed_to {
                     Some(only) => only == &**to && has_message(conn, seq, to).await?,
-                    None => is_pending() || has_message(conn, seq, to).await?,
+                    None => self.has_pending(seq, to) || has_message(conn, seq, to).await?,
                 };
                 if was_sent {
-                    self.raise(other.clone(), to.clone(), placed.clone());
+                    self.raise(raised.clone(), to.clone(), placed.clone());
                 }
             }
         }
+
         for by_states in placement.by_states {
-            self.resend(conn, prepared, by_states).await?;
+            self.resend_latest(conn, matched, by_states).await?;
         }
         Ok(())
     }
 
-    fn raise(&mut self, prepared: Arc<MatchedEvent>, to: Arc<str>, placed: HandlerPosition) {
+    /// Returns whether this transaction has a new message of the event `seq` for a destination.
+    fn has_pending(&self, seq: i64, to: &str) -> bool {
+        self.pending
+            .iter()
+            .any(|(message, _)| message.prepared.event.seq == seq && *message.planned.to == *to)
+    }
+
+    /// Adds a stored event to send again, unless it is already added for that destination with that sort key.
+    fn raise(&mut self, matched: Arc<MatchedEvent>, to: Arc<str>, placed: HandlerPosition) {
         let is_known = |(event, other_to, other): &(Arc<MatchedEvent>, _, HandlerPosition)| {
-            event.event.seq == prepared.event.seq
+            event.event.seq == matched.event.seq
                 && *other_to == to
                 && other.sort_key == placed.sort_key
         };
         if !self.raised.iter().any(is_known) {
-            self.raised.push((prepared, to, placed));
+            self.raised.push((matched, to, placed));
         }
     }
 
-    /// Adds the message of the event that a row would show after `prepared`, or a dead letter if that cannot be sent.
-    async fn resend(
+    /// Sends an earlier event to the `latest` handlers again, if the new event has made that one's payment attempt win. If the
+    /// earlier event cannot be sent, this adds a dead letter that tells an operator to correct the order.
+    ///
+    /// Example: `a` is paid, `b` is paid, then `b` is refunded. The order is paid by `a` again, so the payment of `a` is sent again.
+    async fn resend_latest(
         &mut self,
         conn: &mut Conn<'_>,
-        prepared: &'e MatchedEvent,
+        matched: &'e MatchedEvent,
         placement: StatePlacement,
     ) -> Result<()> {
         let to = placement.destination;
@@ -152,22 +176,24 @@ impl<'e> MessageBuffer<'e> {
             replayed_at: None,
             is_latest_only: true,
         };
-        let shown = match placement.resend {
+
+        let unsendable = match placement.resend {
             None => return Ok(()),
             Some(LatestResend::Lost(event_id)) => format!("the event {event_id}"),
             Some(LatestResend::Event { seq, sort_key }) => {
-                match prepare_stored(conn, &prepared.source, seq, Effect::is_for_app).await? {
-                    Some(shown) => {
-                        self.raise(Arc::new(shown), to, latest_only(sort_key));
-                        return Ok(());
-                    }
-                    None => "an earlier event".to_owned(),
+                let winner = prepare_stored(conn, &matched.source, seq, Effect::is_for_app).await?;
+                if let Some(winner) = winner {
+                    self.raise(Arc::new(winner), to, latest_only(sort_key));
+                    return Ok(());
                 }
+                "an earlier event".to_owned()
             }
         };
-        if let Some(message) = planned(prepared).find(|message| message.planned.to == to) {
+
+        if let Some(message) = planned(matched).find(|message| message.planned.to == to) {
             let problem = format!(
-                "`latest` handlers should now get the payment attempt of {shown}, whose payload is no longer stored or sent; \
+                "`latest` handlers should now get the payment attempt of {unsendable}, \
+                 whose payload is no longer stored or sent; \
                  correct the order in your application, then discard this message"
             );
             self.lost
@@ -182,8 +208,8 @@ impl<'e> MessageBuffer<'e> {
             .pending
             .iter()
             .map(|(message, placed)| message.row(placed.as_ref(), in_order));
-        let raised = self.raised.iter().filter_map(|(prepared, to, placed)| {
-            let message = planned(prepared).find(|message| message.planned.to == *to)?;
+        let raised = self.raised.iter().filter_map(|(matched, to, placed)| {
+            let message = planned(matched).find(|message| message.planned.to == *to)?;
             Some(message.row(Some(placed), in_order))
         });
         let lost = self
@@ -199,7 +225,8 @@ impl<'e> MessageBuffer<'e> {
 
     /// Returns a destination's messages as the relay would read them, given their [`Self::rows`].
     ///
-    /// Returns `None` if the relay has to read them itself: to find a predecessor, or a raised event as it is stored.
+    /// Returns `None` if the relay has to read them itself. That is so if a message has to wait for its entity's previous message,
+    /// or is not one of `pending`, like that of a raised event.
     pub(crate) fn for_relay(
         &self,
         destination: &str,
@@ -214,15 +241,16 @@ impl<'e> MessageBuffer<'e> {
             if row.order_key.is_some() {
                 return None;
             }
-            let prepared = self.pending.get(index)?.0.prepared;
-            messages.extend(
-                written
-                    .leased(index, row, &prepared.event, &prepared.body)
-                    .map(|message| LeasedMessage {
-                        occurred_at: prepared.occurred_at(),
-                        ..message
-                    }),
-            );
+
+            // `rows` starts with the rows of `pending`.
+            let (pending, _) = self.pending.get(index)?;
+            let matched = pending.prepared;
+            if let Some(message) = written.leased(index, row, &matched.event, &matched.body) {
+                messages.push(LeasedMessage {
+                    occurred_at: matched.occurred_at(),
+                    ..message
+                });
+            }
         }
         Some(messages)
     }
@@ -247,11 +275,11 @@ impl<'e> MessageBuffer<'e> {
 }
 
 /// Lists the messages that an event's effects have planned.
-pub(crate) fn planned(prepared: &MatchedEvent) -> impl Iterator<Item = PendingMessage<'_>> {
-    prepared.plans.iter().filter_map(move |(index, plan)| {
+pub(crate) fn planned(matched: &MatchedEvent) -> impl Iterator<Item = PendingMessage<'_>> {
+    matched.plans.iter().filter_map(move |(index, plan)| {
         Some(PendingMessage {
-            prepared,
-            effect: &prepared.source.effects[*index],
+            prepared: matched,
+            effect: &matched.source.effects[*index],
             planned: plan.as_ref().ok()?.message()?,
             is_stale: false,
             has_derived_id: false,
@@ -260,23 +288,32 @@ pub(crate) fn planned(prepared: &MatchedEvent) -> impl Iterator<Item = PendingMe
 }
 
 impl<'e> PendingMessage<'e> {
+    /// Builds the message's outbox row.
     fn row(
         &self,
         placed: Option<&'e HandlerPosition>,
         in_order: &HashSet<Arc<str>>,
     ) -> NewMessage<'e> {
-        let (event, planned) = (&self.prepared.event, self.planned);
+        let event = &self.prepared.event;
+        let planned = self.planned;
         let entity = if in_order.contains(&planned.to) {
             event.entity()
         } else {
             None
         };
+        let id = if self.has_derived_id {
+            Some(self.derived_id())
+        } else {
+            None
+        };
+        // A message without a body of its own sends the event's body.
         let len = planned
             .body
             .as_ref()
             .map_or(self.prepared.body.len(), Vec::len);
+
         NewMessage {
-            id: self.has_derived_id.then(|| self.derived_id()),
+            id,
             destination: &planned.to,
             inbox_seq: event.seq,
             effect: self.effect.name(),
@@ -290,45 +327,61 @@ impl<'e> PendingMessage<'e> {
         }
     }
 
-    /// Returns an id that depends on nothing that a restore changes. Applications remember it, so its form must not change.
+    /// Returns an id that depends on nothing that a restore of the database changes. Applications remember these ids to drop
+    /// duplicates, so the way they are derived must never change.
     ///
-    /// Effects may share a name. They are then counted among those that this event has, so that an effect for other types
-    /// can be added without changing any id.
+    /// Several effects may have the same name and destination, so the id also counts the earlier ones of those. It counts only the
+    /// effects that match this event, so that an effect for other event types can be added without changing any id.
+    ///
+    /// Example: two effects with one name send an event to one destination. Their messages hash the counts 0 and 1.
     fn derived_id(&self) -> String {
-        let (event, name, to) = (&self.prepared.event, self.effect.name(), &*self.planned.to);
-        let effects = self
+        let event = &self.prepared.event;
+        let name = self.effect.name();
+        let to = &*self.planned.to;
+
+        let earlier_namesakes = self
             .prepared
             .plans
             .iter()
-            .map(|(index, _)| &self.prepared.source.effects[*index]);
-        let earlier = effects.take_while(|effect| !std::ptr::eq(*effect, self.effect));
-        let twins = earlier
+            .map(|(index, _)| &self.prepared.source.effects[*index])
+            .take_while(|effect| !std::ptr::eq(*effect, self.effect))
             .filter(|effect| effect.name() == name && effect.destination() == Some(to))
             .count();
+
         let hash = hash_parts(&[
             to,
             &event.source,
             &event.scope,
             &event.position.event_id,
             name,
-            &twins.to_string(),
+            &earlier_namesakes.to_string(),
         ]);
         format!("msg_{}", hex::encode(&hash[..16]))
     }
 }
 
-/// Returns whether the messages that applying an event writes get derived ids. After a forced replay they do not.
-pub(crate) async fn derives_ids(conn: &mut Conn<'_>, prepared: &MatchedEvent) -> Result<bool> {
-    if !prepared.source.derives_message_ids || is_first_attempt(&prepared.event) {
-        return Ok(prepared.source.derives_message_ids);
+/// Returns whether an event's messages get derived ids. That is a setting of its source.
+///
+/// After a forced replay they do not, because the application would drop them as duplicates.
+pub(crate) async fn derives_ids(conn: &mut Conn<'_>, matched: &MatchedEvent) -> Result<bool> {
+    if !matched.source.derives_message_ids {
+        return Ok(false);
     }
-    let attempts = read_attempts(conn, prepared.event.seq).await?;
+    if is_first_attempt(&matched.event) {
+        return Ok(true);
+    }
+
+    let attempts = read_attempts(conn, matched.event.seq).await?;
     Ok(!attempts.iter().any(PastAttempt::is_forced_replay))
 }
 
-/// Returns the time of the forced replay that makes an event's handlers run again. `to` is `None` for a forward.
+/// Returns the time of the last forced replay, in milliseconds UTC, if that has to make the event's handlers run again.
+/// `to` is the destination, or `None` for a forward.
 ///
-/// An event that never reached the application keeps its usual receipt. Otherwise a later `replay --to` would repeat it.
+/// An application stores a receipt for each event, and this time gives the replay a new one. But an event that never reached the
+/// application keeps its usual receipt. Otherwise a later `replay --to` would not find it, and would repeat the handlers.
+///
+/// Example: an event is a dead letter, so its message was never written. After a forced replay, this returns `None`.
 pub(crate) async fn forced_replay(
     conn: &mut Conn<'_>,
     event: &ClaimedEvent,
@@ -337,10 +390,13 @@ pub(crate) async fn forced_replay(
     if is_first_attempt(event) {
         return Ok(None);
     }
+
     let attempts = read_attempts(conn, event.seq).await?;
     let Some(forced) = attempts.iter().rposition(PastAttempt::is_forced_replay) else {
         return Ok(None);
     };
+
+    // If the attempts before the replay were pruned, the event is taken to have reached the application.
     let earlier = &attempts[..forced];
     let is_pruned = earlier.iter().all(|attempt| attempt.is_replay);
     let was_sent = match to {
@@ -349,9 +405,14 @@ pub(crate) async fn forced_replay(
             .iter()
             .any(|attempt| attempt.status == Some(Status::Processed)),
     };
-    Ok((was_sent || is_pruned).then_some(attempts[forced].started_at))
+    if was_sent || is_pruned {
+        Ok(Some(attempts[forced].started_at))
+    } else {
+        Ok(None)
+    }
 }
 
+/// Hashes strings, each after its length, so that "ab", "c" and "a", "bc" differ.
 fn hash_parts(parts: &[&str]) -> [u8; 32] {
     let mut hasher = Sha256::new();
     for part in parts {

@@ -1,4 +1,4 @@
-//! Whose write it is, and what became of it.
+//! The types that say which event and effect a write belongs to, and what became of it.
 
 use sekali_db::error::DbError;
 use sekali_order::IfAbsent;
@@ -11,60 +11,62 @@ use crate::sources::effect::Effect;
 #[derive(Clone, Copy)]
 pub(crate) struct EventEffect<'e> {
     /// The event's index in the batch.
-    pub(crate) index: usize,
+    pub(crate) event_index: usize,
     /// The effect's index among the event's plans.
-    pub(crate) place: usize,
+    pub(crate) plan_index: usize,
     pub(crate) effect: &'e Effect,
-    pub(crate) prepared: &'e MatchedEvent,
+    pub(crate) matched: &'e MatchedEvent,
 }
 
 impl<'e> EventEffect<'e> {
-    pub(crate) fn new(index: usize, prepared: &'e MatchedEvent, place: usize) -> Self {
+    pub(crate) fn new(event_index: usize, matched: &'e MatchedEvent, plan_index: usize) -> Self {
         Self {
-            index,
-            place,
-            effect: prepared.effect(place),
-            prepared,
+            event_index,
+            plan_index,
+            effect: matched.effect(plan_index),
+            matched,
         }
     }
 }
 
 /// What a write has found out about the rows of an effect.
 pub(crate) struct EffectResult {
-    /// As in [`EventEffect`].
-    pub(crate) index: usize,
-    pub(crate) place: usize,
+    /// The event's index in the batch.
+    pub(crate) event_index: usize,
+    /// The effect's index among the event's plans.
+    pub(crate) plan_index: usize,
     pub(crate) rows: RowsChanged,
 }
 
+/// Which rows a write has changed or missed.
 pub(crate) enum RowsChanged {
     /// One row was not there.
     OneAbsent,
     /// One row was not there, because Sekali had deleted it.
     OneDeleted,
-    /// The number for each statement that ran.
+    /// How many rows each statement that ran has changed.
     ByStatement(Vec<u64>),
     /// The statements may change more than they report, as a function does.
     Unknown,
 }
 
 impl EffectResult {
-    pub(super) fn new(
-        EventEffect { index, place, .. }: EventEffect<'_>,
-        rows: RowsChanged,
-    ) -> Self {
-        Self { index, place, rows }
+    pub(super) fn new(owner: EventEffect<'_>, rows: RowsChanged) -> Self {
+        Self {
+            event_index: owner.event_index,
+            plan_index: owner.plan_index,
+            rows,
+        }
     }
 
+    /// Returns the result of a write that was skipped, because its row is absent.
     pub(super) fn absent(owner: EventEffect<'_>, if_absent: IfAbsent) -> Self {
-        Self::new(
-            owner,
-            if if_absent == IfAbsent::SkipDeleted {
-                RowsChanged::OneDeleted
-            } else {
-                RowsChanged::OneAbsent
-            },
-        )
+        let rows = if if_absent == IfAbsent::SkipDeleted {
+            RowsChanged::OneDeleted
+        } else {
+            RowsChanged::OneAbsent
+        };
+        Self::new(owner, rows)
     }
 }
 
@@ -72,9 +74,11 @@ impl EffectResult {
 pub(super) enum GroupError {
     /// The database's error, and a message that says more, if there is one.
     Database(DbError, Option<String>),
+    /// A row is absent, or a value was refused. After an absent row, the event is decided again, unless rows were checked first.
     Unresolvable(LookupFailure),
-    /// The event waits, for this reason.
+    /// The event has to wait for this reason. Deciding it again would not help.
     Waits(String),
+    /// A row's version column has a higher version than the event.
     BlockedByGuard,
 }
 

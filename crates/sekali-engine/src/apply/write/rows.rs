@@ -12,103 +12,119 @@ use super::unlocked::{RemainingWrite, UnlockedPlan, insert_or_lock};
 use crate::apply::load::lookups::{LookupFailure, LookupResults};
 use crate::apply::missing_row::MissingRow;
 
-/// Writes rows that have the same statement and guard, each for its owner.
+/// Writes rows that have the same statement and guard. A row that is absent and may be skipped is reported in `results`.
+///
+/// A row may look up another row of the same group. So each pass writes the rows whose lookups succeed, and the rest try again.
+/// If a pass can write none of them, the group fails with the first absent row.
+///
+/// Example: a list has a category and its subcategory, which looks up the category. The first pass writes the category, and the
+/// second pass the subcategory.
 pub(super) async fn run_rows<'e>(
     conn: &mut Conn<'_>,
     mut pending: Vec<(EventEffect<'e>, ConvertedWrite<'e>)>,
     results: &mut Vec<EffectResult>,
 ) -> Result<(), GroupError> {
-    // A row may look up another row of its own list, so those that can be resolved are written first.
     while let Some((owner, first)) = pending.first() {
         let ConvertedWrite {
             write, is_guarded, ..
         } = *first;
-        let offset = owner.prepared.source.time_offset();
-        let mut found = look_up(conn, &pending, offset).await?.into_iter();
+        let time_offset = owner.matched.source.time_offset();
+        let mut found = look_up(conn, &pending, time_offset).await?.into_iter();
+
+        // Split the rows into those that can be written now, and those that need another pass.
         let mut ready = ReadyRows::new(write, pending.len());
         let mut unlocked = Vec::new();
-        let mut rest = Vec::new();
-        let mut absent = None;
+        let mut deferred = Vec::new();
+        let mut first_absent = None;
         for (owner, mut step) in pending {
-            match resolve(conn, &mut step, &mut found, offset).await? {
-                RowResolution::Row => {
+            match resolve(conn, &mut step, &mut found, time_offset).await? {
+                RowResolution::Ready => {
                     ready.owners.push((owner, step.if_absent));
                     ready.rows.push(step.row);
                     unlocked.extend(step.unlocked);
                 }
                 RowResolution::NoRow => results.push(EffectResult::absent(owner, step.if_absent)),
                 RowResolution::AbsentInOwnTable(problem) => {
-                    absent.get_or_insert(problem);
-                    rest.push((owner, step));
+                    first_absent.get_or_insert(problem);
+                    deferred.push((owner, step));
                 }
             }
         }
-        if let Some(problem) = absent
+        if let Some(problem) = first_absent
             && ready.rows.is_empty()
         {
             return Err(problem.into());
         }
+
         if !unlocked.is_empty() {
             ready = ready.insert_or_lock(conn, &unlocked, results).await?;
         }
         if !ready.rows.is_empty() {
             ready.write(conn, is_guarded, results).await?;
         }
-        pending = rest;
+        pending = deferred;
     }
     Ok(())
 }
 
+/// What a row's lookups mean for its write.
 enum RowResolution {
     /// The row can be written.
-    Row,
-    /// Its key names a parent that is not there, so there is no such row to change either.
+    Ready,
+    /// A lookup in the row's key finds nothing, so the row cannot exist either. The write is one that is then skipped.
     NoRow,
-    /// It needs a row that another write of its group may create.
+    /// A lookup finds nothing in the table that is being written. Another write of the group may create that row.
     AbsentInOwnTable(LookupFailure),
 }
 
-/// Returns the result of each lookup of each row.
+/// Runs the lookups of all rows. Returns their results in one list, row by row. `None` is a lookup that found nothing.
 async fn look_up(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, ConvertedWrite<'_>)],
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<Vec<Option<Cell>>, GroupError> {
     let all: Vec<_> = pending
         .iter()
         .flat_map(|(_, step)| &step.unresolved)
         .collect();
-    let found = LookupResults::of(conn, all.clone(), offset)
+    let found = LookupResults::of(conn, all.clone(), time_offset)
         .await?
         .map_err(LookupFailure::Refused)?;
-    Ok(all.into_iter().map(|one| found.get(one).cloned()).collect())
+    Ok(all
+        .into_iter()
+        .map(|lookup| found.get(lookup).cloned())
+        .collect())
 }
 
-/// Gives a row the results of its lookups, which are the next ones in `found`.
+/// Gives a row the results of its lookups, which are the next ones in `found`. Fails if it needs an absent row of another table.
 async fn resolve(
     conn: &mut Conn<'_>,
     step: &mut ConvertedWrite<'_>,
     found: &mut vec::IntoIter<Option<Cell>>,
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<RowResolution, GroupError> {
-    let (write, mut absent) = (step.write, None);
-    for (one, cell) in step.unresolved.iter().zip(found) {
+    // The loop goes on after an absent row, because it has to consume all results of this row.
+    let write = step.write;
+    let mut first_absent = None;
+    for (pending, cell) in step.unresolved.iter().zip(found) {
         match cell {
             Some(cell) => write
-                .replace(conn, &mut step.row, (one.index, cell), offset)
+                .replace(conn, &mut step.row, (pending.index, cell), time_offset)
                 .await?
                 .map_err(LookupFailure::Refused)?,
-            None => absent = absent.or(Some(one)),
+            None => first_absent = first_absent.or(Some(pending)),
         }
     }
 
-    match absent {
-        None => Ok(RowResolution::Row),
-        Some(one) if step.is_skipped_without(one) => Ok(RowResolution::NoRow),
-        Some(one) if one.lookup.table() == write.table() => {
-            Ok(RowResolution::AbsentInOwnTable(one.absent()))
-        }
-        Some(one) => Err(one.absent().into()),
+    let Some(pending) = first_absent else {
+        return Ok(RowResolution::Ready);
+    };
+    if step.is_skipped_without(pending) {
+        Ok(RowResolution::NoRow)
+    } else if pending.lookup.table() == write.table() {
+        Ok(RowResolution::AbsentInOwnTable(pending.absent()))
+    } else {
+        Err(pending.absent().into())
     }
 }
 
@@ -128,7 +144,7 @@ impl<'e> ReadyRows<'e> {
         }
     }
 
-    /// Handles rows that their guards could not lock. Returns those that are still to be written.
+    /// Inserts or locks guarded rows that were absent when they were decided. Returns those that still need the usual write.
     async fn insert_or_lock(
         self,
         conn: &mut Conn<'_>,
@@ -138,6 +154,7 @@ impl<'e> ReadyRows<'e> {
         let states = insert_or_lock(conn, self.write, &self.rows, plans)
             .await
             .map_err(|error| explain(error, &self.rows, self.owners[0].0))?;
+
         let mut rest = Self::new(self.write, 0);
         for ((row, owner), state) in self.rows.into_iter().zip(self.owners).zip(states) {
             match state {
@@ -147,6 +164,7 @@ impl<'e> ReadyRows<'e> {
                     rest.owners.push(owner);
                 }
                 RemainingWrite::Absent => results.push(missed(self.write, &row, owner)?),
+                // Reporting the row as absent makes the event run again, and be decided with the row's real values.
                 RemainingWrite::Outdated => {
                     let problem = format!(
                         "the row in {} with {} was created while the event was applied",
@@ -160,6 +178,7 @@ impl<'e> ReadyRows<'e> {
         Ok(rest)
     }
 
+    /// Runs the statement. `is_guarded` says whether a row's version column may block it.
     async fn write(
         &self,
         conn: &mut Conn<'_>,
@@ -192,6 +211,7 @@ fn missed(
     }
 }
 
+/// Describes a row that had to exist, by its table and key.
 pub(crate) fn absent_row(write: &TableWriter, row: &ConvertedRow<'_>) -> MissingRow {
     MissingRow::Named(format!(
         "row in {} with {}",
@@ -200,36 +220,49 @@ pub(crate) fn absent_row(write: &TableWriter, row: &ConvertedRow<'_>) -> Missing
     ))
 }
 
+/// Describes an absent row that could not be created, by the required columns that the write has no value for.
 pub(crate) fn incomplete_row(row: &ConvertedRow<'_>) -> MissingRow {
     MissingRow::Incomplete(row.lacking().collect::<Vec<_>>().join(", "))
 }
 
-/// Explains an error. A database does not know where a value came from, and PostgreSQL does not name the column.
+/// Decides whether a failed write has to wait, and otherwise explains its error.
+///
+/// The database's message is not enough: it does not say where a value came from, and PostgreSQL does not name the column.
 fn explain(error: DbError, rows: &[ConvertedRow<'_>], owner: EventEffect<'_>) -> GroupError {
     let message = error.to_string();
-    let lacks = |row: &&ConvertedRow<'_>| !row.must_exist && row.lacks_column_named_in(&message);
+
+    // The event has too few values to create its row. Another event may bring the rest.
+    let is_incomplete =
+        |row: &&ConvertedRow<'_>| !row.must_exist && row.lacks_column_named_in(&message);
     if error.violates_not_null()
-        && let Some(row) = rows.iter().find(lacks)
+        && let Some(row) = rows.iter().find(is_incomplete)
     {
         return GroupError::Waits(incomplete_row(row).to_string());
-    } else if error.violates_unique()
-        && owner
-            .effect
-            .any_row()
-            .is_some_and(|row| row.waits_for_unique)
-    {
+    }
+
+    // Another event may yet change the row that has the value.
+    let waits_for_unique = owner
+        .effect
+        .any_row()
+        .is_some_and(|row| row.waits_for_unique);
+    if error.violates_unique() && waits_for_unique {
         return GroupError::Waits(format!(
             "another row still has a value that must be unique: {message}"
         ));
-    } else if error.violates_foreign_key() && owner.effect.list().is_some() {
-        // The parent may have been deleted.
+    }
+
+    // The list's parent may have been deleted, which checking rows first would find out.
+    if error.violates_foreign_key() && owner.effect.list().is_some() {
         return LookupFailure::Absent(message).into();
     }
-    // Of many rows, the one whose value the database quotes is named.
-    let is_suspect = |row: &&ConvertedRow<'_>| rows.len() == 1 || row.is_quoted_in(&message);
-    let suspect = rows
+
+    if !error.is_about_value() {
+        return GroupError::Database(error, None);
+    }
+    // If there are many rows, the faulty one is that whose value the database quotes.
+    let faulty = rows
         .iter()
-        .find(|row| error.is_about_value() && is_suspect(row));
-    let explained = suspect.map(|row| row.explain(&message));
+        .find(|row| rows.len() == 1 || row.is_quoted_in(&message));
+    let explained = faulty.map(|row| row.explain(&message));
     GroupError::Database(error, explained)
 }

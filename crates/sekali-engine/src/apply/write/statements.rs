@@ -9,7 +9,7 @@ use crate::apply::load::lookups::{LookupFailure, LookupResults, resolve, unresol
 use crate::apply::missing_row::MissingRow;
 use crate::sources::effect::values;
 
-/// Runs one effect's statements for each of some events, in order.
+/// Runs one effect's statements for each of some events, in order, and adds the numbers of changed rows to `results`.
 pub(super) async fn run_statements(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, StatementsRun<'_>)],
@@ -18,9 +18,12 @@ pub(super) async fn run_statements(
     let Some((owner, first)) = pending.first() else {
         return Ok(());
     };
-    let (statements, offset) = (first.statements, owner.prepared.source.time_offset());
-    let all = pending.iter().flat_map(|(_, run)| &run.unresolved);
-    let found = LookupResults::of(conn, all.collect(), offset)
+    let statements = first.statements;
+    let time_offset = owner.matched.source.time_offset();
+
+    // Resolve the lookups of all events together.
+    let lookups = pending.iter().flat_map(|(_, run)| &run.unresolved);
+    let found = LookupResults::of(conn, lookups.collect(), time_offset)
         .await?
         .map_err(LookupFailure::Refused)?;
     let mut rows = Vec::with_capacity(pending.len());
@@ -29,63 +32,88 @@ pub(super) async fn run_statements(
         if !run.unresolved.is_empty() {
             cells = found
                 .fill(&cells, &run.unresolved)
-                .map_err(|one| one.absent())?
+                .map_err(|lookup| lookup.absent())?
                 .into();
             statements
-                .convert_looked_up(cells.to_mut(), offset)
+                .convert_looked_up(cells.to_mut(), time_offset)
                 .map_err(|failure| LookupFailure::Refused(failure.message))?;
         }
         rows.push(cells);
     }
-    // A row is looked for before the statements run. Afterwards, it could be one that they have just missed.
-    if absent_rows(conn, pending, offset).await?.contains(&true) {
-        for (one, cells) in pending.iter().zip(&rows) {
-            let is_absent = absent_rows(conn, std::slice::from_ref(one), offset).await? == [true];
-            let stops = is_absent || statements.statement_batch.stops_if_unchanged();
+
+    // The rows that the events name are looked for before the statements run. A row that is found afterwards could have been
+    // created just after the statements missed it.
+    //
+    // If one is absent, each event runs alone and looks again, since an earlier event's statements may have created its row.
+    let is_any_absent = absent_rows(conn, pending, time_offset)
+        .await?
+        .contains(&true);
+    if is_any_absent {
+        for (entry, cells) in pending.iter().zip(&rows) {
+            let is_absent =
+                absent_rows(conn, std::slice::from_ref(entry), time_offset).await? == [true];
+            let stops_if_unchanged = is_absent || statements.statement_batch.stops_if_unchanged();
             let changed = statements
                 .statement_batch
-                .run_one(conn, &values(cells), stops)
+                .run_one(conn, &values(cells), stops_if_unchanged)
                 .await?;
-            results.push(result(one, changed, is_absent)?);
+            results.push(classify_changes(entry, changed, is_absent)?);
         }
         return Ok(());
     }
+
+    // If the effect names no row, nothing was looked for. A statement that changes nothing may then have missed its row.
+    let may_be_absent = statements.row.is_none();
     let rows: Vec<_> = rows.iter().map(|cells| values(cells)).collect();
-    for (one, changed) in pending
-        .iter()
-        .zip(statements.statement_batch.run(conn, &rows).await?)
-    {
-        results.push(result(one, changed, statements.row.is_none())?);
+    let changed_by_event = statements.statement_batch.run(conn, &rows).await?;
+    for (entry, changed) in pending.iter().zip(changed_by_event) {
+        results.push(classify_changes(entry, changed, may_be_absent)?);
     }
     Ok(())
 }
 
-/// Returns for each run whether the row that it names is absent. Returns nothing if that does not matter.
+/// Returns for each run whether the row that it names is absent.
+///
+/// The result is empty if the statements name no row, or if the first run would simply skip an absent one.
 async fn absent_rows(
     conn: &mut Conn<'_>,
     pending: &[(EventEffect<'_>, StatementsRun<'_>)],
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<Vec<bool>, GroupError> {
-    let first = pending
-        .first()
-        .filter(|(_, run)| run.if_absent != IfAbsent::Skip);
-    let Some((key, finder)) = first.and_then(|(_, run)| run.statements.row.as_ref()) else {
+    let Some((_, first)) = pending.first() else {
         return Ok(Vec::new());
     };
+    if first.if_absent == IfAbsent::Skip {
+        return Ok(Vec::new());
+    }
+    let Some((key, finder)) = &first.statements.row else {
+        return Ok(Vec::new());
+    };
+
     let mut keys: Vec<Vec<Cell>> = Vec::with_capacity(pending.len());
     for (_, run) in pending {
-        keys.push(resolve(conn, run.key, &unresolved(&key.lookups, run.key), offset).await??);
+        keys.push(
+            resolve(
+                conn,
+                run.key,
+                &unresolved(&key.lookups, run.key),
+                time_offset,
+            )
+            .await??,
+        );
     }
     let keys: Vec<&[Cell]> = keys.iter().map(Vec::as_slice).collect();
     let found = finder
-        .find(conn, &keys, offset)
+        .find(conn, &keys, time_offset)
         .await?
         .map_err(LookupFailure::Refused)?;
     Ok(found.iter().map(Option::is_none).collect())
 }
 
-/// Judges the numbers of changed rows. `may_be_absent` says whether a missing row can explain a zero.
-fn result(
+/// Turns the number of rows that each statement has changed into a result. Fails if the event has to wait for its row.
+///
+/// `may_be_absent` says whether an absent row can be the reason if the first statement has changed nothing.
+fn classify_changes(
     (owner, run): &(EventEffect<'_>, StatementsRun<'_>),
     changed: Vec<u64>,
     may_be_absent: bool,

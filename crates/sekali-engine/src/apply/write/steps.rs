@@ -20,7 +20,7 @@ use crate::sources::handler::ErasedHandler;
 
 const STEP: &str = "read the types of columns";
 
-/// One thing to do. An effect may have several steps, or none.
+/// One thing to run for an event. An effect may have several steps, or none.
 pub(crate) enum WriteStep<'e> {
     Row(ConvertedWrite<'e>),
     Statements(StatementsRun<'e>),
@@ -33,27 +33,28 @@ pub(crate) enum WriteStep<'e> {
 /// A write of one row.
 pub(crate) struct ConvertedWrite<'e> {
     pub(crate) write: &'e TableWriter,
-    /// `None` if its key is null.
+    /// The row's identity in the order. `None` if its key is null.
     pub(crate) id: Option<RowId>,
-    /// Its values, with null for those that are still to be looked up.
+    /// The row's values, with null for those that are still to be looked up.
     pub(crate) row: ConvertedRow<'e>,
     pub(crate) unresolved: Vec<PendingLookup>,
     /// Whether the row's version column may block the write.
     pub(crate) is_guarded: bool,
+    /// What happens if the row has to exist and does not.
     pub(crate) if_absent: IfAbsent,
-    /// Whether a list deletes it. Such a delete may run before the writes of earlier events to other rows.
+    /// Whether this deletes a row that has left its list. Such a delete may run before the writes of earlier events to other rows.
     pub(crate) has_left_list: bool,
-    /// Set if its guards found no row to lock.
+    /// Set if the row has guards, but was absent when it was to be locked.
     pub(crate) unlocked: Option<UnlockedPlan<'e>>,
 }
 
 impl ConvertedWrite<'_> {
-    /// Returns whether it has nothing to do if a lookup finds no row, instead of having to wait.
+    /// Returns whether the write is skipped, and does not wait, if this lookup finds no row. That is only so for a part of its key.
     pub(crate) fn is_skipped_without(&self, lookup: &PendingLookup) -> bool {
         self.may_miss_row() && lookup.index < self.write.key_len()
     }
 
-    /// Returns whether it has nothing to do if its own row is absent.
+    /// Returns whether the write is skipped if its own row is absent.
     pub(crate) fn may_miss_row(&self) -> bool {
         self.write.kind().deletes()
             || (self.row.must_exist
@@ -66,7 +67,7 @@ pub(crate) struct StatementsRun<'e> {
     pub(crate) statements: &'e Statements,
     pub(crate) cells: Cow<'e, [Cell]>,
     pub(crate) unresolved: Vec<PendingLookup>,
-    /// The key of the row that they name.
+    /// The key of the row that the statements name.
     pub(crate) key: &'e [Cell],
     /// What it means if that row is absent and the first statement changes nothing.
     pub(crate) if_absent: IfAbsent,
@@ -80,50 +81,54 @@ struct UnconvertedWrite<'e> {
     unresolved: Vec<PendingLookup>,
 }
 
-/// Returns the steps of an event's writes, each with the index of its plan. The inner error is a value that does not fit its column.
+/// Returns the steps of an event's writes, each with the index of its plan.
+///
+/// The inner error is a value that cannot be converted to its column's type. The event then gets no steps at all.
 pub(crate) async fn steps<'e, 's: 'e>(
     conn: &mut Conn<'_>,
     loader: &SnapshotLoader<'s>,
-    planned: &'e EventWithValues<'e>,
+    event: &'e EventWithValues<'e>,
     writes: Vec<(usize, order::PlannedWrite<'e>)>,
 ) -> Result<Result<Vec<(usize, WriteStep<'e>)>, Failure>> {
-    let prepared = planned.prepared;
+    let matched = event.prepared;
     let mut steps = Vec::with_capacity(writes.len());
     for (index, write) in writes {
         let has_left_list = matches!(write, order::PlannedWrite::Leave(..));
-        let (row, decided) = match write {
+        let (unconverted, decided) = match write {
             order::PlannedWrite::Row(decided) => {
-                (values(loader, planned, index, &decided), decided)
+                (row_values(loader, event, index, &decided), decided)
             }
             order::PlannedWrite::Leave(list, id) => {
-                (leave(loader, &list, id), order::RowWrite::default())
+                (list_delete(loader, &list, id), order::RowWrite::default())
             }
             other => {
-                let step = prepared
-                    .plan(index)
-                    .and_then(|plan| other_step(plan, other));
+                let step = matched.plan(index).and_then(|plan| other_step(plan, other));
                 steps.push((index, step.ok_or(DbError::Gone).step(STEP)?));
                 continue;
             }
         };
+
         let UnconvertedWrite {
             write,
             id,
             mut cells,
             unresolved,
-        } = row.ok_or(DbError::Gone).step(STEP)?;
-        for one in &unresolved {
-            cells.to_mut()[one.index] = Cell::Null;
+        } = unconverted.ok_or(DbError::Gone).step(STEP)?;
+
+        // A value that is looked up is not the one that its column gets. It is null until the lookup has run.
+        for pending in &unresolved {
+            cells.to_mut()[pending.index] = Cell::Null;
         }
-        let mut row = match prepared
+        let mut row = match matched
             .source
             .convert(conn, write, cells)
             .await
             .step(STEP)?
         {
             Ok(row) => row,
-            Err(problem) => return Ok(Err(refused(prepared.effect(index), &problem))),
+            Err(problem) => return Ok(Err(refused(matched.effect(index), &problem))),
         };
+
         row.must_exist = decided.if_absent.is_some();
         row.keeps_version = decided.keeps_version;
         let step = ConvertedWrite {
@@ -134,11 +139,11 @@ pub(crate) async fn steps<'e, 's: 'e>(
             is_guarded: decided.is_guarded,
             if_absent: decided.if_absent.unwrap_or(IfAbsent::Skip),
             has_left_list,
-            // SQLite has one writer at a time.
+            // SQLite has one writer at a time, so nobody can create an absent row meanwhile.
             unlocked: if conn.is_local() || has_left_list {
                 None
             } else {
-                unlocked(loader, planned, index)
+                unlocked_plan(loader, event, index)
             },
         };
         steps.push((index, WriteStep::Row(step)));
@@ -146,58 +151,62 @@ pub(crate) async fn steps<'e, 's: 'e>(
     Ok(Ok(steps))
 }
 
-/// Returns a plan if its guards were read, and its row was absent.
-fn unlocked<'e, 's: 'e>(
+/// Returns a plan if the decision has asked for its guarded values, and found its row absent.
+fn unlocked_plan<'e, 's: 'e>(
     loader: &SnapshotLoader<'s>,
-    planned: &'e EventWithValues<'e>,
+    event: &'e EventWithValues<'e>,
     index: usize,
 ) -> Option<UnlockedPlan<'e>> {
     let values = loader.snapshot.facts.guarded.get(&index)?;
-    match &planned.event.plans[index].action {
+    match &event.event.plans[index].action {
         PlanAction::Row(plan) if values.is_none() => Some(UnlockedPlan {
             plan,
-            effect: planned.row(index, 0)?.0,
+            effect: event.row(index, 0)?.0,
             tables: loader.sources.tables(),
         }),
         _ => None,
     }
 }
 
-/// Collects the values of a write to one of a plan's rows.
-fn values<'e, 's: 'e>(
+/// Collects the values of a write to one of a plan's rows. The decision may have replaced some of the event's own values.
+///
+/// Example: a late event must not overwrite `status`, which a newer event has set. That cell becomes [`Cell::Keep`].
+fn row_values<'e, 's: 'e>(
     loader: &SnapshotLoader<'s>,
-    planned: &EventWithValues<'e>,
+    event: &EventWithValues<'e>,
     index: usize,
     decided: &order::RowWrite<'_>,
 ) -> Option<UnconvertedWrite<'e>> {
-    let (effect, own) = planned.row(index, decided.element)?;
+    let (effect, own_cells) = event.row(index, decided.element)?;
     let mut row = UnconvertedWrite {
         write: &effect.write,
-        id: planned.event.plans[index].row(decided.element).cloned(),
-        cells: own.into(),
+        id: event.event.plans[index].row(decided.element).cloned(),
+        cells: own_cells.into(),
         unresolved: Vec::new(),
     };
-    if decided.is_widened {
-        row.write = loader
-            .sources
-            .tables()
-            .get(&effect.key.shape.table)?
-            .widened(effect);
-    } else if decided.replaced.is_empty() {
-        row.unresolved = unresolved(&effect.lookups, own);
+
+    // The usual case borrows the event's cells as they are.
+    if !decided.is_widened && decided.replaced.is_empty() {
+        row.unresolved = unresolved(&effect.lookups, own_cells);
         return Some(row);
     }
+
+    // A widened write has the columns of all effects of the table, so that it can take values from other events.
+    if decided.is_widened {
+        let table = loader.sources.tables().get(&effect.key.shape.table)?;
+        row.write = table.widened(effect);
+    }
+
     let mut cells = Vec::new();
-    for (index, name) in row.write.columns().names().enumerate() {
+    for (column_index, name) in row.write.columns().names().enumerate() {
         let replaced = decided.replaced.iter().find(|(column, _)| column == name);
         let (cell, lookup) = match replaced.map(|(_, value)| *value) {
-            None => (effect.cell(own, name), effect.lookup(name)),
-            Some(Replacement::Past(at)) => {
-                let (theirs, cells) = loader
-                    .past(at.seq)
-                    .plan(at.plan)?
-                    .row_values(&effect.key.shape, at.element)?;
-                (theirs.cell(cells, name), theirs.lookup(name))
+            None => (effect.cell(own_cells, name), effect.lookup(name)),
+            Some(Replacement::Past(past)) => {
+                let past_plan = loader.past(past.seq).plan(past.plan)?;
+                let (past_effect, past_cells) =
+                    past_plan.row_values(&effect.key.shape, past.element)?;
+                (past_effect.cell(past_cells, name), past_effect.lookup(name))
             }
             Some(Replacement::Keep) => (Cell::Keep, None),
             Some(Replacement::Default) => (Cell::Default, None),
@@ -205,15 +214,15 @@ fn values<'e, 's: 'e>(
             Some(Replacement::Version(version)) => (Cell::Int(version), None),
         };
         row.unresolved
-            .extend(PendingLookup::of(index, lookup, &cell));
+            .extend(PendingLookup::of(column_index, lookup, &cell));
         cells.push(cell);
     }
     row.cells = cells.into();
     Some(row)
 }
 
-/// Collects the key of a row that has left a list.
-fn leave<'s>(
+/// Returns the delete of a row that has left a list. Its only values are the row's key.
+fn list_delete<'s>(
     loader: &SnapshotLoader<'s>,
     list: &ListId,
     id: RowId,
@@ -248,6 +257,7 @@ fn other_step<'e>(plan: &'e EffectPlan, write: order::PlannedWrite<'_>) -> Optio
     })
 }
 
+/// Returns a run of the user's statements, with null for the parameters that the decision has cleared.
 fn statements_run<'e>(
     planned: &'e PlannedStatements,
     decided: &StatementsWrite<'_>,

@@ -9,7 +9,7 @@ use super::steps::StatementsRun;
 use crate::apply::load::resolved_key;
 use crate::sources::effect::PlannedTransition;
 
-/// Takes a transition that the order has allowed, and runs the statements of its target state.
+/// Takes a transition that the order has allowed, and runs `on`, the statements of its target state. Nothing stays buffered.
 pub(crate) async fn take_transition<'e>(
     conn: &mut Conn<'_>,
     writes: &mut WriteBuffer<'e>,
@@ -18,8 +18,9 @@ pub(crate) async fn take_transition<'e>(
     on: Option<StatementsRun<'e>>,
 ) -> Result<()> {
     let began = writes.begin_unbuffered(conn, owner.effect).await?;
-    let changed = change_state(conn, planned, owner.prepared.source.time_offset()).await;
+    let changed = change_state(conn, planned, owner.matched.source.time_offset()).await;
     writes.end_unbuffered(conn, owner, began, changed)?;
+
     if let Some(run) = on {
         writes.add_statements(conn, owner, run).await?;
         writes.flush(conn).await?;
@@ -31,21 +32,25 @@ pub(crate) async fn take_transition<'e>(
 async fn change_state(
     conn: &mut Conn<'_>,
     planned: &PlannedTransition,
-    offset: Option<&str>,
+    time_offset: Option<&str>,
 ) -> Result<(), DbError> {
     let (Some(column), Some(to)) = (&planned.transition.column, &planned.to) else {
         return Ok(());
     };
-    // The check has used the same values. If they are refused now, the next attempt says why.
-    let key = resolved_key(conn, planned, offset)
+
+    // The decision has read the state with these same values. If they are refused now, the next attempt reports why.
+    let key = resolved_key(conn, planned, time_offset)
         .await?
         .map_err(|_| DbError::Gone)?;
     let row = column
-        .row(conn, &key, to, offset)
+        .row(conn, &key, to, time_offset)
         .await?
         .map_err(|_| DbError::Gone)?;
-    row.change(conn, &planned.transition.machine)
-        .await?
-        .then_some(())
-        .ok_or(DbError::Gone)
+
+    let is_changed = row.change(conn, &planned.transition.machine).await?;
+    if is_changed {
+        Ok(())
+    } else {
+        Err(DbError::Gone)
+    }
 }
