@@ -90,9 +90,10 @@ pub struct Engine {
     admission_tasks: AdmissionTasks,
     applier: Applier,
     applier_tasks: Vec<JoinHandle<()>>,
-    workers: Vec<JoinHandle<()>>,
+    /// The workers, the relay, the poller and the other tasks that `pause` stops.
+    claiming_tasks: Vec<JoinHandle<()>>,
     pull: Option<Pull>,
-    fits: Arc<SchemaChecks>,
+    schema_checks: Arc<SchemaChecks>,
     /// Stops the tasks that claim work.
     pause: StopSignal,
     /// Stops the tasks that serve synchronous requests.
@@ -120,7 +121,7 @@ impl Engine {
         Self::start_fetching(store, options, Fetchers::default()).await
     }
 
-    /// Starts an engine whose sources may have `fetch = true`.
+    /// Starts an engine whose sources may have `fetch = true`, with the fetchers for those sources.
     #[doc(hidden)]
     pub async fn start_fetching(
         store: Store,
@@ -134,35 +135,54 @@ impl Engine {
                 "{warning}"
             );
         }
-        let fits = Arc::new(check(&store, &options).await?);
+
+        let schema_checks = Arc::new(check_config(&store, &options).await?);
         let grants = store.write(ReadGrants).await?;
-        if store.mark_used() && store.is_alone() {
-            store.write(TakeOver).await?;
+
+        // Only one process serves a SQLite file. So the first engine of this process knows that any lease is a dead process's.
+        // A later engine, as after a reload, must leave the leases of the running one alone.
+        let is_first_engine = store.mark_used();
+        if is_first_engine && store.is_alone() {
+            store.write(ExpireAllLeases).await?;
         }
+
         let wake = WakeSignal::new();
         let (stop, stopped) = StopSignal::new();
         let (pause, paused) = StopSignal::new();
         let delivery = DeliverySetup::new(&options, &wake);
-        let event_wake = (options.workers > 0).then(|| wake.clone());
-        let message_wakes = delivery.wakes().into_iter().filter(|_| options.relays);
-        let wakes = event_wake.into_iter().chain(message_wakes);
-        let notification_tasks = wake.start_notifications(&store, wakes.collect());
-        let worker = worker(&store, &options, &wake, &delivery, stopped);
-        let (relay, handover) = options
-            .relays
-            .then(|| delivery.relay(&worker, &options, paused.clone()))
-            .unzip();
+
+        // Another node's notification wakes only the kinds of work that this process does.
+        let mut receivers = Vec::new();
+        if options.workers > 0 {
+            receivers.push(wake.clone());
+        }
+        if options.relays {
+            receivers.extend(delivery.wakes());
+        }
+        let notification_tasks = wake.start_notifications(&store, receivers);
+
+        // The relay is built from the worker's queue consumer, and the worker then needs the relay's end of the hand-over.
+        let worker = new_worker(&store, &options, &wake, &delivery, stopped);
+        let (relay, handover) = if options.relays {
+            let (relay, handover) = delivery.new_relay(&worker, &options, paused.clone());
+            (Some(relay), Some(handover))
+        } else {
+            (None, None)
+        };
         let worker = Worker {
-            fits: fits.clone(),
+            fits: schema_checks.clone(),
             grants,
             fetchers,
             relay: handover,
             ..worker
         };
+
+        // Synchronous requests are served until the engine stops. Claims already end when it is paused.
         let (applier, applier_tasks) = Applier::start(&worker);
         let worker = worker.until(paused);
         let (admission, admission_tasks) = Admission::start(worker.claims.clone(), grants);
-        let (workers, pull) = start_tasks(&worker, relay, delivery, &options);
+        let (claiming_tasks, pull) = start_tasks(&worker, relay, delivery, &options);
+
         let EngineOptions {
             sources,
             clock,
@@ -178,9 +198,9 @@ impl Engine {
             admission_tasks,
             applier,
             applier_tasks,
-            workers,
+            claiming_tasks,
             pull,
-            fits,
+            schema_checks,
             pause,
             stop,
             wake,
@@ -253,14 +273,17 @@ impl Engine {
         drop(self.admission);
         self.pause.send();
         self.stop.send();
+
         let end = Instant::now() + drain;
         self.admission_tasks.finish(end).await;
         drop(self.applier);
-        for worker in self.workers.into_iter().chain(self.applier_tasks) {
-            let _ = tokio::time::timeout_at(end, worker).await;
+        for task in self.claiming_tasks.into_iter().chain(self.applier_tasks) {
+            let _ = tokio::time::timeout_at(end, task).await;
         }
+
         // If this fails, each held event is still tried again within minutes.
-        let _ = tokio::time::timeout_at(end, self.fits.release(&self.store)).await;
+        let _ = tokio::time::timeout_at(end, self.schema_checks.release(&self.store)).await;
+
         self.notification_tasks.iter().for_each(JoinHandle::abort);
         // Idle nodes take over the events that were just admitted or released.
         let _ = tokio::time::timeout_at(end, self.wake.notify_nodes(&self.store)).await;
@@ -272,8 +295,8 @@ struct StopSignal(watch::Sender<bool>);
 
 impl StopSignal {
     fn new() -> (Self, watch::Receiver<bool>) {
-        let (end, ended) = watch::channel(false);
-        (Self(end), ended)
+        let (sender, receiver) = watch::channel(false);
+        (Self(sender), receiver)
     }
 
     fn send(&self) {
@@ -291,37 +314,38 @@ impl Drop for StopSignal {
 struct DeliverySetup {
     /// The queues that the relay serves.
     queues: Vec<SourceQueue>,
-    relay: WakeSignal,
-    /// The pull destinations.
-    pulled: Vec<(Arc<str>, WakeSignal)>,
+    relay_wake: WakeSignal,
+    /// The id of each pull destination, with the signal that wakes its waiting requests.
+    pull_wakes: Vec<(Arc<str>, WakeSignal)>,
 }
 
 impl DeliverySetup {
     fn new(options: &EngineOptions, wake: &WakeSignal) -> Self {
-        let pulled = options
+        let pull_destinations = options
             .destinations
             .iter()
             .filter(|destination| destination.outlet.is_none());
         Self {
             queues: deliver::destination_queues(&options.destinations, &options.retired),
-            relay: wake.sibling(),
-            pulled: pulled
+            relay_wake: wake.sibling(),
+            pull_wakes: pull_destinations
                 .map(|destination| (destination.id.clone(), wake.sibling()))
                 .collect(),
         }
     }
 
-    /// Returns the wake-ups for a new message, whichever process wrote it.
+    /// Returns the signals to wake when there is a new message, whichever process wrote it.
     fn wakes(&self) -> Vec<WakeSignal> {
-        let pulled = self.pulled.iter().map(|(_, wake)| wake.clone());
-        (!self.queues.is_empty())
-            .then(|| self.relay.clone())
-            .into_iter()
-            .chain(pulled)
-            .collect()
+        let mut wakes = Vec::new();
+        if !self.queues.is_empty() {
+            wakes.push(self.relay_wake.clone());
+        }
+        wakes.extend(self.pull_wakes.iter().map(|(_, wake)| wake.clone()));
+        wakes
     }
 
-    fn relay(
+    /// Creates the relay, and the handle through which workers hand messages over to it.
+    fn new_relay(
         &self,
         worker: &Worker,
         options: &EngineOptions,
@@ -334,12 +358,13 @@ impl DeliverySetup {
                 options.limits,
                 options.limits.lease,
             ),
-            wake: self.relay.clone(),
+            wake: self.relay_wake.clone(),
             stop,
             store_error: Arc::default(),
             idle: IdleWorkers::default(),
             ..worker.claims.clone()
         };
+
         let (handover, handed) = RelayHandover::new(claims.clone());
         let relay = Relay::new(
             claims,
@@ -366,6 +391,7 @@ fn start_tasks(
         stop,
         ..
     } = &worker.claims;
+
     let supervisor = store.supervisor();
     let mut poller = Poller {
         store: store.clone(),
@@ -380,12 +406,13 @@ fn start_tasks(
         subscribers: Vec::new(),
         stop: stop.clone(),
     };
-    let pending = poller.subscribe(
+
+    let watchdog_wake = poller.subscribe(
         WorkKind::Events,
         wake.sibling(),
         longest_lease(&options.sources, limits),
     );
-    let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone(), pending);
+    let watchdog = Watchdog::new(worker.claims.clone(), options.clock.clone(), watchdog_wake);
     let mut tasks = vec![supervisor.spawn("watchdog", watchdog, Watchdog::run)];
     tasks.push(
         supervisor.spawn("table checks", worker.clone(), |worker| async move {
@@ -401,48 +428,58 @@ fn start_tasks(
             }
         }),
     );
+
     if options.workers > 0 {
         poller.subscribe(WorkKind::Events, wake.clone(), Duration::ZERO);
         tasks.extend(
             (0..options.workers).map(|_| supervisor.spawn("worker", worker.clone(), Worker::run)),
         );
-        let due = poller.subscribe(WorkKind::Replays, wake.sibling(), Duration::MAX);
-        tasks.push(
-            supervisor.spawn("replays", (worker.clone(), due), |(worker, due)| {
-                worker.replay(due)
-            }),
-        );
+        let replay_wake = poller.subscribe(WorkKind::Replays, wake.sibling(), Duration::MAX);
+        tasks.push(supervisor.spawn(
+            "replays",
+            (worker.clone(), replay_wake),
+            |(worker, replay_wake)| worker.replay(replay_wake),
+        ));
     }
-    let pull = relay.map(|relay| {
-        let pull = Pull::new(&relay, delivery.pulled);
+
+    let mut pull = None;
+    if let Some(relay) = relay {
+        pull = Some(Pull::new(&relay, delivery.pull_wakes));
         if !delivery.queues.is_empty() {
-            poller.subscribe(WorkKind::Messages, delivery.relay, Duration::ZERO);
-            let paused = poller.subscribe(WorkKind::Pauses, wake.sibling(), Duration::MAX);
+            poller.subscribe(WorkKind::Messages, delivery.relay_wake, Duration::ZERO);
+            let pause_wake = poller.subscribe(WorkKind::Pauses, wake.sibling(), Duration::MAX);
             tasks.push(
-                supervisor.spawn("relay", (relay, paused), |(relay, paused)| {
-                    relay.run(paused)
+                supervisor.spawn("relay", (relay, pause_wake), |(relay, pause_wake)| {
+                    relay.run(pause_wake)
                 }),
             );
         }
-        pull
-    });
+    }
+
     tasks.push(supervisor.spawn("poller", poller, Poller::run));
     (tasks, pull)
 }
 
-/// Creates the worker that every worker task clones.
-fn worker(
+/// Creates the worker that every worker task clones. It has no schema checks, grants, fetchers or relay yet.
+fn new_worker(
     store: &Store,
     options: &EngineOptions,
     wake: &WakeSignal,
     delivery: &DeliverySetup,
     stop: watch::Receiver<bool>,
 ) -> Worker {
-    let (sources, limits) = (&options.sources, options.limits);
+    let sources = &options.sources;
+    let limits = options.limits;
     let in_order = options
         .destinations
         .iter()
         .filter(|destination| destination.in_order);
+    let recent = if options.workers > 0 {
+        Some(RecentChunks::default())
+    } else {
+        None
+    };
+
     Worker {
         owners: OwnerCache::default(),
         fits: Arc::default(),
@@ -461,10 +498,10 @@ fn worker(
             observer: options.observer.clone(),
             wake: wake.clone(),
             stop,
-            node: fastrand::u64(..),
-            count: Arc::new(AtomicU64::new(0)),
+            token_prefix: fastrand::u64(..),
+            token_counter: Arc::new(AtomicU64::new(0)),
             store_error: Arc::default(),
-            recent: (options.workers > 0).then(RecentChunks::default),
+            recent,
             idle: IdleWorkers::default(),
             congestion: Congestion::default(),
         },
@@ -480,7 +517,7 @@ fn worker(
 }
 
 /// Checks the configuration against the store.
-async fn check(store: &Store, options: &EngineOptions) -> Result<SchemaChecks> {
+async fn check_config(store: &Store, options: &EngineOptions) -> Result<SchemaChecks> {
     let EngineOptions {
         sources,
         destinations,
@@ -488,14 +525,15 @@ async fn check(store: &Store, options: &EngineOptions) -> Result<SchemaChecks> {
         workers,
         ..
     } = options;
-    let fits = if runs_effects(sources, *workers) {
+    let schema_checks = if runs_effects(sources, *workers) {
         SchemaChecks::check(store, sources).await?
     } else {
         SchemaChecks::default()
     };
+
     sources.check_destinations(destinations)?;
     check_retired(store, sources, destinations, retired).await?;
-    Ok(fits)
+    Ok(schema_checks)
 }
 
 /// Returns whether an engine runs effects. One that only receives may lack access to their tables.
@@ -503,7 +541,7 @@ fn runs_effects(sources: &Sources, workers: usize) -> bool {
     workers > 0 || sources.iter().any(|source| source.is_synchronous())
 }
 
-/// Fails if the effects that `next` adds to the running sources, or changes, do not fit their tables.
+/// Fails if an effect that is new or changed in `next`, compared with the `running` sources, does not match its table.
 pub async fn check_new_effects(
     store: &Store,
     next: &Sources,
@@ -531,6 +569,7 @@ pub async fn check_retired(
             return Err(Error::config("source", problem));
         }
     }
+
     for id in store.read(PendingDestinations).await? {
         let is_configured = destinations
             .iter()
@@ -546,9 +585,9 @@ pub async fn check_retired(
 }
 
 /// Expires the leases of a dead process at once.
-struct TakeOver;
+struct ExpireAllLeases;
 
-impl Transaction for TakeOver {
+impl Transaction for ExpireAllLeases {
     type Output = u64;
     const STEP: &'static str = "take leases over";
 

@@ -1,5 +1,5 @@
-//! The way of a webhook: [`admit`] stores it once, [`queue`] hands it to a worker, [`apply`] runs its effects, and
-//! [`deliver`] sends it onward. `sekali_http` puts HTTP in front, and [`engine`] starts and stops all of it.
+//! The path of a webhook through the database: [`admit`] stores it once, [`queue`] hands it to a worker, [`apply`] runs its
+//! effects, and [`deliver`] sends it onward. `sekali_http` puts HTTP in front, and [`engine`] starts and stops all of it.
 //!
 //! [`sources`] holds what users configure, and [`store`] the statements about Sekali's tables. What only operators need
 //! is in `sekali_status`, `sekali_repair` and `sekali_provider`.

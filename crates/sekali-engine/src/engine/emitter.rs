@@ -25,12 +25,16 @@ pub struct AlertEmitter {
 impl AlertEmitter {
     /// Stores a JSON body as one event, identified by the source's mapping, and returns its receipt.
     pub async fn emit(&self, body: &Bytes) -> Result<Receipt> {
-        let (source, headers, received_at) = (&self.source, HeaderMap::new(), self.clock.now_ms());
+        let source = &self.source;
+        let headers = HeaderMap::new();
+        let received_at = self.clock.now_ms();
         let unusable = |problem: String| Error::Conflict { problem };
+
         let request = Request::post(&headers, body);
         let verified = source
             .verify(&request, received_at, &NoDocuments)
             .map_err(|rejection| unusable(rejection.to_string()))?;
+
         let arrival = Arrival {
             headers: &headers,
             url: None,
@@ -43,6 +47,7 @@ impl AlertEmitter {
                 "the body must contain exactly one event".to_owned(),
             ));
         };
+
         let delivery = Delivery {
             source: source.sender.clone(),
             event,

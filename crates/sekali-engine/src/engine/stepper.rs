@@ -9,7 +9,7 @@ use sekali_db::Store;
 use sekali_db::error::{Error, Result};
 use sekali_model::event::{ClaimedEvent, Delivery, InitialState, Receipt};
 
-use super::{DeliverySetup, EngineOptions, StopSignal, worker};
+use super::{DeliverySetup, EngineOptions, StopSignal, new_worker};
 use crate::apply::Worker;
 use crate::queue::wake::WakeSignal;
 use crate::store::{AdmissionResult, Admit, Grants, Leases};
@@ -17,16 +17,18 @@ use crate::store::{AdmissionResult, Admit, Grants, Leases};
 /// An engine without tasks. Messages stay in the outbox.
 pub struct Stepper {
     worker: Arc<Worker>,
+    /// Kept only because dropping it would signal the worker to stop.
     _running: StopSignal,
 }
 
 impl Stepper {
-    /// Creates an engine that remembers nothing. Unlike [`Engine::start`](super::Engine::start), it checks nothing.
+    /// Creates a stepper with empty caches. Unlike [`Engine::start`](super::Engine::start), it does not check the configuration.
     pub fn new(store: &Store, options: &EngineOptions) -> Self {
-        let (wake, (running, stopped)) = (WakeSignal::new(), StopSignal::new());
+        let wake = WakeSignal::new();
+        let (running, stopped) = StopSignal::new();
         let delivery = DeliverySetup::new(options, &wake);
         Self {
-            worker: Arc::new(worker(store, options, &wake, &delivery, stopped)),
+            worker: Arc::new(new_worker(store, options, &wake, &delivery, stopped)),
             _running: running,
         }
     }
@@ -39,32 +41,39 @@ impl Stepper {
                 delivery.event.initial_state = InitialState::Due;
             }
         }
-        let (claims, deliveries) = (&self.worker.claims, Arc::<[Delivery]>::from(deliveries));
+
+        // If possible, the events are handed over in memory, as a running engine does at a light load.
+        let claims = &self.worker.claims;
+        let deliveries = Arc::<[Delivery]>::from(deliveries);
         let reserved = claims.reserve_for_caller(&deliveries);
         let admit = Admit {
             deliveries: deliveries.clone(),
-            lease: reserved.as_ref().map(|(worker, _)| worker.lease.clone()),
+            lease: reserved
+                .as_ref()
+                .map(|(reservation, _)| reservation.lease.clone()),
         };
         let AdmissionResult {
             receipts, leased, ..
         } = claims.store.write(admit).await?;
-        if let Some(((worker, job), chunk)) = reserved.zip(leased) {
-            let new = deliveries.iter().zip(&receipts);
-            let events =
-                new.filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt));
-            worker.hand_over(chunk, events.collect());
-            let job = job.await.map_err(|_| Error::Closed)?;
+
+        // If no chunk was leased, `zip` drops the reservation, which frees its slot for the claims below.
+        if let Some(((reservation, job_receiver), chunk_id)) = reserved.zip(leased) {
+            reservation.hand_over(chunk_id, accepted_events(&deliveries, &receipts));
+            let job = job_receiver.await.map_err(|_| Error::Closed)?;
             self.worker.clone().work(job, Arc::default()).await;
             self.check_store()?;
-            if !claims.wake.take() {
+
+            let may_have_more_work = claims.wake.take();
+            if !may_have_more_work {
                 return Ok(receipts);
             }
         }
+
         self.apply_due().await?;
         Ok(receipts)
     }
 
-    /// Lets it use what the database role may.
+    /// Sets the privileges of the database role that the worker may rely on.
     #[must_use]
     pub fn with_grants(mut self, grants: Grants) -> Self {
         Arc::make_mut(&mut self.worker).grants = grants;
@@ -80,6 +89,7 @@ impl Stepper {
             ..Leases::default()
         };
         leases.deadline.holds(Instant::now(), claims.limits.lease);
+
         let admit = Admit {
             deliveries: deliveries.clone(),
             lease: Some(lease),
@@ -87,14 +97,12 @@ impl Stepper {
         let AdmissionResult {
             receipts, leased, ..
         } = claims.store.write(admit).await?;
-        if let Some(chunk) = leased {
-            let new = deliveries.iter().zip(&receipts);
-            let events = Vec::from_iter(
-                new.filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt)),
-            );
+
+        if let Some(chunk_id) = leased {
+            let events = accepted_events(&deliveries, &receipts);
             leases
                 .chunks
-                .push((chunk, events.iter().map(|event| event.seq).collect()));
+                .push((chunk_id, events.iter().map(|event| event.seq).collect()));
             self.worker.apply_own(events, leases).await;
             self.check_store()?;
         }
@@ -111,9 +119,20 @@ impl Stepper {
         Ok(())
     }
 
-    /// Fails if the store has. A running worker would log that and try again.
+    /// Returns an error if the store has failed since the last call. A running worker would only log that and try again.
     fn check_store(&self) -> Result<()> {
-        let problem = self.worker.claims.take_store_error();
-        problem.map_or(Ok(()), |problem| Err(Error::Unreachable { problem }))
+        match self.worker.claims.take_store_error() {
+            Some(problem) => Err(Error::Unreachable { problem }),
+            None => Ok(()),
+        }
     }
+}
+
+/// Returns the events of the deliveries that admission has accepted as new.
+fn accepted_events(deliveries: &[Delivery], receipts: &[Receipt]) -> Vec<ClaimedEvent> {
+    deliveries
+        .iter()
+        .zip(receipts)
+        .filter_map(|(delivery, receipt)| ClaimedEvent::accepted(delivery, receipt))
+        .collect()
 }

@@ -1,8 +1,8 @@
 //! Lets the relay give way while senders queue for admission.
 //!
 //! A sender gives up after a few seconds, and a stored message can wait. Yet the relay and the applications that it
-//! calls often share their cores or their database with admission, and then slow its answers. So a congested admission
-//! holds the relay back for one turn, and the next turn is the relay's, whatever happens.
+//! calls often share their cores or their database with admission, and then slow its answers. So time is divided into turns of
+//! 250 ms. A congested admission gets one turn, in which the relay starts no send. The next turn is the relay's, whatever happens.
 //!
 //! The price is paid only under congestion: a send starts up to one turn later, and the relay has at least half of the
 //! time.
@@ -22,14 +22,16 @@ const TURN: Duration = Duration::from_millis(250);
 pub(crate) struct Congestion(Arc<Mutex<Option<Instant>>>);
 
 impl Congestion {
-    /// Records a commit of admission, which may start its turn.
+    /// Records a commit of admission. If it shows congestion, admission's turn starts, unless the relay has not had its turn yet.
     pub(crate) fn record(&self, requests: usize, took: Duration, now: Instant) {
         if requests < MANY_REQUESTS || took < SLOW_COMMIT {
             return;
         }
-        let mut end = self.end();
-        if end.is_none_or(|end| now >= end + TURN) {
-            *end = Some(now + TURN);
+
+        let mut turn_end = self.lock();
+        let relay_had_its_turn = turn_end.is_none_or(|end| now >= end + TURN);
+        if relay_had_its_turn {
+            *turn_end = Some(now + TURN);
         }
     }
 
@@ -40,11 +42,12 @@ impl Congestion {
         }
     }
 
+    /// Returns how much of admission's turn is left, or `None` if it is over.
     fn left(&self, now: Instant) -> Option<Duration> {
-        self.end().filter(|end| *end > now).map(|end| end - now)
+        self.lock().filter(|end| *end > now).map(|end| end - now)
     }
 
-    fn end(&self) -> MutexGuard<'_, Option<Instant>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Instant>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,6 +1,6 @@
 //! Lets concurrent tasks share one transaction.
 //!
-//! A task that finds no transaction running starts one at once, so a calm load waits for nothing. Tasks that arrive
+//! A task that finds no transaction running starts one at once, so a light load adds no delay. Tasks that arrive
 //! meanwhile form the next group, and the first of them runs it for all. There is no background task to start or stop.
 
 use std::collections::VecDeque;
@@ -15,6 +15,7 @@ const PATIENCE: Duration = Duration::from_millis(20);
 /// The tasks that wait to have an item `T` turned into a result `R`. Each waits with one item, which bounds the queue.
 pub(crate) struct TaskGroup<T, R> {
     waiting: Mutex<WaitingItems<T, R>>,
+    /// The right to run a group. One task has it at a time.
     turn: Semaphore,
     /// Turns for the groups that run beside a slow one.
     spare_turns: Semaphore,
@@ -22,12 +23,12 @@ pub(crate) struct TaskGroup<T, R> {
 
 struct WaitingItems<T, R> {
     items: VecDeque<(T, oneshot::Sender<R>)>,
-    /// How many items have ever left the queue.
+    /// How many items have ever left the queue. They leave in order, so this shows whether a given item is still waiting.
     taken: usize,
 }
 
 impl<T, R> TaskGroup<T, R> {
-    /// Creates a queue of which `at_once` groups may run at the same time.
+    /// Creates an empty queue. At most `at_once` groups run at the same time.
     pub(crate) fn new(at_once: usize) -> Self {
         Self {
             waiting: Mutex::new(WaitingItems {
@@ -39,9 +40,12 @@ impl<T, R> TaskGroup<T, R> {
         }
     }
 
-    /// Returns the result for `item`, or `None` if its group yielded none.
+    /// Adds `item` to the next group and returns its result, or `None` if the group's run returned no result for it.
     ///
-    /// If this task has to run a group, it awaits `gather` for the group's largest size. `run` returns the results in the order of its items.
+    /// `gather` and `run` are used only if this task has to run a group. It first awaits `gather`, which may wait for more items
+    /// and returns the largest size for the group. `run` then gets the items, and returns their results in the same order.
+    ///
+    /// Example: six tasks join at once, and a group may have three items. The runs get `[1]`, `[2, 3, 4]` and `[5, 6]`.
     pub(crate) async fn join<G, F>(
         &self,
         item: T,
@@ -53,11 +57,13 @@ impl<T, R> TaskGroup<T, R> {
         F: Future<Output = Vec<R>>,
     {
         let (sender, mut result) = oneshot::channel();
-        let place = {
+        let item_number = {
             let mut waiting = self.lock();
             waiting.items.push_back((item, sender));
             waiting.taken + waiting.items.len()
         };
+
+        // Wait until another task's group delivers the result, or until this task may run a group itself.
         let spare_turn = async {
             tokio::time::sleep(PATIENCE).await;
             self.spare_turns.acquire().await
@@ -68,12 +74,15 @@ impl<T, R> TaskGroup<T, R> {
             turn = self.turn.acquire() => turn,
             turn = spare_turn => turn,
         };
-        while self.lock().taken < place {
+
+        // Older items may fill a whole group, so keep running groups until this task's item has been taken.
+        while self.lock().taken < item_number {
             let max_len = tokio::select! {
                 biased;
                 result = &mut result => return result.ok(),
                 max_len = gather() => max_len,
             };
+
             let (items, senders): (Vec<_>, Vec<_>) = self.take(max_len).into_iter().unzip();
             if items.is_empty() {
                 break;
@@ -82,10 +91,13 @@ impl<T, R> TaskGroup<T, R> {
                 let _ = sender.send(result);
             }
         }
+
+        // The item may be in a group that another task is still running. The next group need not wait for that.
         drop(turn);
         result.await.ok()
     }
 
+    /// Removes the oldest items for a group. A `max_len` of 0 counts as 1.
     fn take(&self, max_len: usize) -> Vec<(T, oneshot::Sender<R>)> {
         let mut waiting = self.lock();
         let len = waiting.items.len().min(max_len.max(1));

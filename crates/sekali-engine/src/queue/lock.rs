@@ -118,36 +118,40 @@ pub struct LockStats {
 /// A client for locks in Redis. Clones share it.
 #[derive(Clone, Debug)]
 pub struct Lock {
-    keeper: Arc<RedisConnection>,
+    redis: Arc<RedisConnection>,
 }
 
 impl Lock {
     /// Starts to connect in the background. An unreachable Redis is not an error.
     pub fn start(options: LockOptions) -> Result<Self> {
         if !TTL.contains(&options.ttl) {
-            let problem = "must be between 10s and 30s: long enough to outlast a stalled process, and short enough to wait for";
+            let problem = "must be between 10s and 30s: long enough to outlast a stalled process, \
+                           and short enough to wait for";
             return Err(Error::config("lock.ttl", problem));
         }
         if options.timeout.is_zero() || options.timeout > options.ttl / 5 {
             let problem = "must be greater than zero and at most a fifth of lock.ttl";
             return Err(Error::config("lock.timeout", problem));
         }
+
         // The client's error may quote the URL, including its password.
         let client = redis::Client::open(&*options.url).map_err(|_| {
-            let problem = "expected a URL like redis://host:6379, optionally with :PASSWORD@ before the host and /DATABASE at the end";
+            let problem = "expected a URL like redis://host:6379, optionally with :PASSWORD@ \
+                           before the host and /DATABASE at the end";
             Error::config("lock.url", problem)
         })?;
-        let keeper = Arc::new(RedisConnection::new(client, options));
-        Supervisor::default().spawn("lock", Arc::downgrade(&keeper), RedisConnection::run);
-        Ok(Self { keeper })
+
+        let redis = Arc::new(RedisConnection::new(client, options));
+        Supervisor::default().spawn("lock", Arc::downgrade(&redis), RedisConnection::run);
+        Ok(Self { redis })
     }
 
     /// Tries to acquire an event's lock.
     pub async fn acquire(&self, key: LockKey<'_>) -> Acquired {
-        let name = key.name(&self.keeper.options.prefix);
+        let name = key.name(&self.redis.options.prefix);
         let token = format!("{:032x}", fastrand::u128(..));
-        match self.keeper.set(&name, &token).await {
-            Ok(true) => Acquired::Held(LockGuard::new(self.keeper.clone(), name, token)),
+        match self.redis.set(&name, &token).await {
+            Ok(true) => Acquired::Held(LockGuard::new(self.redis.clone(), name, token)),
             Ok(false) => Acquired::Busy,
             Err(connection::RedisUnavailable) => Acquired::Unavailable,
         }
@@ -155,7 +159,7 @@ impl Lock {
 
     /// Returns the counters.
     pub fn stats(&self) -> LockStats {
-        self.keeper.stats()
+        self.redis.stats()
     }
 }
 

@@ -1,8 +1,8 @@
 //! Finds unannounced work: retries that come due, expired leases, and work that other processes queued.
 //!
-//! One task queries all of it with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks concerned.
-//! While it is idle and notifications can reach it, it backs off. It never sleeps past a due time that it knows, or
-//! longer than a lease, so it sees every other node's lease before that ends.
+//! One task looks for all such work with one statement, every [`Limits::poll`](sekali_model::limits::Limits), and wakes the tasks
+//! concerned. The poller backs off while it is idle and notifications can reach it. It never sleeps past a due time that it knows.
+//! Nor does it sleep longer than a lease, so it sees every other node's lease before that lease ends.
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +22,7 @@ const MAX_BACKOFF: u32 = 30;
 const MIN_SLEEP: Duration = Duration::from_millis(50);
 /// A poll counts as slow after this time. While an old snapshot is open, a poll reads dead rows that a claim skips.
 const SLOW_POLL: Duration = Duration::from_millis(250);
-/// After a slow or failed poll, polling stops for this many intervals, and all tasks are woken at each.
+/// After a slow or failed poll, polling stops for this many intervals. Every subscriber is woken once per interval instead.
 const BLIND_ROUNDS: u32 = 10;
 
 /// A task that the poller wakes.
@@ -30,7 +30,7 @@ const BLIND_ROUNDS: u32 = 10;
 pub(crate) struct Subscriber {
     pub(crate) kind: WorkKind,
     pub(crate) wake: WakeSignal,
-    /// How long before the due time it is woken.
+    /// How long before the due time the task is woken.
     pub(crate) lead: Duration,
 }
 
@@ -78,9 +78,11 @@ impl Poller {
             .map(|subscriber| subscriber.kind)
             .collect();
         kinds.dedup();
+
         // A test's clock jumps, so its due times say nothing about how long to sleep.
         let is_real_time = matches!(self.clock, Clock::System);
         let mut timer = PollTimer::new(self.interval, self.shortest_lease);
+
         loop {
             let is_announced = self.sleep(timer.next_sleep()).await;
             let due = self.poll(&kinds).await;
@@ -92,7 +94,7 @@ impl Poller {
         }
     }
 
-    /// Sleeps, and returns whether work was announced. That cuts the sleep short, but not below one interval.
+    /// Sleeps for `span`, and returns whether work was announced. An announcement cuts the sleep short, but not below one interval.
     async fn sleep(&self, span: Duration) -> bool {
         sleep(span.min(self.interval)).await;
         timeout(
@@ -103,9 +105,12 @@ impl Poller {
         .is_ok()
     }
 
-    /// Polls until the database answers quickly. Meanwhile the tasks query it themselves, and report their own errors.
+    /// Returns how long it is until each kind of work is due. Polls again until the database answers quickly.
+    ///
+    /// While polls are slow or fail, all subscribers are woken at every interval. They then query the database themselves, and
+    /// report their own errors.
     async fn poll(&self, kinds: &[WorkKind]) -> Vec<(WorkKind, Duration)> {
-        let ask = async {
+        let poll_until_quick = async {
             loop {
                 let began = Instant::now();
                 match self.store.read(ReadNextDue(kinds.to_vec())).await {
@@ -123,6 +128,7 @@ impl Poller {
                 sleep(self.interval.saturating_mul(BLIND_ROUNDS)).await;
             }
         };
+
         let wake_all = async {
             sleep(SLOW_POLL).await;
             loop {
@@ -132,20 +138,21 @@ impl Poller {
                 sleep(self.interval).await;
             }
         };
+
         tokio::select! {
-            due = ask => due,
+            due = poll_until_quick => due,
             never = wake_all => never,
         }
     }
 
-    /// Returns whether any was woken.
+    /// Wakes each subscriber whose work is due within its lead time. Returns whether any was woken.
     fn wake_subscribers(&self, due: &[(WorkKind, Duration)]) -> bool {
         let mut is_any_woken = false;
         for subscriber in &self.subscribers {
-            if due
+            let is_due = due
                 .iter()
-                .any(|(kind, after)| *kind == subscriber.kind && *after <= subscriber.lead)
-            {
+                .any(|(kind, due_in)| *kind == subscriber.kind && *due_in <= subscriber.lead);
+            if is_due {
                 subscriber.wake.notify_one();
                 is_any_woken = true;
             }
@@ -159,6 +166,7 @@ struct PollTimer {
     backoff: Backoff,
     /// The number of consecutive polls that allowed backing off.
     idle_polls: u32,
+    /// The time from the last poll to the earliest future due time, or `Duration::MAX` if there is none.
     next_due: Duration,
 }
 
@@ -177,11 +185,12 @@ impl PollTimer {
         }
     }
 
+    /// Records the result of a poll. Work that is due already does not shorten the sleep, because its subscriber was just woken.
     fn record(&mut self, due: &[(WorkKind, Duration)], may_back_off: bool) {
         self.next_due = due
             .iter()
-            .map(|(_, after)| *after)
-            .filter(|after| !after.is_zero())
+            .map(|(_, due_in)| *due_in)
+            .filter(|due_in| !due_in.is_zero())
             .min()
             .unwrap_or(Duration::MAX);
         self.idle_polls = if may_back_off {

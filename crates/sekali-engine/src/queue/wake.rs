@@ -24,11 +24,14 @@ pub(crate) struct WakeSignal {
     engine: Arc<EngineSignals>,
 }
 
+/// The signals that all kinds of work in one engine share.
 #[derive(Debug, Default)]
 struct EngineSignals {
     /// Marks this engine's notifications, so that it can ignore them.
     id: u64,
+    /// Wakes the task that sends notifications to other nodes.
     other_nodes: Notify,
+    /// Cuts the poller's sleep short.
     poller: Notify,
     /// Whether notifications that concern this engine reach it.
     is_listening: AtomicBool,
@@ -65,12 +68,12 @@ impl WakeSignal {
         self.engine.other_nodes.notify_one();
     }
 
-    /// Wakes one task of this process, or the next one that waits.
+    /// Wakes one waiting task of this process. If none is waiting, the wake-up is kept for the next task that waits.
     pub(crate) fn notify_one(&self) {
         self.local.notify_one();
     }
 
-    /// Wakes all tasks of this process.
+    /// Wakes all waiting tasks of this process, and keeps a wake-up for the next task that waits.
     pub(crate) fn notify_all(&self) {
         self.local.notify_waiters();
         self.local.notify_one();
@@ -96,7 +99,7 @@ impl WakeSignal {
         self.engine.is_listening.load(Ordering::Relaxed)
     }
 
-    /// Starts the tasks that send and receive notifications, if the database has them. Each one wakes `receivers`.
+    /// Starts the tasks that send and receive notifications, if the database has them. Each notification wakes all `receivers`.
     pub(crate) fn start_notifications(
         &self,
         store: &Store,
@@ -105,6 +108,8 @@ impl WakeSignal {
         if !store.can_notify() {
             return Vec::new();
         }
+
+        // One notification covers everything that was announced since the previous one.
         let supervisor = store.supervisor();
         let mut tasks = vec![supervisor.spawn(
             "sending notifications",
@@ -119,10 +124,12 @@ impl WakeSignal {
                 }
             },
         )];
+
         if !store.can_listen() {
             return tasks;
         }
         if receivers.is_empty() {
+            // No notification concerns this engine, so it misses none, and its poller may back off.
             self.engine.is_listening.store(true, Ordering::Relaxed);
         } else {
             tasks.push(supervisor.spawn(
@@ -150,6 +157,7 @@ impl WakeSignal {
         sent.is_ok()
     }
 
+    /// Handles an event of the listening connection. A new connection counts as a notification, because some may have been missed.
     fn receive(&self, event: ListenerEvent, receivers: &[Self]) {
         match event {
             ListenerEvent::Notification { sender } if sender == Some(self.engine.id) => return,
@@ -158,6 +166,7 @@ impl WakeSignal {
             }
             ListenerEvent::Disconnected => {}
         }
+
         self.engine
             .is_listening
             .store(event != ListenerEvent::Disconnected, Ordering::Relaxed);

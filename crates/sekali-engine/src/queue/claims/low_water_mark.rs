@@ -2,7 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-/// Tracks the mark of a sequence that grows at its end, although an older transaction may commit a lower position late.
+/// Tracks the low-water mark of a sequence of positions, which are chunk ids or due times.
+///
+/// The sequence grows at its end, but a transaction that began earlier may still commit a lower position. So the mark cannot
+/// simply follow the lowest visible row. It moves up to a past end of the queue only once that end is *safe*: all transactions
+/// that were open at its time have ended.
 #[derive(Default)]
 pub(super) struct LowWaterMark {
     /// The position at which claims start to scan.
@@ -13,15 +17,16 @@ pub(super) struct LowWaterMark {
 
 /// The end of a queue at one time.
 pub(super) struct EndMark {
-    at: Instant,
+    observed_at: Instant,
     position: i64,
-    /// Every transaction that could still insert a lower position has an id below this.
-    before: Option<i64>,
+    /// Every transaction that could still insert a lower position has an id below this. `None` if the database reports no ids.
+    next_transaction_id: Option<i64>,
 }
 
 /// When the queue's bounds were read, and which transactions were open.
 pub(super) struct BoundsObservation {
     pub(super) began: Instant,
+    /// The id of the oldest open transaction and that of the next one to begin, if the database reports them.
     pub(super) open: Option<(i64, i64)>,
     /// After this time a transaction is assumed to have ended.
     pub(super) max_transaction_age: Duration,
@@ -36,6 +41,9 @@ impl LowWaterMark {
     }
 
     /// Updates the mark. `first` is the lowest row that exists. Transactions that begin from now on insert above `end`.
+    ///
+    /// Example: the queue ends at 10 while transactions 70 to 79 are open. Later its lowest visible row is 90, but transaction 79
+    /// is still open and might commit row 9, so the mark stays at 0. Once the oldest open transaction is 80, the mark moves to 10.
     pub(super) fn update(
         &mut self,
         first: Option<i64>,
@@ -47,27 +55,38 @@ impl LowWaterMark {
             open,
             max_transaction_age,
         } = observation;
+        let oldest_transaction_id = open.map(|(oldest, _)| oldest);
+        let next_transaction_id = open.map(|(_, next)| next);
+
+        // Remember the present end if the queue has grown, so that the mark can move there later.
         if let Some(position) = end
             && self.ends.last().is_none_or(|last| last.position < position)
         {
             self.ends.push(EndMark {
-                at: began,
+                observed_at: began,
                 position,
-                before: open.map(|(_, next)| next),
+                next_transaction_id,
             });
         }
-        // An end is safe once all transactions that were open at its time have ended.
-        let is_over = |end: &EndMark| {
-            let oldest = open.map(|(oldest, _)| oldest);
-            began.duration_since(end.at) >= max_transaction_age
-                || end.before.is_some_and(|before| oldest >= Some(before))
+
+        // An end is safe once all transactions that were open at its time have ended. Either their age or their ids show that.
+        let is_safe = |end: &EndMark| {
+            let is_old_enough = began.duration_since(end.observed_at) >= max_transaction_age;
+            let have_all_ended = end
+                .next_transaction_id
+                .is_some_and(|next_id| oldest_transaction_id >= Some(next_id));
+            is_old_enough || have_all_ended
         };
-        let over = self.ends.partition_point(is_over);
-        let Some(safe) = over.checked_sub(1).map(|last| self.ends[last].position) else {
+        let safe_count = self.ends.partition_point(is_safe);
+        if safe_count == 0 {
             return;
-        };
-        self.ends.drain(..over - 1);
-        self.from = first.map_or(safe, |first| safe.min(first));
+        }
+
+        // The newest safe end is kept, because a row below it may hold the mark back until a later update.
+        let newest_safe_index = safe_count - 1;
+        let safe_position = self.ends[newest_safe_index].position;
+        self.ends.drain(..newest_safe_index);
+        self.from = first.map_or(safe_position, |first| safe_position.min(first));
     }
 }
 

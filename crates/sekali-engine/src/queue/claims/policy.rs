@@ -50,13 +50,13 @@ enum Eligibility {
     Ready {
         max_len: usize,
     },
-    /// It is backing off, or an operator paused it.
+    /// The source is backing off, or an operator paused it.
     Paused,
-    /// It has as many workers as it may.
+    /// The source has as many workers as its limit allows.
     AtLimit,
-    /// It has used more than its fair share, and yields to a source that has a backlog.
+    /// The source has used more than its fair share, and yields to a source that has a backlog.
     OverShare,
-    /// The claim's [`Dedication`] leaves it out.
+    /// The claim's [`Dedication`] leaves the source out.
     NotItsTurn,
 }
 
@@ -73,6 +73,7 @@ enum Dedication {
 
 /// The conditions that one claim applies to every source.
 struct ClaimRules {
+    /// A source whose [usage](SourceState::usage) is higher is left out.
     max_usage: f64,
     dedication: Dedication,
 }
@@ -101,12 +102,15 @@ impl SchedulingPolicy {
         }
     }
 
-    /// Returns a fair share for each eligible source, and takes a slot of each.
+    /// Returns a fair share for each eligible source, takes a slot of each, and clears its pending flag.
+    ///
+    /// Each claim starts one source later than the previous one, or the first sources could fill every claim.
     pub(super) fn next_claim(&mut self, now: Instant) -> Vec<FairShare> {
         let rules = self.claim_rules(now);
+
         let mut shares = Vec::with_capacity(self.order.len());
-        let (last, first) = self.order.split_at(self.turn);
-        for id in first.iter().chain(last) {
+        let (before_turn, from_turn) = self.order.split_at(self.turn);
+        for id in from_turn.iter().chain(before_turn) {
             if let Eligibility::Ready { max_len } = self.eligibility(id, &rules, now)
                 && let Some(source) = self.sources.get_mut(id)
             {
@@ -119,6 +123,7 @@ impl SchedulingPolicy {
                 });
             }
         }
+
         self.turn = (self.turn + 1) % self.order.len().max(1);
         self.was_dedicated = matches!(rules.dedication, Dedication::Only(_));
         shares
@@ -131,6 +136,7 @@ impl SchedulingPolicy {
             Dedication::Only(limited) => **limited == *id,
             Dedication::AllExcept(limited) => **limited != *id,
         };
+
         if source.max_workers(now) == 0 {
             Eligibility::Paused
         } else if !source.has_free_slot(now) {
@@ -146,16 +152,20 @@ impl SchedulingPolicy {
         }
     }
 
+    /// Decides how much worker time a source may have used, and whether the claim is dedicated to one source.
     fn claim_rules(&self, now: Instant) -> ClaimRules {
         let competing = self.sources.iter().filter(|(_, source)| {
             self.shares_time && source.has_backlog && source.has_free_slot(now)
         });
+
         // A source may be one time slice ahead of the least served backlog. Without a backlog there is no limit.
         let min_usage = competing
             .clone()
             .map(|(_, source)| source.usage(now))
             .fold(f64::INFINITY, f64::min);
         let max_usage = min_usage + time_slice(&self.limits);
+
+        // Of the competing sources that have a concurrency limit, the least served one gets every second claim to itself.
         let limited = competing
             .filter(|(_, source)| source.concurrency < usize::MAX && source.usage(now) <= max_usage)
             .min_by(|(_, a), (_, b)| a.usage(now).total_cmp(&b.usage(now)));
@@ -173,18 +183,18 @@ impl SchedulingPolicy {
     /// Returns whether `len` new events may go straight to a worker, and takes a slot if so.
     pub(super) fn reserve_handover(&mut self, id: &str, len: usize, now: Instant) -> bool {
         let may_join = self.may_join_handover(id, len);
-        let Some(source) = self
-            .sources
-            .get_mut(id)
-            .filter(|source| may_join && source.has_free_slot(now))
-        else {
+        let Some(source) = self.sources.get_mut(id) else {
             return false;
         };
+        if !may_join || !source.has_free_slot(now) {
+            return false;
+        }
+
         source.workers += 1;
         true
     }
 
-    /// Returns whether a hand-over may have `len` events: they overtake no queued one, and fit into a claim.
+    /// Returns whether a hand-over may have `len` events. They must not overtake a queued event, and must fit into a claim.
     pub(super) fn may_join_handover(&self, id: &str, len: usize) -> bool {
         self.sources.get(id).is_some_and(|source| {
             !source.is_pending && !source.has_backlog && len <= source.claim_len(&self.limits)
@@ -194,12 +204,17 @@ impl SchedulingPolicy {
     /// Returns how long the worker of a new hand-over waits for more events.
     ///
     /// Slow events do not wait. They gain little from a shared commit, and are faster on several workers.
+    ///
+    /// Example: the worker of the previous hand-over started 10 ms ago. This one waits for the other 15 ms of the interval.
     pub(super) fn handover_delay(&mut self, id: &str, now: Instant) -> Duration {
-        let is_quick =
-            |source: &&mut SourceState| source.cost() < HANDOVER_INTERVAL.as_secs_f64() / 5.0;
-        let Some(source) = self.sources.get_mut(id).filter(is_quick) else {
+        let Some(source) = self.sources.get_mut(id) else {
             return Duration::ZERO;
         };
+        let is_quick = source.cost() < HANDOVER_INTERVAL.as_secs_f64() / 5.0;
+        if !is_quick {
+            return Duration::ZERO;
+        }
+
         let delay = source.handed_at.map_or(Duration::ZERO, |last| {
             HANDOVER_INTERVAL.saturating_sub(now.saturating_duration_since(last))
         });
@@ -207,15 +222,20 @@ impl SchedulingPolicy {
         delay
     }
 
-    /// Gives claims the interval of hand-overs. Otherwise workers that keep up with a stream would take ever smaller batches.
+    /// Delays the next claim by [`HANDOVER_INTERVAL`]. Otherwise workers that keep up with a stream would take ever smaller batches.
     pub(super) fn record_stream(&mut self, now: Instant) {
         self.next_claim_at = now + HANDOVER_INTERVAL;
     }
 
+    /// Returns how long the next claim has to wait, or `None` if it may start now. With a backlog, batches are large anyway.
     pub(super) fn claim_delay(&self, now: Instant) -> Option<Duration> {
         let is_early =
             now < self.next_claim_at && !self.sources.values().any(|source| source.has_backlog);
-        is_early.then(|| self.next_claim_at - now)
+        if is_early {
+            Some(self.next_claim_at - now)
+        } else {
+            None
+        }
     }
 
     pub(super) fn is_any_claimable(&self, now: Instant) -> bool {

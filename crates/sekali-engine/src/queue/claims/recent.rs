@@ -1,7 +1,7 @@
 //! Keeps events in memory for a moment if admission could not hand them over, so that a claim need not read them back.
 //!
-//! The database still decides who gets a chunk. As after a hand-over, an event that has changed meanwhile fails the check
-//! of its lease, and its transaction rolls back.
+//! The database still decides which worker gets a chunk. If an event has changed since it was cached, it fails the check of its
+//! lease and its transaction rolls back, just as after a hand-over.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,9 +13,9 @@ use sekali_model::event::ClaimedEvent;
 use super::{QueueConsumer, lock_leases};
 use crate::store::{LeasedRows, Leases, ReadLeasedEvents};
 
-/// Workers that keep up claim a chunk much sooner. An older one is in a backlog, or another node has taken it.
+/// How long a chunk is kept. Workers that keep up claim it much sooner. An older one is in a backlog, or another node has taken it.
 const KEEP_FOR: Duration = Duration::from_secs(1);
-/// No chunk is added while the others take this much.
+/// No chunk is added while the cached chunks take this much memory.
 const MAX_BYTES: usize = 32 << 20;
 
 /// The chunks that this process has just queued, oldest first. Clones share them.
@@ -31,15 +31,12 @@ struct CachedChunk {
 impl RecentChunks {
     /// Keeps the events that one commit has queued, if there is room.
     pub(crate) fn add(&self, events: impl Iterator<Item = ClaimedEvent>, now: Instant) {
-        if self
-            .lock(now)
-            .iter()
-            .map(|chunk| chunk.bytes)
-            .sum::<usize>()
-            >= MAX_BYTES
-        {
+        let cached_bytes: usize = self.lock(now).iter().map(|chunk| chunk.bytes).sum();
+        if cached_bytes >= MAX_BYTES {
             return;
         }
+
+        // A commit queues one chunk for each source.
         let mut chunks: Vec<Vec<ClaimedEvent>> = Vec::new();
         for event in events {
             match chunks
@@ -50,6 +47,7 @@ impl RecentChunks {
                 None => chunks.push(vec![event]),
             }
         }
+
         for events in chunks {
             let bytes = events.iter().map(memory_of).sum();
             self.lock(now).push_back(CachedChunk {
@@ -60,12 +58,14 @@ impl RecentChunks {
         }
     }
 
-    /// Takes the events of a chunk. After a fail-over, other events may have their numbers, so the time must fit too.
-    fn take(&self, seqs: &[i64], received_at: i64, now: Instant) -> Option<Vec<ClaimedEvent>> {
+    /// Removes and returns the events of a chunk, if it is cached. `received_at_ms` is when the chunk's first event arrived.
+    ///
+    /// After a database fail-over, other events may have the same `seqs`. So the arrival time must match too.
+    fn take(&self, seqs: &[i64], received_at_ms: i64, now: Instant) -> Option<Vec<ClaimedEvent>> {
         let mut chunks = self.lock(now);
         let index = chunks.iter().position(|CachedChunk { events, .. }| {
             events.iter().map(|event| &event.seq).eq(seqs)
-                && events.iter().map(|event| event.received_at).min() == Some(received_at)
+                && events.iter().map(|event| event.received_at).min() == Some(received_at_ms)
         })?;
         chunks.remove(index).map(|chunk| chunk.events)
     }
@@ -81,6 +81,7 @@ impl RecentChunks {
     }
 }
 
+/// Estimates how many bytes of memory an event takes.
 fn memory_of(event: &ClaimedEvent) -> usize {
     size_of::<ClaimedEvent>()
         + event.headers.capacity()
@@ -92,50 +93,56 @@ fn memory_of(event: &ClaimedEvent) -> usize {
 }
 
 impl QueueConsumer {
-    /// Returns the events of a claim in its order. `may_skip_read` says which sources' events may come from memory.
+    /// Returns the events of a claim, in the claim's order. Recent chunks come from memory, and all else from the database.
+    ///
+    /// `may_skip_read` says which sources' events may come from memory.
     pub(crate) async fn read_events(
         &self,
         leases: &Mutex<Leases>,
         may_skip_read: impl Fn(&str) -> bool,
     ) -> Result<LeasedRows<ClaimedEvent>> {
         let mut unread = lock_leases(leases).clone();
-        let order: Vec<i64> = unread
+        let claim_order: Vec<i64> = unread
             .chunks
             .iter()
             .flat_map(|(_, seqs)| seqs)
             .copied()
             .collect();
-        let mut known = Vec::with_capacity(order.len());
+
+        // Take the cached chunks out of `unread`.
+        let mut cached = Vec::with_capacity(claim_order.len());
         unread.chunks.retain(|(id, seqs)| {
-            let events = self
-                .recent
-                .as_ref()
-                .zip(unread.arrivals.get(id))
-                .and_then(|(recent, at)| recent.take(seqs, *at, Instant::now()));
-            let Some(events) = events.filter(|events| may_skip_read(&events[0].source)) else {
-                return true;
-            };
-            known.extend(events);
-            false
+            if let Some(recent) = &self.recent
+                && let Some(received_at_ms) = unread.arrivals.get(id)
+                && let Some(events) = recent.take(seqs, *received_at_ms, Instant::now())
+                && may_skip_read(&events[0].source)
+            {
+                cached.extend(events);
+                false
+            } else {
+                true
+            }
         });
-        for event in &mut known {
+        for event in &mut cached {
             event.waited_ms = unread.claimed_at.saturating_sub(event.received_at).max(0);
         }
         if unread.is_empty() {
-            return Ok(known.into());
+            return Ok(cached.into());
         }
+
         let mut events = self
             .read(leases, |_| ReadLeasedEvents {
                 taken: unread.clone(),
             })
             .await?;
-        if !known.is_empty() {
-            events.held.extend(known);
-            // Scheduled events have no place there, and stay in front.
-            let places: HashMap<i64, usize> = order.into_iter().zip(0..).collect();
+
+        // Merge both kinds back into the claim's order. Scheduled events are in no chunk, so they have no index and stay in front.
+        if !cached.is_empty() {
+            events.held.extend(cached);
+            let index_by_seq: HashMap<i64, usize> = claim_order.into_iter().zip(0..).collect();
             events
                 .held
-                .sort_by_cached_key(|event| places.get(&event.seq));
+                .sort_by_cached_key(|event| index_by_seq.get(&event.seq));
         }
         Ok(events)
     }

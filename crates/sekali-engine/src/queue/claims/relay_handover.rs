@@ -11,13 +11,13 @@ use tokio::sync::mpsc;
 use super::{LeasedJob, QueueConsumer, SlotGuard};
 use crate::store::{LeasedMessage, Leases, WorkerLease};
 
-/// Jobs that the relay has not started yet. Each holds a slot, so there are only a few per destination.
+/// The most jobs that can wait for the relay to start them. Each holds a slot, so there are only a few per destination.
 const QUEUE_LEN: usize = 256;
 
 /// Leased messages for the relay.
 pub(crate) struct HandedMessages {
     pub(crate) job: LeasedJob,
-    /// `None` if they have to be read, for example to find their predecessors.
+    /// `None` if the relay has to read the messages, for example to find their predecessors.
     pub(crate) messages: Option<Vec<LeasedMessage>>,
 }
 
@@ -28,13 +28,15 @@ pub(crate) struct RelayHandover {
     jobs: mpsc::Sender<HandedMessages>,
 }
 
-/// A slot of a destination that waits for an apply transaction to commit. Dropping this frees it.
+/// A slot of a destination, reserved until an apply transaction commits. Dropping the reservation frees the slot.
 pub(crate) struct RelayReservation {
     pub(crate) lease: WorkerLease,
     began: Instant,
     relay: Arc<QueueConsumer>,
-    holding: Option<SlotGuard>,
-    job: Option<mpsc::OwnedPermit<HandedMessages>>,
+    /// `None` once the messages are handed over, as is `channel_permit`.
+    slot: Option<SlotGuard>,
+    /// Room for the job in the channel, so that sending it after the commit cannot fail or wait.
+    channel_permit: Option<mpsc::OwnedPermit<HandedMessages>>,
 }
 
 impl RelayHandover {
@@ -45,19 +47,27 @@ impl RelayHandover {
         (Self { relay, jobs }, handed)
     }
 
-    /// Reserves a slot, if a claim would take just these messages. Their lease starts no earlier than `began`.
+    /// Reserves a slot for `len` new messages. Returns `None` if they have to be queued for a claim instead, for example because
+    /// they would overtake queued messages or exceed the size of a claim.
+    ///
+    /// `began` is the start of the apply transaction. The messages' lease starts no earlier than that.
     pub(crate) fn reserve(
         &self,
         destination: &str,
         len: usize,
         began: Instant,
     ) -> Option<RelayReservation> {
-        let job = self.jobs.clone().try_reserve_owned().ok()?;
-        // The lease counts from the start of the transaction, and the relay first renews it after another third.
+        let channel_permit = self.jobs.clone().try_reserve_owned().ok()?;
+
+        // The lease counts from the start of the transaction, but the relay first renews it a third of a lease after the hand-over.
+        // After a slow transaction, that could be too late.
+        //
+        // Example: with a lease of 30 s, a transaction that has run for 25 s would get its first renewal at 35 s.
         if began.elapsed() > self.relay.limits.lease / 3 {
             return None;
         }
-        let holding = self
+
+        let slot = self
             .relay
             .scheduler
             .reserve_handover(&destination.into(), len)?;
@@ -65,8 +75,8 @@ impl RelayHandover {
             lease: self.relay.new_lease(),
             began,
             relay: self.relay.clone(),
-            holding: Some(holding),
-            job: Some(job),
+            slot: Some(slot),
+            channel_permit: Some(channel_permit),
         })
     }
 
@@ -77,22 +87,23 @@ impl RelayHandover {
 }
 
 impl RelayReservation {
-    /// Sends a committed chunk to the relay.
+    /// Sends a committed chunk to the relay. `chunk` is its id with the `seq` of each message.
     pub(crate) fn hand_over(
         mut self,
         chunk: (i64, Vec<i64>),
         messages: Option<Vec<LeasedMessage>>,
     ) {
-        let taken = Leases {
+        let leases = Leases {
             token: self.lease.token.clone(),
             chunks: vec![chunk],
             ..Leases::default()
         };
-        taken.deadline.holds(self.began, self.relay.limits.lease);
-        if let Some((permit, holding)) = self.job.take().zip(self.holding.take()) {
+        leases.deadline.holds(self.began, self.relay.limits.lease);
+
+        if let Some((permit, slot)) = self.channel_permit.take().zip(self.slot.take()) {
             let job = LeasedJob {
-                taken,
-                holding,
+                taken: leases,
+                holding: slot,
                 events: None,
             };
             permit.send(HandedMessages { job, messages });
@@ -102,8 +113,9 @@ impl RelayReservation {
 
 impl Drop for RelayReservation {
     fn drop(&mut self) {
-        // The relay may have found every slot taken meanwhile. And if the answer to the commit was lost, a lease will expire.
-        if self.holding.take().is_some() {
+        // If nothing was handed over, there are two reasons to announce work. The relay may have found every slot taken meanwhile.
+        // And if the commit succeeded but its answer was lost, the chunk has a lease that will expire.
+        if self.slot.take().is_some() {
             self.relay.wake.announce();
         }
     }

@@ -46,7 +46,11 @@ impl FairScheduler {
     /// Takes a slot for `len` new events, unless they would overtake queued ones or exceed the source's limits.
     pub(super) fn reserve_handover(&self, source: &Arc<str>, len: usize) -> Option<SlotGuard> {
         let is_reserved = self.lock().reserve_handover(source, len, Instant::now());
-        is_reserved.then(|| self.guard(vec![source.clone()]))
+        if is_reserved {
+            Some(self.guard(vec![source.clone()]))
+        } else {
+            None
+        }
     }
 
     /// Returns whether a hand-over that holds a slot may grow to `len` events.
@@ -59,12 +63,12 @@ impl FairScheduler {
         self.lock().handover_delay(source, Instant::now())
     }
 
-    /// Records that a claim has emptied the queue of several commits, so that more are likely to follow.
+    /// Records that a claim took several chunks and left none. More events are likely to follow, so the next claim waits briefly.
     pub(crate) fn record_stream(&self) {
         self.lock().record_stream(Instant::now());
     }
 
-    /// Returns how long the next claim waits for more events.
+    /// Returns how long the next claim waits for more events, or `None` if it may start now.
     pub(super) fn claim_delay(&self) -> Option<Duration> {
         self.lock().claim_delay(Instant::now())
     }
@@ -77,11 +81,11 @@ impl FairScheduler {
         }
     }
 
-    /// Records which of the sources in a claim still have due work.
-    pub(super) fn record_backlog(&self, claimed: &[Arc<str>], waiting: &[Arc<str>]) {
+    /// Records which of the sources that a claim `included` still have due work.
+    pub(super) fn record_backlog(&self, included: &[Arc<str>], with_backlog: &[Arc<str>]) {
         let mut policy = self.lock();
-        for source in claimed {
-            policy.record_backlog(source, waiting.contains(source));
+        for source in included {
+            policy.record_backlog(source, with_backlog.contains(source));
         }
     }
 
@@ -90,12 +94,12 @@ impl FairScheduler {
         self.lock().mark_all_pending();
     }
 
-    /// Returns whether a source may have due work, and has a free slot.
+    /// Returns whether any source both may have due work and has a free slot.
     pub(super) fn is_any_claimable(&self) -> bool {
         self.lock().is_any_claimable(Instant::now())
     }
 
-    /// Stops claims for a source for some time. Afterwards they take one item at a time, until it recovers.
+    /// Stops claims for a source for some time. Afterwards each claim takes a single item of it, until [`Self::recover`] is called.
     pub(crate) fn back_off(&self, source: &str, duration: Duration) {
         self.lock().back_off(source, duration, Instant::now());
     }
@@ -163,6 +167,7 @@ impl FairScheduler {
         self.lock().charge(sources, time, Instant::now());
     }
 
+    /// Counts claimed queue rows. Many of them bring the next refresh of the low-water marks forward.
     pub(super) fn count_claimed(&self, rows: usize) {
         self.lock().count_claimed(rows);
     }

@@ -11,18 +11,18 @@ pub(crate) struct SlotGuard {
 }
 
 impl SlotGuard {
-    /// Releases all slots but those to keep. Returns whether another worker has something to claim now.
+    /// Releases the slot of every source for which `is_kept` is false. Returns whether another worker has something to claim now.
     pub(crate) fn keep(&mut self, is_kept: impl Fn(&str) -> bool) -> bool {
-        let (kept, others) = std::mem::take(&mut self.sources)
+        let (kept, released) = std::mem::take(&mut self.sources)
             .into_iter()
             .partition(|source| is_kept(source));
-        self.sources = others;
+        self.sources = released;
         self.release();
         self.sources = kept;
         self.scheduler.is_any_claimable()
     }
 
-    /// Moves one source's slot into a guard of its own.
+    /// Moves one source's slot into a separate guard.
     pub(crate) fn split_off(&mut self, id: &str) -> Self {
         let sources = std::mem::take(&mut self.sources);
         let (moved, others) = sources.into_iter().partition(|source| **source == *id);

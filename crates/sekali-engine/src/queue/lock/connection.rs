@@ -28,7 +28,7 @@ pub(super) struct RedisUnavailable;
 pub(super) struct RedisConnection {
     client: Client,
     pub(super) options: LockOptions,
-    state: Mutex<KeeperState>,
+    state: Mutex<RedisState>,
     held: AtomicU64,
     busy: AtomicU64,
     unavailable: AtomicU64,
@@ -36,7 +36,7 @@ pub(super) struct RedisConnection {
 }
 
 #[derive(Default)]
-struct KeeperState {
+struct RedisState {
     connection: Option<MultiplexedConnection>,
     /// The state that was last reported, so that each change is logged once.
     reported_up: Option<bool>,
@@ -64,10 +64,10 @@ impl RedisConnection {
     }
 
     /// Checks the connection until the last `Lock` and guard are dropped.
-    pub(super) async fn run(keeper: Weak<Self>) {
-        while let Some(keeper) = keeper.upgrade() {
-            keeper.check_health().await;
-            drop(keeper);
+    pub(super) async fn run(weak: Weak<Self>) {
+        while let Some(redis) = weak.upgrade() {
+            redis.check_health().await;
+            drop(redis);
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -114,6 +114,7 @@ impl RedisConnection {
         self.state().connection.clone()
     }
 
+    /// Makes a working connection available to commands, and logs the recovery if Redis was down.
     fn came_up(&self, connection: MultiplexedConnection) {
         let mut state = self.state();
         state.connection = Some(connection);
@@ -126,6 +127,7 @@ impl RedisConnection {
         }
     }
 
+    /// Drops the connection, so that commands fail at once until a health check passes. Logs only the start of an outage.
     fn went_down(&self, error: &RedisError) {
         let mut state = self.state();
         state.connection = None;
@@ -195,11 +197,12 @@ impl RedisConnection {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, KeeperState> {
+    fn state(&self) -> MutexGuard<'_, RedisState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
+/// Builds the command that runs a Lua script with a lock's key and token.
 fn script(script: &str, name: &str, token: &str) -> Cmd {
     let mut command = Cmd::new();
     command.arg("EVAL").arg(script).arg(1).arg(name).arg(token);

@@ -18,16 +18,16 @@ pub struct LockGuard {
 
 #[derive(Debug)]
 struct HeldKey {
-    keeper: Arc<RedisConnection>,
+    redis: Arc<RedisConnection>,
     name: String,
     token: String,
     is_lost: AtomicBool,
 }
 
 impl LockGuard {
-    pub(super) fn new(keeper: Arc<RedisConnection>, name: String, token: String) -> Self {
+    pub(super) fn new(redis: Arc<RedisConnection>, name: String, token: String) -> Self {
         let held = Arc::new(HeldKey {
-            keeper,
+            redis,
             name,
             token,
             is_lost: AtomicBool::new(false),
@@ -66,26 +66,30 @@ impl Drop for LockGuard {
 }
 
 impl HeldKey {
+    /// Renews the lock after every third of its TTL, until it is lost or `max_run` has passed.
     async fn renew(self: Arc<Self>) {
-        let options = &self.keeper.options;
-        let (started, every) = (Instant::now(), options.ttl / 3);
-        let mut lasts_until = started + options.ttl;
+        let options = &self.redis.options;
+        let started = Instant::now();
+        let interval = options.ttl / 3;
+        let mut expires_at = started + options.ttl;
         while started.elapsed() < options.max_run {
-            sleep(every).await;
-            match self.keeper.renew(&self.name, &self.token).await {
-                Ok(true) => lasts_until = Instant::now() + options.ttl,
-                Err(RedisUnavailable) if Instant::now() < lasts_until => {}
-                Ok(false) | Err(RedisUnavailable) => return self.lose(),
+            sleep(interval).await;
+            match self.redis.renew(&self.name, &self.token).await {
+                Ok(true) => expires_at = Instant::now() + options.ttl,
+                // The key may outlast a short outage.
+                Err(RedisUnavailable) if Instant::now() < expires_at => {}
+                Ok(false) | Err(RedisUnavailable) => return self.mark_lost(),
             }
         }
+
         // After `max_run` the lock is left to expire, so another request may acquire it.
-        sleep(lasts_until.saturating_duration_since(Instant::now())).await;
-        self.lose();
+        sleep(expires_at.saturating_duration_since(Instant::now())).await;
+        self.mark_lost();
     }
 
-    fn lose(&self) {
+    fn mark_lost(&self) {
         self.is_lost.store(true, Ordering::SeqCst);
-        self.keeper.count_lost();
+        self.redis.count_lost();
         tracing::debug!(
             target: "sekali::lock::guard",
             event = "lock.lost",
@@ -97,7 +101,7 @@ impl HeldKey {
     async fn release(&self) {
         const TRIES: u32 = 2;
         for _ in 0..TRIES {
-            match self.keeper.release(&self.name, &self.token).await {
+            match self.redis.release(&self.name, &self.token).await {
                 Ok(_) => return,
                 // If every try fails, the lock expires.
                 Err(RedisUnavailable) => sleep(Duration::from_millis(100)).await,

@@ -1,7 +1,7 @@
 //! Decides when to refresh the low-water marks, and applies the results.
 //!
-//! An index keeps the entries of finished rows for as long as an old snapshot can see them. Claims skip those by
-//! starting at a mark. Each source has one for chunks, by id, and one for scheduled rows, by due time. A periodic sweep
+//! An index keeps the entries of finished rows for as long as an old database snapshot can see them. Claims skip those entries
+//! by starting at a mark. Each source has one mark for chunks, by id, and one for scheduled rows, by due time. A periodic sweep
 //! resets the marks, so a wrong mark can only delay work.
 
 use std::sync::Arc;
@@ -11,17 +11,20 @@ use super::SchedulingPolicy;
 use crate::queue::claims::low_water_mark::{BoundsObservation, LowWaterMark};
 use crate::store::{QueueBounds, QueueHead};
 
+/// The usual time between two refreshes.
 const SLOW_INTERVAL: Duration = Duration::from_secs(5);
-/// Used if the database reports its open transactions, because only then can a mark advance this quickly.
+/// The time between refreshes under load, if the database reports its open transactions. Only then can a mark advance this quickly.
 const FAST_INTERVAL: Duration = Duration::from_millis(250);
 /// Skipping fewer dead rows than this is cheaper than a frequent refresh.
 const BUSY_ROWS: usize = 64;
 /// After this time an admission has committed, or the database has ended it. Until then it may commit a low chunk id.
 const MAX_ADMISSION_AGE: Duration = Duration::from_secs(30);
-/// The same for a transaction that schedules or wakes rows. Long leases raise it.
+/// After this time a transaction that schedules or wakes rows has ended. Long leases raise it.
 const MAX_WORK_AGE: Duration = Duration::from_secs(150);
+/// The time after which all marks are reset to the start of the queue.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(120);
 
+/// What decides when the next refresh and the next sweep are due.
 pub(super) struct RefreshTimer {
     refreshed_at: Instant,
     swept_at: Instant,
@@ -50,6 +53,7 @@ impl SchedulingPolicy {
         self.refresh.claimed += rows;
     }
 
+    /// Returns each source's present marks if a refresh is due, and restarts the timer. The caller then reads the queue's bounds.
     pub(crate) fn begin_refresh(&mut self, now: Instant) -> Option<Vec<(Arc<str>, QueueHead)>> {
         let timer = &mut self.refresh;
         let interval = if timer.claimed < BUSY_ROWS {
@@ -62,6 +66,7 @@ impl SchedulingPolicy {
         }
         timer.refreshed_at = now;
         timer.claimed = 0;
+
         if now.duration_since(timer.swept_at) >= SWEEP_INTERVAL {
             timer.swept_at = now;
             for source in self.sources.values_mut() {
@@ -69,6 +74,7 @@ impl SchedulingPolicy {
                 source.scheduled.from = 0;
             }
         }
+
         Some(
             self.sources
                 .iter()
@@ -77,6 +83,7 @@ impl SchedulingPolicy {
         )
     }
 
+    /// Moves the marks by the `bounds` that were read for them. `heads` is what [`Self::begin_refresh`] returned.
     pub(crate) fn finish_refresh(
         &mut self,
         heads: &[(Arc<str>, QueueHead)],
@@ -93,22 +100,24 @@ impl SchedulingPolicy {
             open: bounds.open,
             max_transaction_age,
         };
+
         // The chunks of all sources share one sequence of ids.
         let last_chunk = bounds.chunks.iter().flatten().map(|(_, last)| *last).max();
         let per_source = bounds.chunks.iter().zip(&bounds.due_at);
         for ((id, head), (chunks, due_at)) in heads.iter().zip(per_source) {
-            // If the head has moved, another refresh was faster and may have seen more.
-            let Some(source) = self
-                .sources
-                .get_mut(id)
-                .filter(|source| source.head() == *head)
-            else {
+            let Some(source) = self.sources.get_mut(id) else {
                 continue;
             };
+            // If the head has moved, another refresh was faster and may have seen more.
+            if source.head() != *head {
+                continue;
+            }
+
             if source.scheduled.ended_above(bounds.now) {
                 // The database's clock went back, so new rows may be due below the mark.
                 source.scheduled = LowWaterMark::default();
             }
+
             let first_chunk = chunks.map(|(first, _)| first);
             source
                 .chunks

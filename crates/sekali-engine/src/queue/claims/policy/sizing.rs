@@ -27,10 +27,14 @@ pub(super) fn time_slice(limits: &Limits) -> f64 {
 
 impl SourceState {
     /// Returns how many of this source's events one claim may take.
+    ///
+    /// Example: with a time slice of 250 ms and a weight of 1, a source whose events take 50 ms each gets 10 of them.
     pub(super) fn claim_len(&self, limits: &Limits) -> usize {
+        // After a backoff, a source is probed with single events until it recovers.
         if self.backoff_until.is_some() {
             return 1;
         }
+
         let weighted_cost = self.cost() / self.weight;
         #[expect(
             clippy::cast_possible_truncation,
@@ -50,7 +54,10 @@ impl SchedulingPolicy {
 
     /// Returns how many of the leading events fit into one time slice, and at least 1.
     ///
-    /// A failure rolls back every event in its transaction, so a source that failed recently shares none, and its own are short.
+    /// A failure rolls back every event in its transaction. So a source that failed recently is *isolated*: it shares no
+    /// transaction with other sources, and gets at most [`CAUTIOUS_LEN`] events in one.
+    ///
+    /// Example: quick events of the sources `a, a, b, a` are waiting. If `b` is isolated, the transaction takes the first two.
     pub(crate) fn transaction_len<'s>(
         &self,
         events: impl Iterator<Item = &'s str>,
@@ -61,19 +68,26 @@ impl SchedulingPolicy {
                 .get(id)
                 .is_some_and(|source| source.is_isolated(now))
         };
-        let mut time_left = time_slice(&self.limits);
-        let mut first = None;
-        events
-            .take(self.limits.apply_len)
-            .enumerate()
-            .take_while(|&(index, id)| {
-                let first = *first.get_or_insert(id);
-                time_left -= self.estimate(id, |source| source.effects_cost);
-                let is_risky = || is_isolated(first) || is_isolated(id);
-                time_left >= 0.0 && ((first == id && index < CAUTIOUS_LEN) || !is_risky())
-            })
-            .count()
-            .max(1)
+
+        let mut secs_left = time_slice(&self.limits);
+        let mut first_source = None;
+        let mut len = 0;
+        for id in events.take(self.limits.apply_len) {
+            let first_source = *first_source.get_or_insert(id);
+
+            secs_left -= self.estimate(id, |source| source.effects_cost);
+            let is_within_slice = secs_left >= 0.0;
+            if !is_within_slice {
+                break;
+            }
+
+            let is_short_and_unmixed = id == first_source && len < CAUTIOUS_LEN;
+            if !is_short_and_unmixed && (is_isolated(first_source) || is_isolated(id)) {
+                break;
+            }
+            len += 1;
+        }
+        len.max(1)
     }
 
     pub(crate) fn record_failure(&mut self, id: &str, now: Instant) {
@@ -92,7 +106,7 @@ impl SchedulingPolicy {
         self.scale(events, scale, |source| &mut source.effects_cost);
     }
 
-    /// Does the same for forwards.
+    /// Scales the cost of each source's forward, so that the estimate matches the measured time.
     pub(crate) fn record_forward_cost<'s>(
         &mut self,
         events: impl Iterator<Item = &'s str> + Clone,
@@ -102,10 +116,12 @@ impl SchedulingPolicy {
         self.scale(events, scale, |source| &mut source.forward_cost);
     }
 
+    /// Multiplies a cost by `factor`, once for each source. A cost falls by at most [`MAX_GROWTH`],
+    /// which limits how fast batches grow.
     fn scale<'s>(
         &mut self,
         events: impl Iterator<Item = &'s str>,
-        by: f64,
+        factor: f64,
         cost: fn(&mut SourceState) -> &mut f64,
     ) {
         let mut seen = Vec::new();
@@ -115,16 +131,20 @@ impl SchedulingPolicy {
             }
             seen.push(id);
             if let Some(cost) = self.sources.get_mut(id).map(cost) {
-                *cost = (*cost * by.max(1.0 / MAX_GROWTH)).max(1e-6);
+                *cost = (*cost * factor.max(1.0 / MAX_GROWTH)).max(1e-6);
             }
         }
     }
 
+    /// Sorts events so that the cheapest source comes first. The sort is stable, so each source's events stay in order.
     pub(crate) fn sort_by_cost<T>(&self, events: &mut [T], source_of: impl Fn(&T) -> &str) {
         events.sort_by(|a, b| {
-            let (a, b) = (source_of(a), source_of(b));
+            let source_a = source_of(a);
+            let source_b = source_of(b);
             let cost = |id| self.estimate(id, SourceState::cost);
-            cost(a).total_cmp(&cost(b)).then_with(|| a.cmp(b))
+            cost(source_a)
+                .total_cmp(&cost(source_b))
+                .then_with(|| source_a.cmp(source_b))
         });
     }
 
@@ -139,6 +159,7 @@ impl SchedulingPolicy {
         actual.as_secs_f64() / expected.max(1e-9)
     }
 
+    /// Returns the estimated seconds for one event of a source, or 0 if the source is unknown.
     fn estimate(&self, id: &str, cost: fn(&SourceState) -> f64) -> f64 {
         self.sources.get(id).map_or(0.0, cost)
     }
