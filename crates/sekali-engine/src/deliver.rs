@@ -1,9 +1,13 @@
 //! The relay sends messages from the outbox, and retries each until it is accepted or becomes a dead letter.
 //!
-//! Destinations are served independently, so one that hangs delays no other. If a destination asks for order, a message
-//! is sent only after the result of its entity's previous message is committed. A crash can then repeat the latest
-//! message, but never an earlier one. An unreachable destination is paused and then probed with single messages, so
-//! that an outage uses up the attempts of only a few.
+//! Destinations are served independently, so one that hangs delays no other. An unreachable destination is paused and then
+//! probed with single messages, so that an outage uses up the attempts of only a few.
+//!
+//! If a destination asks for order, a message is sent only after the result of its entity's previous message is committed. A
+//! crash can then repeat the latest message, but never an earlier one.
+//!
+//! Example: an entity has the messages 1 and 2, and the process dies just after it has sent 2. The result of 1 was committed
+//! before that, so the destination sees 1, 2, 2 and never 1, 2, 1.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,7 +36,7 @@ mod rate;
 mod sends;
 mod side_paths;
 
-use chains::{by_destination, chains};
+use chains::{by_destination, link_chains};
 use health::DestinationHealth;
 use judge::retired;
 use outcomes::PendingResults;
@@ -43,24 +47,27 @@ pub use side_paths::pull::{Pull, PullOptions, PulledMessage};
 /// How many claims of one destination are worked on at once.
 const CLAIMS_AT_ONCE: u32 = 4;
 
-/// Sends the messages of a process.
+/// Sends the messages that this process claims, or that its workers hand over. Clones share their state.
 #[derive(Clone)]
 pub(crate) struct Relay {
     claims: QueueConsumer,
-    handed: Arc<tokio::sync::Mutex<mpsc::Receiver<HandedMessages>>>,
-    outcomes: Arc<PendingResults>,
+    /// Receives the messages that workers hand over in memory.
+    handed_jobs: Arc<tokio::sync::Mutex<mpsc::Receiver<HandedMessages>>>,
+    pending_results: Arc<PendingResults>,
     clock: Clock,
     sources: Arc<Sources>,
+    /// The configured destinations. Retired ones are not included.
     destinations: Arc<HashMap<Arc<str>, Arc<DestinationState>>>,
     /// The destinations at which a dead letter blocks its entity's later messages.
-    blocking: Arc<HashSet<Arc<str>>>,
+    blocking_destinations: Arc<HashSet<Arc<str>>>,
     /// The sources whose events can contradict their signatures.
-    with_claims: Arc<HashSet<Arc<str>>>,
+    contradictable_sources: Arc<HashSet<Arc<str>>>,
 }
 
 /// A destination with its limits and health.
 struct DestinationState {
     destination: Destination,
+    /// One permit for each message that may be in flight at once.
     permits: Semaphore,
     rate_limiter: RateLimiter,
     health: DestinationHealth,
@@ -75,14 +82,22 @@ pub(crate) fn destination_queues(
         id,
         concurrency: Some(CLAIMS_AT_ONCE),
         weight: 1,
+        // Together, the concurrent claims hold enough messages to use all of the destination's concurrency.
         least: concurrency.div_ceil(CLAIMS_AT_ONCE as usize),
         forward_cost: Duration::ZERO,
     };
-    let is_removed = |id: &&String| !destinations.iter().any(|other| *other.id == ***id);
+
+    let is_removed = |id: &&String| {
+        !destinations
+            .iter()
+            .any(|destination| *destination.id == ***id)
+    };
     let retired = retired
         .iter()
         .filter(is_removed)
         .map(|id| queue(id.as_str().into(), 1));
+
+    // A destination without a publisher is a pull destination, whose queue belongs to `Pull`.
     destinations
         .iter()
         .filter(|destination| destination.outlet.is_some())
@@ -109,17 +124,18 @@ impl Relay {
         sources: Sources,
         destinations: Vec<Destination>,
     ) -> Self {
-        let with_claims = sources
+        let contradictable_sources = sources
             .iter()
             .filter(|source| source.mapping.has_claims())
             .map(|source| source.id.clone())
             .collect();
-        let blocking = destinations
+        let blocking_destinations = destinations
             .iter()
             .filter(|destination| destination.blocks_on_dead)
             .map(|destination| destination.id.clone())
             .collect();
-        let state = |destination: Destination| {
+
+        let id_and_state = |destination: Destination| {
             let state = DestinationState {
                 permits: Semaphore::new(destination.concurrency.max(1)),
                 rate_limiter: RateLimiter::new(destination.per_second),
@@ -128,21 +144,26 @@ impl Relay {
             };
             (state.destination.id.clone(), Arc::new(state))
         };
+
         Self {
             claims,
-            handed: Arc::new(handed.into()),
-            outcomes: Arc::default(),
+            handed_jobs: Arc::new(handed.into()),
+            pending_results: Arc::default(),
             clock,
             sources: Arc::new(sources),
-            destinations: Arc::new(destinations.into_iter().map(state).collect()),
-            blocking: Arc::new(blocking),
-            with_claims: Arc::new(with_claims),
+            destinations: Arc::new(destinations.into_iter().map(id_and_state).collect()),
+            blocking_destinations: Arc::new(blocking_destinations),
+            contradictable_sources: Arc::new(contradictable_sources),
         }
     }
 
     /// Runs until the engine stops. Messages in flight are then finished, and the others released.
-    pub(crate) async fn run(self, paused: WakeSignal) {
-        let (mut tasks, mut stop) = (JoinSet::new(), self.claims.stop.clone());
+    ///
+    /// The poller signals `pause_wake` if an operator has paused a destination.
+    pub(crate) async fn run(self, pause_wake: WakeSignal) {
+        let mut tasks = JoinSet::new();
+        let mut stop = self.claims.stop.clone();
+
         // Read the pauses first, so that a paused destination does not get even one message.
         while self.refresh_pauses().await.is_none() && !*stop.borrow() {
             tokio::select! {
@@ -150,11 +171,12 @@ impl Relay {
                 _ = stop.changed() => {}
             }
         }
+
         let relay = self.clone();
         tasks.spawn(async move {
             let supervisor = relay.claims.store.supervisor().clone();
             supervisor
-                .keep("pauses", || relay.watch_pauses(&paused))
+                .keep("pauses", || relay.watch_pauses(&pause_wake))
                 .await;
         });
         let relay = self.clone();
@@ -162,6 +184,7 @@ impl Relay {
             let supervisor = relay.claims.store.supervisor().clone();
             supervisor.keep("redrives", || relay.watch_redrives()).await;
         });
+
         self.claims.scheduler.mark_all_pending();
         tokio::join!(self.serve_claims(), self.serve_handed());
         while tasks.join_next().await.is_some() {}
@@ -177,10 +200,14 @@ impl Relay {
         while tasks.join_next().await.is_some() {}
     }
 
-    /// Takes the messages that workers hand over, until the engine stops and every reservation has ended.
+    /// Sends the messages that workers hand over, until the engine stops and every reservation has ended.
     async fn serve_handed(&self) {
-        let (mut tasks, mut stop) = (JoinSet::new(), self.claims.stop.clone());
-        let (mut handed, mut is_open) = (self.handed.lock().await, true);
+        let mut tasks = JoinSet::new();
+        let mut stop = self.claims.stop.clone();
+        let mut handed = self.handed_jobs.lock().await;
+        let mut is_open = true;
+
+        // Closing the channel prevents new reservations. The jobs of existing ones still arrive, and their leases are released.
         loop {
             let next = tokio::select! {
                 next = handed.recv() => next,
@@ -193,6 +220,7 @@ impl Relay {
             let Some(HandedMessages { job, messages }) = next else {
                 break;
             };
+
             while tasks.try_join_next().is_some() {}
             let relay = self.clone();
             tasks.spawn(async move {
@@ -207,65 +235,78 @@ impl Relay {
         while tasks.join_next().await.is_some() {}
     }
 
-    fn read_messages(&self, taken: Leases) -> ReadMessages {
+    /// Creates the query that reads leased messages.
+    fn read_messages(&self, leases: Leases) -> ReadMessages {
         ReadMessages {
-            taken,
-            blocking: self.blocking.clone(),
-            with_claims: self.with_claims.clone(),
+            taken: leases,
+            blocking: self.blocking_destinations.clone(),
+            with_claims: self.contradictable_sources.clone(),
         }
     }
 
-    /// Reads a job's messages, and starts a task for each destination.
+    /// Reads a job's messages, and starts a task for each destination. Releases the leases that no task takes.
     async fn read_and_start(&self, job: LeasedJob, tasks: &mut JoinSet<()>) {
-        let (taken, mut holding) = (Mutex::new(job.taken), job.holding);
-        let read = |taken| self.read_messages(taken);
-        let (messages, is_whole) = match self.claims.read(&taken, read).await {
-            Ok(seen) => (by_destination(seen.held), seen.unseen.is_empty()),
-            Err(error) => {
-                self.claims.store_failed("read messages", &error);
-                (HashMap::new(), false)
-            }
-        };
-        let mut taken = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-        for (destination, messages) in messages {
-            let belongs_here = |seq: i64| messages.iter().any(|message| message.seq == seq);
-            let (leases, holding) = (taken.part(belongs_here), holding.split_off(&destination));
+        let leases = Mutex::new(job.taken);
+        let mut slots = job.holding;
+        let new_query = |leases| self.read_messages(leases);
+        let (messages_by_destination, is_all_read) =
+            match self.claims.read(&leases, new_query).await {
+                Ok(rows) => (by_destination(rows.held), rows.unseen.is_empty()),
+                Err(error) => {
+                    self.claims.store_failed("read messages", &error);
+                    (HashMap::new(), false)
+                }
+            };
+
+        // Each task gets its destination's part of the leases and its slot, so that it can finish independently of the others.
+        let mut leases = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        for (destination, messages) in messages_by_destination {
+            let is_for_destination = |seq: i64| messages.iter().any(|message| message.seq == seq);
+            let task_leases = leases.part(is_for_destination);
+            let slot = slots.split_off(&destination);
             let relay = self.clone();
             tasks.spawn(async move {
-                relay.serve(messages, leases, holding).await;
-                // A result may have woken a successor. Or another node has queued more, and its notification is late.
+                relay.serve(messages, task_leases, slot).await;
+                // A result may have made a successor due. Or another node has queued more, and its notification is late.
                 relay.claims.wake.notify_one();
             });
         }
-        self.claims.release(taken).await;
-        if !is_whole {
+
+        // Released messages are due again at once. Without a pause, the relay would claim unreadable ones in a tight loop.
+        self.claims.release(leases).await;
+        if !is_all_read {
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
     }
 
-    /// Frees a slot, and wakes the relay if it has waited for one.
-    fn free(&self, mut slot: SlotGuard) {
-        if slot.keep(|_| false) {
+    /// Frees a destination's slot, and wakes the relay if it can claim something now.
+    fn free_slot(&self, mut slot: SlotGuard) {
+        let is_any_claimable = slot.keep(|_| false);
+        if is_any_claimable {
             self.claims.wake.notify_one();
         }
     }
 
     /// Keeps the scheduler up to date with the destinations that operators have paused.
-    async fn watch_pauses(&self, paused: &WakeSignal) {
+    async fn watch_pauses(&self, pause_wake: &WakeSignal) {
         let mut stop = self.claims.stop.clone();
-        // The poller reports that a destination is paused, but not that the last one was resumed.
+
+        // The poller reports that a destination is paused, but not that the last one was resumed. So while any may be paused,
+        // this task polls for itself.
         let mut may_be_paused = true;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(self.claims.limits.poll), if may_be_paused => {}
-                () = paused.wait(), if !may_be_paused => {}
+                () = pause_wake.wait(), if !may_be_paused => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
             may_be_paused = self.refresh_pauses().await != Some(0);
         }
     }
 
-    /// Applies the operators' pauses and counts them. If they cannot be read, nothing changes.
+    /// Passes the operators' pauses to the scheduler, and returns how many there are.
+    ///
+    /// If they cannot be read, this changes nothing and returns `None`.
     async fn refresh_pauses(&self) -> Option<usize> {
         let paused = match self.claims.store.read(PausedDestinations).await {
             Ok(paused) => paused,
@@ -280,61 +321,73 @@ impl Relay {
         Some(paused.len())
     }
 
-    /// Sends messages to one destination while their leases are renewed.
-    async fn serve(&self, messages: Vec<LeasedMessage>, taken: Leases, slot: SlotGuard) {
-        let (taken, mut slot) = (Mutex::new(taken), Some(slot));
+    /// Sends messages to one destination while their leases are renewed. Then releases those that were not sent.
+    async fn serve(&self, messages: Vec<LeasedMessage>, leases: Leases, slot: SlotGuard) {
+        let leases = Mutex::new(leases);
+        let mut slot = Some(slot);
         let send = async {
-            let last = self.send_all(messages, &taken).await;
-            if let Some(slot) = slot.take_if(|_| !last.is_empty()) {
-                self.settle_together(last.into(), &taken, slot).await;
+            let unrecorded = self.send_all(messages, &leases).await;
+            if !unrecorded.is_empty()
+                && let Some(slot) = slot.take()
+            {
+                self.settle_together(unrecorded.into(), &leases, slot).await;
             }
         };
         tokio::select! {
             () = send => {}
-            () = self.claims.renew(&taken) => {}
+            () = self.claims.renew(&leases) => {}
         }
-        let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-        self.claims.release(left).await;
-        slot.into_iter().for_each(|slot| self.free(slot));
+
+        let unfinished = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(unfinished).await;
+        if let Some(slot) = slot {
+            self.free_slot(slot);
+        }
     }
 
-    /// Sends one claim's messages. Chains run concurrently, and each chain in order.
+    /// Sends one claim's messages to their destination, and records the results. Chains run concurrently, and each chain in order.
     ///
-    /// Returns the last results without recording them, if nothing waits for that.
+    /// If nothing waits for the last results, they are returned unrecorded, so that they can share a transaction with other claims.
     async fn send_all(
         &self,
         messages: Vec<LeasedMessage>,
-        taken: &Mutex<Leases>,
+        leases: &Mutex<Leases>,
     ) -> Vec<SettledMessage> {
-        let (began, len) = (Instant::now(), messages.len());
+        let began = Instant::now();
+        let len = messages.len();
         let Some(destination) = &messages.first().map(|message| message.destination.clone()) else {
             return Vec::new();
         };
         let destination = destination.as_str();
-        let blocks_on_dead = self.blocking.contains(destination);
-        let (chains, postponed) = chains(messages, blocks_on_dead);
+        let blocks_on_dead = self.blocking_destinations.contains(destination);
+        let (chains, postponed) = link_chains(messages, blocks_on_dead);
+
+        // The destination is retired, so the messages that could be sent become dead letters.
         let Some(state) = self.destinations.get(destination) else {
-            let dead = chains.iter().flatten().map(retired);
-            let settled = postponed.into_iter().chain(dead).collect();
-            self.settle(settled, taken).await;
+            let dead_letters = chains.iter().flatten().map(retired);
+            let updates = postponed.into_iter().chain(dead_letters).collect();
+            self.settle(updates, leases).await;
             return Vec::new();
         };
-        let mut sends = InFlightSends::new(self, state, taken, blocks_on_dead);
+
+        let mut sends = InFlightSends::new(self, state, leases, blocks_on_dead);
         for chain in chains {
             sends.start_next(chain);
         }
         sends.settle_and_advance(postponed).await;
-        let mut last = Vec::new();
+
+        let mut unrecorded = Vec::new();
         while let Some(results) = sends.wait_for_results().await {
             if sends.is_done() && results.iter().all(outcomes::can_wait) {
-                last = results;
+                unrecorded = results;
             } else {
                 sends.settle_and_advance(results).await;
             }
         }
+
         self.claims
             .scheduler
             .record_cost(std::iter::repeat_n(destination, len), began.elapsed());
-        last
+        unrecorded
     }
 }

@@ -9,7 +9,7 @@ use crate::store::{LeasedMessage, NextAttempt, Predecessor, SettledMessage};
 
 /// The delay before a waiting message checks its predecessor again.
 const SOON_MS: i64 = 1000;
-/// The same delay for a message that its predecessor will wake. It only matters if that wake-up is missed.
+/// The delay if the predecessor is going to wake the message. It only matters if that wake-up is missed.
 const LATER_MS: i64 = 60_000;
 const LATER: NextAttempt = NextAttempt::In(LATER_MS);
 
@@ -22,13 +22,15 @@ pub(super) struct ChainTails(HashMap<i64, Chain>);
 
 /// The state of a chain after its first message was settled.
 pub(super) enum ChainState {
+    /// The chain has no more messages.
     Finished,
     /// The rest can be sent.
     Ready(Chain),
-    /// The rest must wait. These settlements postpone it.
+    /// The rest must wait. These status updates postpone it.
     Blocked(Vec<SettledMessage>),
 }
 
+/// Groups messages by the id of their destination.
 pub(super) fn by_destination(messages: Vec<LeasedMessage>) -> HashMap<String, Vec<LeasedMessage>> {
     let mut all: HashMap<String, Vec<LeasedMessage>> = HashMap::new();
     for message in messages {
@@ -39,34 +41,41 @@ pub(super) fn by_destination(messages: Vec<LeasedMessage>) -> HashMap<String, Ve
     all
 }
 
-/// Links messages into chains. Also returns settlements that postpone the messages whose unfinished predecessor is in
-/// none of these chains.
-pub(super) fn chains(
+/// Links messages into chains, whose first messages can be sent now. Also returns status updates that postpone the messages whose
+/// predecessor is unfinished and in none of these chains.
+///
+/// Example: the claim has the messages 1 and 2 of entity `a`, and message 5 of `b`, whose predecessor 4 waits for a retry.
+/// The result is the chain `[1, 2]`, and an update that postpones 5.
+pub(super) fn link_chains(
     mut messages: Vec<LeasedMessage>,
     blocks_on_dead: bool,
 ) -> (Vec<Chain>, Vec<SettledMessage>) {
     messages.sort_unstable_by_key(|message| message.seq);
-    let (mut chains, mut postponed): (Vec<Chain>, Vec<_>) = (Vec::new(), Vec::new());
+    let mut chains: Vec<Chain> = Vec::new();
+    let mut postponed: Vec<SettledMessage> = Vec::new();
+
     for message in messages {
-        let is_open = |before: &Predecessor| !unblocks_successors(before.status, blocks_on_dead);
-        let Some(before) = message.before.filter(is_open) else {
+        let is_blocking =
+            |predecessor: &Predecessor| !unblocks_successors(predecessor.status, blocks_on_dead);
+        let Some(predecessor) = message.before.filter(is_blocking) else {
             chains.push(VecDeque::from([message]));
             continue;
         };
-        let ends_with =
-            |chain: &&mut Chain| chain.back().is_some_and(|last| last.seq == before.seq);
-        match chains.iter_mut().find(ends_with) {
-            Some(chain) => chain.push_back(message),
-            None => {
-                let is_predecessor = |other: &SettledMessage| other.seq == before.seq;
-                let again = if postponed.iter().any(is_predecessor) {
-                    LATER
-                } else {
-                    next_check(before.status, before.due_at.map(NextAttempt::At))
-                };
-                postponed.push(postpone(&message, again));
-            }
+
+        let ends_with_predecessor =
+            |chain: &&mut Chain| chain.back().is_some_and(|last| last.seq == predecessor.seq);
+        if let Some(chain) = chains.iter_mut().find(ends_with_predecessor) {
+            chain.push_back(message);
+            continue;
         }
+
+        let is_predecessor_postponed = postponed.iter().any(|update| update.seq == predecessor.seq);
+        let next_attempt = if is_predecessor_postponed {
+            LATER
+        } else {
+            next_check(predecessor.status, predecessor.due_at.map(NextAttempt::At))
+        };
+        postponed.push(postpone(&message, next_attempt));
     }
     (chains, postponed)
 }
@@ -102,19 +111,24 @@ impl ChainTails {
         if unblocks_successors(settled.status, blocks_on_dead) {
             return ChainState::Ready(chain);
         }
-        let again = next_check(settled.status, settled.again);
-        let wait = |message| postpone(message, again);
-        ChainState::Blocked(chain.iter().map(wait).collect())
+
+        let next_attempt = next_check(settled.status, settled.again);
+        let postponed = chain.iter().map(|message| postpone(message, next_attempt));
+        ChainState::Blocked(postponed.collect())
     }
 }
 
-/// Returns when a waiting message checks its predecessor again: usually just after the predecessor's next attempt. It
-/// may be woken earlier.
-fn next_check(before: Status, again: Option<NextAttempt>) -> NextAttempt {
-    match (before, again) {
-        (Status::Failed, Some(NextAttempt::At(at))) => NextAttempt::At(at.saturating_add(SOON_MS)),
-        (Status::Failed, Some(NextAttempt::In(delay))) => {
-            NextAttempt::In(delay.saturating_add(SOON_MS).min(LATER_MS))
+/// Returns when a waiting message checks its predecessor again, given the predecessor's status and next attempt. That is usually
+/// just after the predecessor's next attempt. The message may be woken earlier.
+///
+/// Example: message 1 fails, and is retried in 10 s. Its successor checks again in 11 s.
+fn next_check(status: Status, next_attempt: Option<NextAttempt>) -> NextAttempt {
+    match (status, next_attempt) {
+        (Status::Failed, Some(NextAttempt::At(at_ms))) => {
+            NextAttempt::At(at_ms.saturating_add(SOON_MS))
+        }
+        (Status::Failed, Some(NextAttempt::In(delay_ms))) => {
+            NextAttempt::In(delay_ms.saturating_add(SOON_MS).min(LATER_MS))
         }
         // The predecessor waits too, for an operator or for another message.
         (Status::DeadLetter, _) | (Status::Received, Some(_)) => LATER,
@@ -123,17 +137,18 @@ fn next_check(before: Status, again: Option<NextAttempt>) -> NextAttempt {
     }
 }
 
-/// Returns the first message of a chain for a pull worker, and settlements that postpone the others until it is done.
+/// Returns the first message of a chain for a pull worker, and status updates that postpone the others until it is done.
 pub(super) fn split_first(mut chain: Chain) -> (Option<LeasedMessage>, Vec<SettledMessage>) {
     let first = chain.pop_front();
     let others = chain.iter().map(|message| postpone(message, LATER));
     (first, others.collect())
 }
 
-fn postpone(message: &LeasedMessage, again: NextAttempt) -> SettledMessage {
+/// Returns the status update for a message that waits for its predecessor. It uses up no attempt.
+fn postpone(message: &LeasedMessage, next_attempt: NextAttempt) -> SettledMessage {
     SettledMessage {
         reason: Some(Reason::WaitingForMessage),
-        again: Some(again),
+        again: Some(next_attempt),
         ..unattempted(message)
     }
 }

@@ -11,6 +11,7 @@ use crate::sources::outbox::Answer;
 
 /// The number of consecutive failures that starts a pause.
 const FAILURE_THRESHOLD: u32 = 5;
+/// The length of successive pauses, before jitter.
 const PAUSES: Backoff = Backoff {
     first: Duration::from_secs(1),
     cap: Duration::from_secs(60),
@@ -21,21 +22,25 @@ pub(super) struct DestinationHealth(Mutex<HealthState>);
 
 #[derive(Default)]
 struct HealthState {
+    /// How many answers have found the destination unavailable since it was last reachable.
     failures: u32,
+    /// How many pauses have begun since then.
     pauses: u32,
-    until: Option<Instant>,
+    paused_until: Option<Instant>,
 }
 
 impl DestinationHealth {
     pub(super) fn is_paused(&self) -> bool {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.until.is_some_and(|until| Instant::now() < until)
+        state
+            .paused_until
+            .is_some_and(|until| Instant::now() < until)
     }
 
     /// Ends a pause early and calls `on_end`, unless the destination has recovered meanwhile.
     pub(super) fn end_pause(&self, on_end: impl FnOnce()) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if state.until.take().is_some() {
+        if state.paused_until.take().is_some() {
             on_end();
         }
     }
@@ -43,11 +48,15 @@ impl DestinationHealth {
     /// Records an answer. Calls `on_change` with the length of a pause that begins, or with `None` on recovery.
     ///
     /// A permanent failure is ignored, because the message may never have left this process.
+    ///
+    /// Example: five sends in a row find the destination unavailable, so it is paused for 0.5 to 1 s. The probe after that fails
+    /// too, which is enough for a second pause of 1 to 2 s. The next probe is accepted, and everything is reset.
     pub(super) fn record(&self, answer: &Answer, on_change: impl FnOnce(Option<Duration>)) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let failure = match &answer.failure {
             Some(failure) if failure.reason == Reason::DestinationUnavailable => failure,
             Some(failure) if failure.is_permanent => return,
+            // The destination is reachable, even if it has not accepted this message.
             _ => {
                 if state.pauses > 0 {
                     on_change(None);
@@ -56,21 +65,28 @@ impl DestinationHealth {
                 return;
             }
         };
+
+        // The first pause needs several failures, and each later one a single failed probe. Messages that were in flight when a
+        // pause began do not extend it.
         state.failures += 1;
-        let is_paused = state.until.is_some_and(|until| Instant::now() < until);
-        // Messages that were in flight when the pause began do not extend it.
-        if is_paused || (state.pauses == 0 && state.failures < FAILURE_THRESHOLD) {
+        let is_paused = state
+            .paused_until
+            .is_some_and(|until| Instant::now() < until);
+        let is_below_threshold = state.pauses == 0 && state.failures < FAILURE_THRESHOLD;
+        if is_paused || is_below_threshold {
             return;
         }
+
         // Jitter keeps the nodes from probing at the same moment.
-        let pause = PAUSES
+        let backoff = PAUSES
             .delay(state.pauses)
             .mul_f64(0.5 + fastrand::f64() / 2.0);
         // The message itself waits for the full `Retry-After`, but the destination may be probed earlier.
         let retry_after = failure.retry_after.unwrap_or_default().min(PAUSES.cap);
-        let pause = pause.max(retry_after);
+        let pause = backoff.max(retry_after);
+
         state.pauses += 1;
-        state.until = Some(Instant::now() + pause);
+        state.paused_until = Some(Instant::now() + pause);
         on_change(Some(pause));
     }
 }

@@ -9,19 +9,83 @@ use sekali_model::retry::{WAIT_FOR_ROW, pause_of_wait};
 
 use super::outgoing::redacted_error;
 use super::{DestinationState, Relay, SendResult};
-use crate::sources::outbox::Destination;
+use crate::sources::outbox::{Answer, Destination};
 use crate::store::{LeasedMessage, NextAttempt, SettledMessage};
 
 impl Relay {
-    /// Returns a message's settlement, and reports the attempt to the circuit breaker and the observer. Returns `None`
+    /// Returns a message's status update, and reports the attempt to the circuit breaker and the observer. Returns `None`
     /// if the message was not sent, so that its lease is released.
-    pub(super) fn judge(
+    pub(super) fn decide_status(
         &self,
         state: &DestinationState,
         result: &SendResult,
     ) -> Option<SettledMessage> {
-        let (message, answer) = (&result.message, result.answer.as_ref()?);
-        let (scheduler, id) = (&self.claims.scheduler, &state.destination.id);
+        let message = &result.message;
+        let answer = result.answer.as_ref()?;
+        self.record_health(state, answer);
+
+        let failure = answer.failure.as_ref();
+        let (status, retry_in) = match failure {
+            None => (Status::Processed, None),
+            Some(failure) => self.after_failure(&state.destination, message, failure),
+        };
+
+        // If a handler asks a message to wait, that uses up no attempt. And only the start of a wait gets an attempt row.
+        //
+        // Example: a handler answers "wait" three times, and then accepts the message. That leaves two rows, and counts one attempt.
+        let is_waiting = status == Status::Received;
+        let continues_wait = is_waiting && message.waits_since.is_some();
+        let recorded_attempt = if continues_wait {
+            None
+        } else {
+            Some(message.attempt)
+        };
+        let used_attempts = if is_waiting {
+            message.attempt - 1
+        } else {
+            message.attempt
+        };
+
+        let handled = result.handled.as_ref();
+        let update = SettledMessage {
+            status,
+            reason: failure
+                .map(|failure| failure.reason)
+                .or(handled.and_then(|handled| handled.reason)),
+            message: failure
+                .map(|failure| redacted_error(failure, message, &self.sources))
+                .or(handled.map(|handled| handled.summary.clone())),
+            http_status: answer.http_status,
+            again: retry_in.map(to_ms).map(NextAttempt::In),
+            attempt: recorded_attempt,
+            attempts: used_attempts,
+            duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
+            ..unattempted(message)
+        };
+
+        let since_received_ms = self.clock.now_ms().saturating_sub(message.received_at);
+        self.claims.observer.handed_on(DeliveryAttempt {
+            destination: &state.destination.id,
+            message_id: &message.id,
+            source: &message.source,
+            event_id: &message.event_id,
+            event_type: &message.event_type,
+            entity_id: &message.entity_id,
+            attempt: message.attempt,
+            status,
+            reason: update.reason,
+            message: update.message.as_deref(),
+            seconds: result.took.as_secs_f64(),
+            since_received_seconds: since_received_ms.max(0) as f64 / 1000.0,
+            traceparent: message.traceparent.as_deref(),
+        });
+        Some(update)
+    }
+
+    /// Passes an answer to the destination's circuit breaker. If a pause begins or ends, the scheduler stops or resumes its claims.
+    fn record_health(&self, state: &DestinationState, answer: &Answer) {
+        let scheduler = &self.claims.scheduler;
+        let id = &state.destination.id;
         state.health.record(answer, |pause| match pause {
             Some(pause) => {
                 tracing::warn!(
@@ -43,84 +107,50 @@ impl Relay {
                 scheduler.recover(id);
             }
         });
-        let failure = answer.failure.as_ref();
-        let (status, again) = match failure {
-            None => (Status::Processed, None),
-            Some(failure) => self.after_failure(&state.destination, message, failure),
-        };
-        let waits = status == Status::Received;
-        let handled = result.handled.as_ref();
-        let sent = SettledMessage {
-            status,
-            reason: failure
-                .map(|failure| failure.reason)
-                .or(handled.and_then(|handled| handled.reason)),
-            message: failure
-                .map(|failure| redacted_error(failure, message, &self.sources))
-                .or(handled.map(|handled| handled.summary.clone())),
-            http_status: answer.http_status,
-            again: again.map(ms).map(NextAttempt::In),
-            // Only the start of a wait has an attempt row.
-            attempt: (!waits || message.waits_since.is_none()).then_some(message.attempt),
-            attempts: message.attempt - i64::from(waits),
-            duration_us: i64::try_from(result.took.as_micros()).unwrap_or(i64::MAX),
-            ..unattempted(message)
-        };
-        let since_ms = self.clock.now_ms().saturating_sub(message.received_at);
-        self.claims.observer.handed_on(DeliveryAttempt {
-            destination: &state.destination.id,
-            message_id: &message.id,
-            source: &message.source,
-            event_id: &message.event_id,
-            event_type: &message.event_type,
-            entity_id: &message.entity_id,
-            attempt: message.attempt,
-            status,
-            reason: sent.reason,
-            message: sent.message.as_deref(),
-            seconds: result.took.as_secs_f64(),
-            since_received_seconds: since_ms.max(0) as f64 / 1000.0,
-            traceparent: message.traceparent.as_deref(),
-        });
-        Some(sent)
     }
 
     /// Returns the status of a message that was not accepted, and the pause before its next attempt.
     fn after_failure(
         &self,
-        to: &Destination,
+        destination: &Destination,
         message: &LeasedMessage,
         failure: &Failure,
     ) -> (Status, Option<Duration>) {
-        let (status, again) = match failure.reason {
-            // Its event was erased.
-            Reason::PayloadMissing => return (Status::Discarded, None),
-            _ if failure.is_permanent => (Status::DeadLetter, None),
-            Reason::WaitingForRow if message.placed.is_some() => {
-                let waited_ms = message
-                    .waits_since
-                    .map_or(0, |since| self.clock.now_ms().saturating_sub(since));
-                let waited = Duration::from_secs(u64::try_from(waited_ms / 1000).unwrap_or(0));
-                let limit = self
-                    .sources
-                    .get(&message.source)
-                    .map_or(WAIT_FOR_ROW, |source| source.wait_for_row);
-                (Status::Received, pause_of_wait(waited, limit))
-            }
-            _ => {
-                let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
-                let again = to.retry.after(attempt, fastrand::f64());
-                (
-                    Status::Failed,
-                    again.map(|after| failure.retry_after.unwrap_or(after)),
-                )
-            }
-        };
-        (again.map_or(Status::DeadLetter, |_| status), again)
+        // The message's event was erased.
+        if failure.reason == Reason::PayloadMissing {
+            return (Status::Discarded, None);
+        }
+        if failure.is_permanent {
+            return (Status::DeadLetter, None);
+        }
+
+        // A wait that an application's handler asks for is limited by time, and not by attempts.
+        let is_for_app = message.placed.is_some();
+        if is_for_app && failure.reason == Reason::WaitingForRow {
+            let waited_ms = message
+                .waits_since
+                .map_or(0, |since_ms| self.clock.now_ms().saturating_sub(since_ms));
+            let waited = Duration::from_secs(u64::try_from(waited_ms / 1000).unwrap_or(0));
+            let limit = self
+                .sources
+                .get(&message.source)
+                .map_or(WAIT_FOR_ROW, |source| source.wait_for_row);
+            return match pause_of_wait(waited, limit) {
+                Some(pause) => (Status::Received, Some(pause)),
+                None => (Status::DeadLetter, None),
+            };
+        }
+
+        // The destination's `Retry-After` replaces the backoff, but grants no further attempt.
+        let attempt = u32::try_from(message.attempt).unwrap_or(u32::MAX);
+        match destination.retry.after(attempt, fastrand::f64()) {
+            Some(backoff) => (Status::Failed, Some(failure.retry_after.unwrap_or(backoff))),
+            None => (Status::DeadLetter, None),
+        }
     }
 }
 
-/// Returns a settlement that leaves a message pending and counts no attempt.
+/// Returns a status update that leaves a message pending and counts no attempt.
 pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
     SettledMessage {
         seq: message.seq,
@@ -139,7 +169,7 @@ pub(super) fn unattempted(message: &LeasedMessage) -> SettledMessage {
     }
 }
 
-/// Returns the dead-letter settlement for a message whose destination is no longer configured.
+/// Returns the status update that makes a dead letter of a message whose destination is no longer configured.
 pub(super) fn retired(message: &LeasedMessage) -> SettledMessage {
     let reason = Reason::DestinationRetired;
     SettledMessage {
@@ -150,6 +180,7 @@ pub(super) fn retired(message: &LeasedMessage) -> SettledMessage {
     }
 }
 
-pub(super) fn ms(span: Duration) -> i64 {
+/// Converts a duration to milliseconds, as the store takes them.
+pub(super) fn to_ms(span: Duration) -> i64 {
     i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
 }

@@ -16,7 +16,7 @@ use crate::queue::group::TaskGroup;
 use crate::store::chunks::ChunkRemainder;
 use crate::store::{Leases, SettleMessages, SettledMessage};
 
-/// How often the relay tries to record results. Messages without a recorded result are sent again.
+/// How many times the relay tries to record results. Messages without a recorded result are sent again.
 const SETTLE_TRIES: usize = 5;
 /// The time between two shared transactions. The first result after a pause does not wait.
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -29,8 +29,10 @@ type ClaimResults = (Arc<[SettledMessage]>, Vec<ChunkRemainder>);
 /// The results that wait for a shared transaction.
 pub(super) struct PendingResults {
     group: TaskGroup<ClaimResults, ()>,
+    /// One permit for each claim that may wait without a slot.
     room: Semaphore,
-    last_at: Mutex<Option<Instant>>,
+    /// When the last shared transaction began.
+    last_write_at: Mutex<Option<Instant>>,
 }
 
 impl Default for PendingResults {
@@ -38,100 +40,117 @@ impl Default for PendingResults {
         Self {
             group: TaskGroup::new(1),
             room: Semaphore::new(MAX_WAITING),
-            last_at: Mutex::default(),
+            last_write_at: Mutex::default(),
         }
     }
 }
 
-/// Returns whether nothing waits for a result.
+/// Returns whether a result can wait for a shared transaction: the message was accepted, and no successor can depend on it.
 pub(super) fn can_wait(result: &SettledMessage) -> bool {
     result.status == Status::Processed && result.order_key.is_none()
 }
 
 impl Relay {
-    /// Records the results of messages. Returns whether that succeeded with all of their leases still held.
+    /// Records the results of messages at once. Returns whether that succeeded with all of their leases still held.
     pub(super) async fn settle(
         &self,
-        settled: Arc<[SettledMessage]>,
-        taken: &Mutex<Leases>,
+        updates: Arc<[SettledMessage]>,
+        leases: &Mutex<Leases>,
     ) -> bool {
-        let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
+        let done: HashSet<i64> = updates.iter().map(|update| update.seq).collect();
         for _ in 0..SETTLE_TRIES {
-            let left = lock_leases(taken).remainders_after(|seq| done.contains(&seq));
-            if let Some(were_all_held) = self.write(settled.clone(), left).await {
-                lock_leases(taken).finish(|seq| done.contains(&seq));
-                if settled.iter().any(|settled| settled.status.is_pending()) {
+            let remainders = lock_leases(leases).remainders_after(|seq| done.contains(&seq));
+            if let Some(were_all_held) = self.write_results(updates.clone(), remainders).await {
+                lock_leases(leases).finish(|seq| done.contains(&seq));
+                if updates.iter().any(|update| update.status.is_pending()) {
                     self.claims.wake.announce_scheduled();
                 }
                 return were_all_held;
             }
             tokio::time::sleep(ERROR_BACKOFF).await;
         }
-        // They are sent again once their leases expire.
-        done.iter().for_each(|seq| lock_leases(taken).forget(*seq));
+
+        // Stop renewing these leases, without releasing them. The messages are sent again once the leases expire.
+        for seq in &done {
+            lock_leases(leases).forget(*seq);
+        }
         false
     }
 
-    /// Records a claim's last results in a shared transaction. Frees the claim's slot first.
+    /// Records a claim's last results in a transaction that it shares with other claims.
     pub(super) async fn settle_together(
         &self,
-        settled: Arc<[SettledMessage]>,
-        taken: &Mutex<Leases>,
+        updates: Arc<[SettledMessage]>,
+        leases: &Mutex<Leases>,
         slot: SlotGuard,
     ) {
-        let _room = self.outcomes.room.acquire().await;
-        self.free(slot);
-        let done: HashSet<i64> = settled.iter().map(|settled| settled.seq).collect();
-        let left = lock_leases(taken).remainders_after(|seq| done.contains(&seq));
-        let write = |all: Vec<ClaimResults>| async move {
-            let len = all.len();
-            let settled = all.iter().flat_map(|(settled, _)| settled.iter().cloned());
-            let settled = settled.collect();
-            let left = all.into_iter().flat_map(|(_, left)| left).collect();
-            self.write(settled, left)
-                .await
-                .map_or_else(Vec::new, |_| vec![(); len])
+        // The next claim need not wait for this transaction. But if too many claims are waiting, the slot stays taken.
+        let _room = self.pending_results.room.acquire().await;
+        self.free_slot(slot);
+
+        let done: HashSet<i64> = updates.iter().map(|update| update.seq).collect();
+        let remainders = lock_leases(leases).remainders_after(|seq| done.contains(&seq));
+        let write_group = |group: Vec<ClaimResults>| async move {
+            let len = group.len();
+            let all_updates = group
+                .iter()
+                .flat_map(|(updates, _)| updates.iter().cloned())
+                .collect();
+            let all_remainders = group
+                .into_iter()
+                .flat_map(|(_, remainders)| remainders)
+                .collect();
+            match self.write_results(all_updates, all_remainders).await {
+                Some(_) => vec![(); len],
+                None => Vec::new(),
+            }
         };
-        let results = (settled.clone(), left);
-        match self
-            .outcomes
+
+        let results = (updates.clone(), remainders);
+        let is_recorded = self
+            .pending_results
             .group
-            .join(results, || self.next_turn(), write)
+            .join(results, || self.wait_for_shared_write(), write_group)
             .await
-        {
-            Some(()) => lock_leases(taken).finish(|seq| done.contains(&seq)),
-            // Alone, so that only a faulty result fails.
-            None => drop(self.settle(settled, taken).await),
+            .is_some();
+        if is_recorded {
+            lock_leases(leases).finish(|seq| done.contains(&seq));
+        } else {
+            // Each claim of the failed group tries again alone, so that only the one with a faulty result fails.
+            self.settle(updates, leases).await;
         }
     }
 
-    /// Waits until the next shared transaction is due, and returns how many claims it may have.
-    async fn next_turn(&self) -> usize {
-        let last_at = || {
-            self.outcomes
-                .last_at
+    /// Waits until the next shared transaction is due or the engine stops. Returns how many claims that transaction may include.
+    async fn wait_for_shared_write(&self) -> usize {
+        let lock_last_write = || {
+            self.pending_results
+                .last_write_at
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
         };
+
         let interval = INTERVAL.min(self.claims.limits.lease / 6);
-        let pause = last_at().map_or(Duration::ZERO, |at| interval.saturating_sub(at.elapsed()));
+        let pause =
+            lock_last_write().map_or(Duration::ZERO, |at| interval.saturating_sub(at.elapsed()));
         if !pause.is_zero() {
             let mut stop = self.claims.stop.clone();
             let _ = tokio::time::timeout(pause, stop.wait_for(|stop| *stop)).await;
         }
-        *last_at() = Some(Instant::now());
+
+        *lock_last_write() = Some(Instant::now());
         MAX_WAITING
     }
 
-    /// Returns whether all leases were still held, or `None` if the store has failed.
-    async fn write(
+    /// Writes status updates in one transaction. Returns whether all leases were still held, or `None` if the store has failed.
+    async fn write_results(
         &self,
-        settled: Arc<[SettledMessage]>,
-        left: Vec<ChunkRemainder>,
+        updates: Arc<[SettledMessage]>,
+        remainders: Vec<ChunkRemainder>,
     ) -> Option<bool> {
         let settle = SettleMessages {
-            settled,
-            left,
+            settled: updates,
+            left: remainders,
             lease_ms: self.claims.lease_ms(),
         };
         let written = settle.save(&self.claims.store).await;

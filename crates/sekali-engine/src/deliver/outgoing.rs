@@ -36,13 +36,16 @@ pub(super) async fn send(
     sources: &Sources,
     observer: &dyn Observer,
 ) -> (Answer, Option<AppAnswer>) {
-    let message = match outgoing(leased, to, sources) {
+    let message = match build_message(leased, to, sources) {
         Ok(message) => message,
         Err(answer) => return (answer, None),
     };
+
+    // Only an application's handlers get the event's position. Any other publisher gets the plain message.
     let (Some(handlers), Some(placed)) = (publisher.as_handlers(), &leased.placed) else {
         return (publisher.send(&message).await, None);
     };
+
     let event = AppEvent {
         placed: placed.clone(),
         version: leased.version,
@@ -62,7 +65,7 @@ pub(super) async fn send(
 }
 
 /// Builds the message to send, or returns the permanent failure that prevents it.
-pub(super) fn outgoing(
+pub(super) fn build_message(
     message: &LeasedMessage,
     to: &Destination,
     sources: &Sources,
@@ -76,6 +79,7 @@ pub(super) fn outgoing(
             retry_after: None,
         }),
     };
+
     // The last attempt ended without a result, for example because its process died.
     if message.attempt > i64::from(to.retry.max_attempts) {
         return Err(permanent(Reason::AttemptsExhausted));
@@ -87,37 +91,46 @@ pub(super) fn outgoing(
         .body
         .clone()
         .ok_or_else(|| permanent(Reason::PayloadMissing))?;
+
     if message.is_transformed && to.edit.is_some() {
         // The transform ran before the destination was configured to omit private values.
         return Err(Answer::refused(
-            "cannot remove private values from a message that a transform created; replay its event",
+            "cannot remove private values from a message that a transform created; \
+             replay its event",
         ));
     }
+
     let is_app = to
         .outlet
         .as_ref()
         .is_some_and(|publisher| publisher.as_handlers().is_some());
-    if is_app != message.placed.is_some() {
-        // Sent as it is, it would lack its order, or be taken for a new event.
-        return Err(Answer::refused(format!(
+    let was_made_for_app = message.placed.is_some();
+    if is_app != was_made_for_app {
+        // An application would get the message without its sort key. Any other destination would mistake it for a new event.
+        let problem = format!(
             "the message is from before the destination's kind was changed to or from \"app\"; \
-             if its event was not handled, send it with `sekali events replay --id {} --to {}`, then discard this message",
+             if its event was not handled, send it with `sekali events replay --id {} --to {}`, \
+             then discard this message",
             message.event_id, to.id
-        )));
+        );
+        return Err(Answer::refused(problem));
     }
+
+    // An unsigned field must not contradict the signature. What was signed is the event's own body, and not a transform of it.
     let mut headers =
         headers::decode(&message.headers).ok_or_else(|| permanent(Reason::PayloadDamaged))?;
-    let signed = if message.is_transformed {
+    let signed_body = if message.is_transformed {
         &message.original
     } else {
         &message.body
     };
-    if let Some(signed) = signed
+    if let Some(signed_body) = signed_body
         && let Some(source) = sources.get(&message.source)
-        && let Some(problem) = source.mapping.stored_contradiction(&headers, signed)
+        && let Some(problem) = source.mapping.stored_contradiction(&headers, signed_body)
     {
         return Err(Answer::refused(problem));
     }
+
     if message.is_transformed {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }

@@ -13,21 +13,27 @@ use crate::store::ReadRecentRedrive;
 const INTERVAL: Duration = Duration::from_secs(1);
 
 impl Relay {
-    /// Runs until the engine stops.
+    /// Ends the pause of each destination that has a new redrive, until the engine stops.
     pub(super) async fn watch_redrives(&self) {
         let mut stop = self.claims.stop.clone();
-        let mut handled: HashMap<Arc<str>, i64> = HashMap::new();
+        // The time of each destination's last redrive that has ended a pause. One redrive must not end several.
+        let mut last_redrive_ms: HashMap<Arc<str>, i64> = HashMap::new();
+
         loop {
             tokio::select! {
                 () = tokio::time::sleep(INTERVAL) => {}
                 _ = stop.wait_for(|stop| *stop) => return,
             }
+
             for (id, state) in self.destinations.iter() {
                 if state.health.is_paused()
-                    && let Some(at) = self.recent_redrive(id).await
-                    && handled.get(id).is_none_or(|last| at > *last)
+                    && let Some(redriven_at_ms) = self.recent_redrive(id).await
+                    && last_redrive_ms
+                        .get(id)
+                        .is_none_or(|last_ms| redriven_at_ms > *last_ms)
                 {
-                    handled.insert(id.clone(), at);
+                    last_redrive_ms.insert(id.clone(), redriven_at_ms);
+                    // A backoff of zero ends at once, but still limits the destination to one message at a time.
                     state
                         .health
                         .end_pause(|| self.claims.scheduler.back_off(id, Duration::ZERO));
@@ -38,6 +44,7 @@ impl Relay {
         }
     }
 
+    /// Returns the time of a recent redrive to a destination, in milliseconds UTC. A failed read is reported, and counts as none.
     async fn recent_redrive(&self, id: &str) -> Option<i64> {
         let read = ReadRecentRedrive {
             destination: id.to_owned(),

@@ -6,7 +6,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 pub(super) struct RateLimiter {
+    /// The time between two messages, or `None` if there is no limit.
     interval: Option<Duration>,
+    /// The earliest time that no message has reserved yet.
     next: Mutex<Instant>,
 }
 

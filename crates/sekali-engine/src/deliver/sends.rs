@@ -14,7 +14,7 @@ use crate::queue::claims::lock_leases;
 use crate::sources::outbox::Answer;
 use crate::store::{LeaseDeadline, LeasedMessage, Leases, SettledMessage};
 
-/// How long results accumulate, so that one transaction records many. After a crash, those messages are sent again.
+/// How long results accumulate, so that one transaction records many. After a crash in that time, their messages are sent again.
 const GATHER: Duration = Duration::from_millis(100);
 
 /// The messages in flight, at most one per chain, and the messages that wait for them.
@@ -62,13 +62,13 @@ impl<'a> InFlightSends<'a> {
     /// wait at once. Returns `None` if nothing is in flight.
     pub(super) async fn wait_for_results(&mut self) -> Option<Vec<SettledMessage>> {
         let first = self.next_result().await?;
-        let mut latest = first.seq;
+        let mut latest_seq = first.seq;
         let mut results = vec![first];
         let gather = async {
-            while !self.successors.has_next(latest)
+            while !self.successors.has_next(latest_seq)
                 && let Some(result) = self.next_result().await
             {
-                latest = result.seq;
+                latest_seq = result.seq;
                 results.push(result);
             }
         };
@@ -86,16 +86,21 @@ impl<'a> InFlightSends<'a> {
                     result.order_key = None;
                 }
             }
+
+            // A successor may be sent only after its predecessor's result is committed. If that fails or a lease was lost, these
+            // chains end here.
             let settled: Arc<[SettledMessage]> = results.into();
-            // A successor may be sent only after its predecessor's result is committed.
-            if !self.relay.settle(settled.clone(), self.leases).await {
+            let is_committed = self.relay.settle(settled.clone(), self.leases).await;
+            if !is_committed {
                 return;
             }
+
+            // The updates that postpone blocked successors are recorded in the next round.
             results = self.advance_chains(&settled);
         }
     }
 
-    /// Continues the chains that are ready, and returns the settlements of the blocked messages.
+    /// Continues the chains that are ready, and returns the status updates of the blocked messages.
     fn advance_chains(&mut self, settled: &[SettledMessage]) -> Vec<SettledMessage> {
         let mut blocked = Vec::new();
         for message in settled {
@@ -112,15 +117,16 @@ impl<'a> InFlightSends<'a> {
     async fn next_result(&mut self) -> Option<SettledMessage> {
         loop {
             if let Ok(result) = self.tasks.join_next().await?
-                && let Some(settled) = self.relay.judge(self.state, &result)
+                && let Some(settled) = self.relay.decide_status(self.state, &result)
             {
                 return Some(settled);
             }
         }
     }
 
-    /// Sends a message once admission and the concurrency and rate limits allow it. Skips it if by then the destination
-    /// is paused, the engine is stopping or the lease has expired.
+    /// Starts a task that sends a message once the concurrency limit, admission's congestion and the rate limit allow it.
+    ///
+    /// The task skips the message if by then the destination is paused, the engine is stopping or the lease may have expired.
     fn spawn_send(&mut self, message: LeasedMessage) {
         let state = self.state.clone();
         let deadline = self.deadline.clone();
@@ -129,6 +135,7 @@ impl<'a> InFlightSends<'a> {
         let sources = self.relay.sources.clone();
         let observer = self.relay.claims.observer.clone();
         let mut stop = self.relay.claims.stop.clone();
+
         self.tasks.spawn(async move {
             let _permit = state.permits.acquire().await;
             let is_paused =
@@ -143,6 +150,8 @@ impl<'a> InFlightSends<'a> {
                     _ = stop.changed() => {}
                 }
             }
+
+            // Those waits can be long, so check again. After the deadline, another node may be sending this message.
             let is_skipped = *stop.borrow() || is_paused() || deadline.is_over();
             let began = Instant::now();
             let (answer, handled) = match &state.destination.outlet {
@@ -161,9 +170,10 @@ impl<'a> InFlightSends<'a> {
                         .unwrap_or_else(panicked);
                     (Some(answer), handled)
                 }
-                // A pull destination has no publisher.
+                // The message is skipped, or this is a pull destination, which has no publisher.
                 _ => (None, None),
             };
+
             SendResult {
                 message,
                 answer,

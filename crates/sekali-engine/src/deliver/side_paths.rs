@@ -1,3 +1,3 @@
-//! The messages that the relay does not send, because a worker pulls them.
+//! The messages that the relay does not send, because an external worker pulls them.
 
 pub(super) mod pull;

@@ -14,9 +14,9 @@ use sekali_model::reason::Status;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use crate::deliver::chains::{chains, split_first};
-use crate::deliver::judge::ms;
-use crate::deliver::outgoing::outgoing;
+use crate::deliver::chains::{link_chains, split_first};
+use crate::deliver::judge::to_ms;
+use crate::deliver::outgoing::build_message;
 use crate::deliver::{DestinationState, Relay, SendResult};
 use crate::queue::claims::{FairScheduler, QueueConsumer, SourceQueue, lock_leases};
 use crate::queue::wake::WakeSignal;
@@ -65,17 +65,21 @@ struct PullQueue {
     turn: AsyncMutex<()>,
 }
 
-/// A parsed [`PulledMessage::lease`]: the message, the row of its attempt, the start of the lease, and the claim's token.
+/// A parsed [`PulledMessage::lease`], whose text has these fields in this order, separated by `-`.
 struct PullLease {
+    /// The message's number in the outbox.
     seq: i64,
+    /// The fencing token, which is the id of the attempt's row.
     fence: i64,
-    since: i64,
+    /// When the lease began, in milliseconds UTC.
+    leased_at_ms: i64,
+    /// The claim's token.
     token: String,
 }
 
 impl Pull {
     /// Creates the queues of the pull destinations. Each `WakeSignal` wakes the requests that wait for that destination.
-    pub(crate) fn new(relay: &Relay, fetched: Vec<(Arc<str>, WakeSignal)>) -> Self {
+    pub(crate) fn new(relay: &Relay, destinations: Vec<(Arc<str>, WakeSignal)>) -> Self {
         let claims = &relay.claims;
         let queue = |(id, wake): (Arc<str>, WakeSignal)| {
             let settings = SourceQueue {
@@ -94,7 +98,7 @@ impl Pull {
             (id, PullQueue { claims, turn })
         };
         Self {
-            queues: Arc::new(fetched.into_iter().map(queue).collect()),
+            queues: Arc::new(destinations.into_iter().map(queue).collect()),
             relay: relay.clone(),
         }
     }
@@ -112,15 +116,17 @@ impl Pull {
     ) -> Result<Vec<PulledMessage>> {
         let queue = self.queue(destination)?;
         let claims = &queue.claims;
-        let (end, mut stop) = (Instant::now() + options.wait, claims.stop.clone());
+        let end = Instant::now() + options.wait;
+        let mut stop = claims.stop.clone();
+
         while !*stop.borrow() {
             let Ok(turn) = timeout_at(end, queue.turn.lock()).await else {
                 break;
             };
-            if let Some(taken) = self.take(destination, claims, options.most).await? {
+            if let Some(leases) = self.claim_due(destination, claims, options.most).await? {
                 drop(turn);
                 let pulled = self
-                    .hand_out(destination, claims, taken, options.lease)
+                    .hand_out(destination, claims, leases, options.lease)
                     .await?;
                 if !pulled.is_empty() {
                     return Ok(pulled);
@@ -128,6 +134,8 @@ impl Pull {
                 // Every claimed message waits for a predecessor, cannot be sent, or was taken over.
                 continue;
             }
+
+            // Nothing is due. This request keeps its turn while it waits, so that the others do not poll too.
             let now = Instant::now();
             if now >= end {
                 break;
@@ -145,7 +153,7 @@ impl Pull {
     pub async fn extend(&self, destination: &str, lease: &str, by: Duration) -> Result<i64> {
         let queue = self.queue(destination)?;
         let PullLease { seq, token, .. } = lease.parse()?;
-        let lease_ms = ms(by);
+        let lease_ms = to_ms(by);
         let extend = ExtendLease {
             seq,
             token,
@@ -160,72 +168,91 @@ impl Pull {
     }
 
     /// Records a worker's result for a message. Repeating the same result succeeds, in case the response was lost.
+    ///
+    /// Example: a worker reports a success twice, and both calls succeed. If it then reports a failure, that is a conflict.
     pub async fn answer(&self, destination: &str, lease: &str, answer: Answer) -> Result<()> {
         let claims = &self.queue(destination)?.claims;
         let lease: PullLease = lease.parse()?;
+
         let read = self.relay.read_messages(Leases {
             token: lease.token,
             scheduled: vec![lease.seq],
             ..Leases::default()
         });
-        let mut seen = claims.store.read(read).await?;
-        let belongs_here = |message: &LeasedMessage| message.destination == destination;
-        let Some(message) = seen.held.pop().filter(belongs_here) else {
-            let (seq, fence) = (lease.seq, lease.fence);
-            let ended = claims.store.read(ReadAttemptStatus { seq, fence }).await?;
-            let is_same = |status| (status == Status::Processed) == answer.failure.is_none();
-            return ended
-                .filter(|status| is_same(*status))
-                .map(drop)
-                .ok_or_else(lease_lost);
+        let mut rows = claims.store.read(read).await?;
+        let is_for_destination = |message: &LeasedMessage| message.destination == destination;
+        let Some(message) = rows.held.pop().filter(is_for_destination) else {
+            // The lease has ended. That is no error if this attempt has been recorded with the same result.
+            let read_status = ReadAttemptStatus {
+                seq: lease.seq,
+                fence: lease.fence,
+            };
+            let Some(recorded_status) = claims.store.read(read_status).await? else {
+                return Err(lease_lost());
+            };
+            let was_success = recorded_status == Status::Processed;
+            let is_success = answer.failure.is_none();
+            return if was_success == is_success {
+                Ok(())
+            } else {
+                Err(lease_lost())
+            };
         };
-        let since = self.relay.clock.now_ms().saturating_sub(lease.since);
+
+        let took_ms = self.relay.clock.now_ms().saturating_sub(lease.leased_at_ms);
         let result = SendResult {
             handled: None,
             message,
             answer: Some(answer),
-            took: Duration::from_millis(since.try_into().unwrap_or_default()),
+            took: Duration::from_millis(took_ms.try_into().unwrap_or_default()),
         };
         let state = self.state(destination)?;
         let settled = self
             .relay
-            .judge(state, &result)
+            .decide_status(state, &result)
             .map(|settled| SettledMessage {
                 fence: Some(lease.fence),
                 ..settled
             });
+
         let settle = SettleMessages {
             settled: settled.into_iter().collect(),
             left: Vec::new(),
             lease_ms: 0,
         };
-        if settle.save(&claims.store).await? {
+        let was_still_held = settle.save(&claims.store).await?;
+        if was_still_held {
             Ok(())
         } else {
             Err(lease_lost())
         }
     }
 
-    /// Claims what is due, unless an operator paused the destination.
-    async fn take(
+    /// Claims up to `max_len` due messages. Returns `None` if there are none, or if an operator paused the destination.
+    async fn claim_due(
         &self,
         destination: &str,
         claims: &QueueConsumer,
-        most: usize,
+        max_len: usize,
     ) -> Result<Option<Leases>> {
         let paused = claims.store.read(PausedDestinations).await?;
         if paused.iter().any(|row| row.id == destination) {
             return Ok(None);
         }
+
         claims.update_low_water_marks().await;
         loop {
+            // The worker chooses the size of the claim, and not the scheduler.
             let (mut shares, _slots) = claims.scheduler.next();
-            shares.iter_mut().for_each(|share| share.max_len = most);
-            let taken = claims.claim(shares).await?;
-            if !taken.is_empty() {
-                return Ok(Some(taken));
+            for share in &mut shares {
+                share.max_len = max_len;
             }
-            if !taken.is_more {
+
+            let leases = claims.claim(shares).await?;
+            if !leases.is_empty() {
+                return Ok(Some(leases));
+            }
+            if !leases.is_more {
                 return Ok(None);
             }
         }
@@ -236,45 +263,51 @@ impl Pull {
         &self,
         destination: &str,
         claims: &QueueConsumer,
-        taken: Leases,
-        lease: Duration,
+        leases: Leases,
+        lease_duration: Duration,
     ) -> Result<Vec<PulledMessage>> {
         let state = self.state(destination)?;
-        let taken = Mutex::new(taken);
-        let read = |taken| self.relay.read_messages(taken);
-        let seen = claims.read(&taken, read).await?;
-        let (chains, mut done) = chains(seen.held, state.destination.blocks_on_dead);
+        let leases = Mutex::new(leases);
+        let new_query = |leases| self.relay.read_messages(leases);
+        let rows = claims.read(&leases, new_query).await?;
+
+        // The worker gets only the first message of each chain. The others, and those that cannot be sent, get a status update.
+        let (chains, mut updates) = link_chains(rows.held, state.destination.blocks_on_dead);
         let mut ready = Vec::new();
         for chain in chains {
-            let (first, others) = split_first(chain);
-            done.extend(others);
+            let (first, postponed) = split_first(chain);
+            updates.extend(postponed);
             let Some(message) = first else { continue };
-            match outgoing(&message, &state.destination, &self.relay.sources) {
+            match build_message(&message, &state.destination, &self.relay.sources) {
                 Ok(outgoing) => ready.push((message, outgoing)),
                 Err(answer) => {
-                    let took = Duration::ZERO;
-                    let answer = Some(answer);
                     let result = SendResult {
                         handled: None,
                         message,
-                        answer,
-                        took,
+                        answer: Some(answer),
+                        took: Duration::ZERO,
                     };
-                    done.extend(self.relay.judge(state, &result));
+                    updates.extend(self.relay.decide_status(state, &result));
                 }
             }
         }
-        // Schedule the waiting messages first, so that the answer for their predecessor can wake them.
-        if !done.is_empty() && !self.relay.settle(done.into(), &taken).await {
-            ready.clear();
+
+        // Schedule the waiting messages first, so that the answer for their predecessor can wake them. If that fails, the worker
+        // gets nothing.
+        if !updates.is_empty() {
+            let is_recorded = self.relay.settle(updates.into(), &leases).await;
+            if !is_recorded {
+                ready.clear();
+            }
         }
+
         let pulled = if ready.is_empty() {
             Vec::new()
         } else {
-            hand_out(claims, &taken, ready, lease).await?
+            lease_to_worker(claims, &leases, ready, lease_duration).await?
         };
-        let left = taken.into_inner().unwrap_or_else(PoisonError::into_inner);
-        claims.release(left).await;
+        let unused = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        claims.release(unused).await;
         Ok(pulled)
     }
 
@@ -294,17 +327,19 @@ impl Pull {
     }
 }
 
-async fn hand_out(
+/// Turns the claim's leases on the `ready` messages into leases that an external worker holds.
+async fn lease_to_worker(
     claims: &QueueConsumer,
-    taken: &Mutex<Leases>,
+    leases: &Mutex<Leases>,
     ready: Vec<(LeasedMessage, Message)>,
-    lease: Duration,
+    lease_duration: Duration,
 ) -> Result<Vec<PulledMessage>> {
     let is_pulled = |seq| ready.iter().any(|(message, _)| message.seq == seq);
-    let (left, token) = {
-        let taken = lock_leases(taken);
-        (taken.remainders_after(is_pulled), taken.token.clone())
+    let (remainders, token) = {
+        let leases = lock_leases(leases);
+        (leases.remainders_after(is_pulled), leases.token.clone())
     };
+
     let to_lease = |(message, _): &(LeasedMessage, Message)| MessageToLease {
         seq: message.seq,
         attempt: message.attempt,
@@ -313,8 +348,8 @@ async fn hand_out(
     let leasing = LeaseToPuller {
         leases: ready.iter().map(to_lease).collect(),
         token: token.clone(),
-        left,
-        lease_ms: ms(lease),
+        left: remainders,
+        lease_ms: to_ms(lease_duration),
     };
     let written = match claims.store.write(leasing).await {
         Ok(written) => written,
@@ -322,7 +357,9 @@ async fn hand_out(
         Err(Error::Conflict { .. }) => return Ok(Vec::new()),
         Err(error) => return Err(error),
     };
-    lock_leases(taken).finish(is_pulled);
+
+    // The messages belong to the worker now, so they must not be released with the rest of the claim.
+    lock_leases(leases).finish(is_pulled);
     let pulled = ready
         .into_iter()
         .zip(written.fences)
@@ -345,17 +382,17 @@ impl FromStr for PullLease {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
+        // The token comes last, because it contains a `-` itself.
         let mut parts = text.splitn(4, '-');
-        let mut number = || parts.next()?.parse::<i64>().ok();
-        let (((seq, fence), since), token) = number()
-            .zip(number())
-            .zip(number())
-            .zip(parts.next())
-            .ok_or_else(lease_lost)?;
+        let mut next_number = || parts.next()?.parse::<i64>().ok();
+        let seq = next_number().ok_or_else(lease_lost)?;
+        let fence = next_number().ok_or_else(lease_lost)?;
+        let leased_at_ms = next_number().ok_or_else(lease_lost)?;
+        let token = parts.next().ok_or_else(lease_lost)?;
         Ok(Self {
             seq,
             fence,
-            since,
+            leased_at_ms,
             token: token.to_owned(),
         })
     }
