@@ -1,10 +1,10 @@
-//! What an ordinary webhook never passes through. Each uses the steps of `apply`, so it follows the same rules of order.
+//! The paths that an ordinary webhook never takes. Each uses the steps of `apply`, so it follows the same rules of order.
 //!
 //! | module | is for |
 //! | --- | --- |
 //! | `synchronous`, `forward` | senders that wait for an answer, and applications that give it |
 //! | `notices`, [`fetcher`] | deliveries whose object has to be read from the provider |
-//! | `replay`, [`resend`] | stored events that an operator has applied or sent again |
+//! | `replay`, [`resend`] | stored events that an operator wants applied or sent again |
 //! | [`import`] | comparing a provider's objects with the rows |
 //! | [`stored`] | asking what stored events would write, as a rebuild does |
 

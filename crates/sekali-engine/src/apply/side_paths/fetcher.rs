@@ -1,4 +1,4 @@
-//! What a worker needs to have the objects of notices read. `sekali_provider::fetch` does it.
+//! The interface through which a worker reads the objects of notices from the provider. `sekali_provider::fetch` implements it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,14 +10,15 @@ use sekali_model::event::ClaimedEvent;
 
 use crate::sources::source::Notice;
 
-/// The fetcher of each source that has `fetch = true`, by its id.
+/// The fetcher of each source that has `fetch = true`, by the source's id.
 pub type Fetchers = Arc<HashMap<String, Box<dyn Fetcher>>>;
 
 /// Reads objects from one source's provider.
 pub trait Fetcher: Send + Sync {
-    /// Reads the one object of some notices, admits the events that they announce, and returns an outcome for each notice.
+    /// Reads the object that all of these notices are about, admits the events that they announce,
+    /// and returns a result for each notice.
     ///
-    /// It is safe to repeat, because each of those events has a fixed id. After an error, the notices wait.
+    /// This is safe to repeat, because each of those events has a fixed id. After an error, the notices wait.
     fn fetch<'a>(
         &'a self,
         store: &'a Store,
@@ -25,15 +26,15 @@ pub trait Fetcher: Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<FetchResult>>>;
 }
 
-/// What became of a notice. Each text is for its history, and quotes no value.
+/// What became of a notice. Each text goes into the notice's history, and quotes no value from a payload.
 #[derive(Clone, Debug)]
 pub enum FetchResult {
-    /// Its events are stored, if it has any.
+    /// The events that the notice announces are stored, if there are any.
     Done(String),
-    /// It is bare, and the provider has no such object.
+    /// The notice only names an object, and the provider has no such object.
     Unknown,
-    /// The API does not confirm it yet.
+    /// The provider's API does not confirm the notice yet, so it is retried.
     Unconfirmed(String),
-    /// It never will.
+    /// The notice can never be confirmed, so it becomes a dead letter.
     Refused(String),
 }

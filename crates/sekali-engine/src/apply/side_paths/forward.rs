@@ -30,7 +30,7 @@ type ForwardResult = (StoredAnswer, Option<AppAnswer>);
 const MAX_CONCURRENT_FORWARDS: u32 = 8;
 
 impl Worker {
-    /// Forwards events and returns those that got a final answer.
+    /// Forwards events, and returns those that got a final answer. For each of the others that was tried, it records the failure.
     ///
     /// If the calls take much longer than recent ones, no more are started. The remaining events wait for a later
     /// claim.
@@ -39,26 +39,31 @@ impl Worker {
         events: Vec<MatchedEvent>,
         leases: &Mutex<Leases>,
     ) -> Vec<MatchedEvent> {
-        let (began, scheduler) = (Instant::now(), &self.claims.scheduler);
+        let began = Instant::now();
+        let scheduler = &self.claims.scheduler;
         let sources: Vec<Arc<str>> = events
             .iter()
-            .map(|prepared| prepared.source.id.clone())
+            .map(|matched| matched.source.id.clone())
             .collect();
+
         let has_time = |_: &MatchedEvent| ready(began.elapsed() < scheduler.claim_time_limit());
         let calls = stream::iter(events)
             .take_while(has_time)
-            .map(|prepared| self.forward(prepared));
+            .map(|matched| self.forward(matched));
         let results: Vec<_> = calls
             .buffered(MAX_CONCURRENT_FORWARDS as usize)
             .collect()
             .await;
+
+        // Only the events whose calls were started count toward their source's cost.
         let sources = sources[..results.len()].iter().map(|id| &**id);
         scheduler.record_forward_cost(sources.clone(), began.elapsed());
         scheduler.charge_time(sources, began.elapsed());
+
         let mut answered = Vec::with_capacity(results.len());
         for result in results {
             match result {
-                Ok(prepared) => answered.push(prepared),
+                Ok(matched) => answered.push(matched),
                 Err((event, failure)) => {
                     self.fail(&event, leases, &failure, began.elapsed()).await;
                 }
@@ -68,23 +73,27 @@ impl Worker {
     }
 
     /// Stores each new answer to an event that has effects, so that the application is not called again if they fail or wait.
+    ///
+    /// Example: the application accepts an event, and then the event's upsert fails. The retry runs only the upsert.
     pub(in crate::apply) async fn store_answers(&self, events: &[MatchedEvent]) {
         let answers: BTreeMap<_, _> = events
             .iter()
-            .filter(|prepared| !prepared.plans.is_empty())
+            .filter(|matched| !matched.plans.is_empty())
             .filter(|MatchedEvent { event, .. }| {
                 event.stored_answer.is_none() && event.early_refusal.is_none()
             })
-            .filter_map(|prepared| {
-                let answer = prepared.answer.as_ref()?;
+            .filter_map(|matched| {
+                let answer = matched.answer.as_ref()?;
+                // A refusal is marked as early, because an unmarked one means that the effects have committed with it.
                 let bytes = if answer.is_success() {
                     answer.to_bytes()
                 } else {
                     answer.to_early_bytes()
                 };
-                Some((prepared.event.seq, bytes))
+                Some((matched.event.seq, bytes))
             })
             .collect();
+
         if !answers.is_empty()
             && let Err(error) = self.claims.store.write(StoreAnswers { answers }).await
         {
@@ -92,34 +101,40 @@ impl Worker {
         }
     }
 
+    /// Gets the application's answer to one event, and returns the event with it. A stored answer usually saves the call.
     async fn forward(
         &self,
-        mut prepared: MatchedEvent,
+        mut matched: MatchedEvent,
     ) -> Result<MatchedEvent, (ClaimedEvent, Failure)> {
-        if prepared.event.has_damaged_answer {
-            let failure = damaged_answer(prepared.event.seq);
-            return Err((prepared.event, failure));
+        if matched.event.has_damaged_answer {
+            let failure = damaged_answer(matched.event.seq);
+            return Err((matched.event, failure));
         }
-        let source = prepared.source.clone();
-        match &prepared.event.stored_answer {
+
+        let source = matched.source.clone();
+        match &matched.event.stored_answer {
+            // The application has accepted the event in an earlier attempt.
             Some(answer) if answer.is_success() => {
-                prepared.answer = Some(answer.clone());
-                return Ok(prepared);
+                matched.answer = Some(answer.clone());
+                return Ok(matched);
             }
             // A refused event was redriven. Its effects committed with the refusal, so only the application is left.
-            Some(_) => prepared.plans.clear(),
-            None if prepared.event.early_refusal.is_some() => {
-                prepared.answer.clone_from(&prepared.event.early_refusal);
-                return Ok(prepared);
+            Some(_) => matched.plans.clear(),
+            // The application has refused the event in an earlier attempt, whose effects did not commit.
+            None if matched.event.early_refusal.is_some() => {
+                matched.answer.clone_from(&matched.event.early_refusal);
+                return Ok(matched);
             }
             None => {}
         }
-        let (Some(forward), Some(payload)) = (&source.forward, prepared.payload.clone()) else {
-            return Ok(prepared);
+
+        let (Some(forward), Some(payload)) = (&source.forward, matched.payload.clone()) else {
+            return Ok(matched);
         };
-        let (event, began) = (Arc::new(prepared.clone()), Instant::now());
+        let event = Arc::new(matched.clone());
+        let began = Instant::now();
         let groups = self.forward_groups.get(&source.id);
-        let _call = groups.map(|groups| groups.calls.enter(1));
+        let _call_in_flight = groups.map(|groups| groups.calls.enter(1));
         let forwarder = self
             .forwarder
             .clone()
@@ -131,12 +146,13 @@ impl Worker {
                 "forwarding is not enabled in this process".to_owned(),
             )),
         };
+
         match result {
             Ok((answer, handled)) => {
-                prepared.answer = Some(answer);
-                prepared.handled = handled;
-                prepared.took = began.elapsed();
-                Ok(prepared)
+                matched.answer = Some(answer);
+                matched.handled = handled;
+                matched.took = began.elapsed();
+                Ok(matched)
             }
             Err(failure) => {
                 // Jitter keeps the retries from arriving together.
@@ -145,42 +161,49 @@ impl Worker {
                     retry_after: failure.retry_after.map(add_jitter),
                     ..failure
                 };
-                Err((prepared.event, failure))
+                Err((matched.event, failure))
             }
         }
     }
 
+    /// Forwards an event to an application that does not use handlers, and tells it whether the event is stale.
     async fn call_plain(
         &self,
-        prepared: Arc<MatchedEvent>,
+        matched: Arc<MatchedEvent>,
         forward: &Forward,
         (headers, body): (HeaderMap, Bytes),
         forwarder: &dyn Forwarder,
     ) -> Result<ForwardResult, Failure> {
-        let event = &prepared.event;
-        let is_stale = event.position.is_placed()
-            && !event.entity_id.is_empty()
-            && match self.order_forward(&prepared).await {
+        // An event can be stale only if it has an entity, and a version or a time.
+        let event = &matched.event;
+        let can_be_stale = event.position.is_placed() && !event.entity_id.is_empty();
+        let is_stale = if can_be_stale {
+            match self.order_forward(&matched).await {
                 Ok(order) => order.is_late,
-                // The event could not be committed after the call.
+                // With a stored order that cannot be decoded, the commit after the call would fail too. So the call is not made.
                 Err(error) if error.is_undecodable_order() => {
                     return Err(forward_failed(chain(&error)));
                 }
-                // The mark is a hint, so a failed read does not hold up the event.
+                // The flag is only a hint, so a failed read does not hold up the event.
                 Err(_) => false,
-            };
+            }
+        } else {
+            false
+        };
+
         let answer = match forward.call(event, (&headers, body), is_stale, self.clock.now_ms()) {
             Ok(call) => forwarder.call(call).await,
             Err(problem) => Err(problem),
         };
-        Ok((
-            judge(answer, &forward.final_answers, self.clock.now_ms())?,
-            None,
-        ))
+        let final_answer = judge(answer, &forward.final_answers, self.clock.now_ms())?;
+        Ok((final_answer, None))
     }
 }
 
-/// Only the stored answer says whether the application has accepted an event, and whether its effects have run.
+/// Returns the failure for an event whose stored answer is damaged.
+///
+/// It is permanent, because only the stored answer says whether the application has accepted the event,
+/// and whether its effects have run.
 fn damaged_answer(seq: i64) -> Failure {
     Failure {
         reason: Reason::PayloadDamaged,

@@ -1,7 +1,7 @@
 //! Takes leased notices to their source's fetcher, outside of any transaction.
 //!
 //! The notices of one object share a read, which begins after all of them have arrived. The claim moves to a background task, so a
-//! slow provider holds up only its own source.
+//! slow provider delays no other source.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -33,13 +33,14 @@ const MAX_PAUSE: Duration = Duration::from_secs(60);
 type NoticeGroup = Vec<(ClaimedEvent, Notice)>;
 
 impl Worker {
-    /// Fetches and settles notices until the stop signal. The others stay leased.
+    /// Fetches the objects of notices, and records each notice's result. After the stop signal, the remaining notices stay leased.
     pub(crate) async fn fetch_all(
         &self,
         notices: Vec<ClaimedEvent>,
         leases: &Mutex<Leases>,
         turn: Option<&mut WorkerTurn>,
     ) {
+        // Group the notices by source, and then by the object that they are about.
         let mut by_source: BTreeMap<String, Vec<NoticeGroup>> = BTreeMap::new();
         for event in notices {
             let Some(notice) = Notice::of(&event) else {
@@ -47,23 +48,27 @@ impl Worker {
                 self.settle_notice(&event, leases, Ok(unseen)).await;
                 continue;
             };
+
             let groups = by_source.entry(event.source.clone()).or_default();
-            let is_same = |group: &&mut NoticeGroup| {
-                let (other, theirs) = &group[0];
-                other.scope == event.scope
-                    && theirs.object == notice.object
-                    && theirs.id == notice.id
+            let has_same_object = |group: &&mut NoticeGroup| {
+                let (first_event, first_notice) = &group[0];
+                first_event.scope == event.scope
+                    && first_notice.object == notice.object
+                    && first_notice.id == notice.id
             };
-            match groups.iter_mut().find(is_same) {
+            match groups.iter_mut().find(has_same_object) {
                 Some(group) => group.push((event, notice)),
                 None => groups.push(vec![(event, notice)]),
             }
         }
+
+        // Reads can be slow. So keep only the slots of these sources, and let the worker go on while this job runs in the background.
         if let Some(turn) = turn {
             turn.holding.keep(|source| by_source.contains_key(source));
             turn.is_slow.notify_one();
         }
-        // A chunk has only one source, so they settle their notices side by side.
+
+        // A chunk has only one source, so different sources can record their results concurrently.
         join_all(
             by_source
                 .values()
@@ -72,15 +77,19 @@ impl Worker {
         .await;
     }
 
+    /// Reads the objects of one source, a few at a time, and records the results of their notices.
     async fn fetch_groups(&self, groups: &[NoticeGroup], leases: &Mutex<Leases>) {
         let mut stop = self.claims.stop.clone();
+        // Once all reads of a round have failed, the provider counts as down.
+        // The remaining notices then get that error without a read.
         let mut outage: Option<String> = None;
-        for some in groups.chunks(READS_AT_ONCE) {
+
+        for round in groups.chunks(READS_AT_ONCE) {
             let reads = async {
                 if let Some(cause) = &outage {
-                    return vec![Err(cause.clone()); some.len()];
+                    return vec![Err(cause.clone()); round.len()];
                 }
-                let results = join_all(some.iter().map(|group| self.fetch_group(group))).await;
+                let results = join_all(round.iter().map(|group| self.fetch_group(group))).await;
                 results
                     .into_iter()
                     .map(|result| result.map_err(|error| chain(&error)))
@@ -90,56 +99,72 @@ impl Worker {
                 results = reads => results,
                 _ = stop.wait_for(|stop| *stop) => return,
             };
+
+            // The reads may have admitted new events.
             self.claims.scheduler.mark_all_pending();
-            for (group, result) in some.iter().zip(&results) {
+            for (group, result) in round.iter().zip(&results) {
                 for (index, (event, _)) in group.iter().enumerate() {
-                    let outcome = result.as_ref().map(|all| all[index].clone());
+                    let outcome = result.as_ref().map(|outcomes| outcomes[index].clone());
                     self.settle_notice(event, leases, outcome.map_err(String::as_str))
                         .await;
                 }
             }
+
             if results.iter().all(Result::is_err) {
                 outage = results.into_iter().find_map(Result::err);
             }
         }
     }
 
+    /// Returns a result for each notice of one object, from the source's fetcher if it has one.
     async fn fetch_group(&self, group: &NoticeGroup) -> Result<Vec<FetchResult>> {
         if let Some(fetcher) = self.fetchers.get(&group[0].0.source) {
             return fetcher.fetch(&self.claims.store, group).await;
         }
         let mut outcomes = Vec::new();
-        for (notice, announced) in group {
-            outcomes.push(self.pass_on(notice, announced).await?);
+        for (event, notice) in group {
+            outcomes.push(self.pass_on(event, notice).await?);
         }
         Ok(outcomes)
     }
 
-    /// Settles a notice whose source no longer fetches. A whole event then runs as it would if it arrived now.
-    async fn pass_on(&self, notice: &ClaimedEvent, announced: &Notice) -> Result<FetchResult> {
-        let Some(source) = self.sources.get(&notice.source) else {
+    /// Decides the result of a notice whose source has no fetcher, usually because `fetch` was turned off after the notice arrived.
+    ///
+    /// If the notice holds a whole event, that event is admitted as it would be if it arrived now.
+    async fn pass_on(&self, event: &ClaimedEvent, notice: &Notice) -> Result<FetchResult> {
+        let Some(source) = self.sources.get(&event.source) else {
             return Ok(FetchResult::Refused(
                 Reason::SourceRetired.sentence().to_owned(),
             ));
         };
-        let is_fetched = announced.is_stored(source, &notice.scope);
-        if self.claims.store.read(is_fetched).await? {
+        let is_stored_query = notice.is_stored(source, &event.scope);
+        if self.claims.store.read(is_stored_query).await? {
             return Ok(FetchResult::Done("its event is stored already".to_owned()));
-        } else if source.fetch().is_some() {
+        }
+        if source.fetch().is_some() {
             return Err(Error::config("fetch", "this process cannot fetch"));
-        } else if !matches!(source.objects.fetch, Some(FetchRules::Confirm(_))) {
+        }
+
+        // A notice holds a whole event only if its object is fetched just to confirm it.
+        let has_whole_event = matches!(source.objects.fetch, Some(FetchRules::Confirm(_)));
+        if !has_whole_event {
             return Ok(FetchResult::Refused(
                 "it has no object; set fetch = true again, and redrive it".to_owned(),
             ));
-        } else if notice.attempt > 1 || notice.waited_for == Some(Reason::Replayed) {
+        }
+
+        // A notice that the API has failed to confirm may be forged. Turning `fetch` off must not let it through.
+        let was_tried_before = event.attempt > 1 || event.waited_for == Some(Reason::Replayed);
+        if was_tried_before {
             return Ok(FetchResult::Refused(
                 "the API has not confirmed it, and fetch is off now; if it is genuine, redrive it"
                     .to_owned(),
             ));
         }
+
         let now_ms = self.clock.now_ms();
-        let deliveries = match announced_event(source, notice, now_ms) {
-            Ok(event) => [as_delivery(&source.sender, event, now_ms)].into(),
+        let deliveries = match announced_event(source, event, now_ms) {
+            Ok(announced) => [as_delivery(&source.sender, announced, now_ms)].into(),
             Err(problem) => return Ok(FetchResult::Refused(problem)),
         };
         self.claims
@@ -154,6 +179,7 @@ impl Worker {
         ))
     }
 
+    /// Records a notice's result. An `Err` has the cause of a failed read, after which the notice waits without using up an attempt.
     async fn settle_notice(
         &self,
         notice: &ClaimedEvent,
@@ -181,6 +207,7 @@ impl Worker {
                 ..retry_or_give_up(notice, &failure, retry.unwrap_or_default(), now_ms)
             }
         };
+
         let (message, next) = match outcome {
             Ok(FetchResult::Done(message)) => (message, finished(Detail::Fetched)),
             Ok(FetchResult::Unknown) => (

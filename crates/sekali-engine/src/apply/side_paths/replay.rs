@@ -38,7 +38,7 @@ const MAX_CONCURRENT_REPLAYS: i64 = 16;
 
 impl Worker {
     /// Runs replays until the stop signal.
-    pub(crate) async fn replay(self, due: WakeSignal) {
+    pub(crate) async fn replay(self, wake: WakeSignal) {
         let mut stop = self.claims.stop.clone();
         while !*stop.borrow() {
             let Some(pause) = self.advance_replays().await else {
@@ -46,7 +46,7 @@ impl Worker {
             };
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                () = due.wait() => {}
+                () = wake.wait() => {}
                 _ = stop.changed() => {}
             }
         }
@@ -76,12 +76,14 @@ impl Worker {
                 return Some(self.claims.limits.poll);
             }
         };
+
         let mut pause = Duration::MAX;
         for replay in replays {
             match self.advance_replay(&replay).await {
                 Ok(wait) => pause = pause.min(wait),
                 Err(error) => {
-                    let (id, error) = (&replay.id, chain(&error));
+                    let id = &replay.id;
+                    let error = chain(&error);
                     tracing::warn!(
                         target: "sekali::worker::replay",
                         event = "replay.failed",
@@ -103,14 +105,16 @@ impl Worker {
                 to: ReplayStatus::Paused,
             };
             self.claims.store.write(pause).await?;
-            let problem = "paused, because this version cannot read its filter; upgrade and resume it, or cancel it";
+            let problem = "paused, because this version cannot read its filter; \
+                           upgrade and resume it, or cancel it";
             return Err(Error::Conflict {
                 problem: problem.into(),
             });
         }
-        let wait = replay.due_at.saturating_sub(self.clock.now_ms());
-        if let Some(wait) = u64::try_from(wait).ok().filter(|wait| *wait > 0) {
-            return Ok(Duration::from_millis(wait));
+
+        let wait_ms = replay.due_at.saturating_sub(self.clock.now_ms());
+        if wait_ms > 0 {
+            return Ok(Duration::from_millis(wait_ms.unsigned_abs()));
         }
         if let Some(to) = &replay.destination
             && !self.delivers_to(to)
@@ -118,40 +122,55 @@ impl Worker {
             // A node with an older configuration would find nothing to deliver and skip every event.
             return Ok(self.claims.limits.poll);
         }
-        let next = NextEvents {
+
+        // A batch has at most one second's worth of events. `next_seq` is where the following batch starts.
+        let next_events = NextEvents {
             filter: replay.filter.clone(),
             from: replay.next_seq,
             below: replay.end_seq,
             limit: usize::try_from(replay.per_second.clamp(1, MAX_BATCH_LEN)).unwrap_or(1),
         };
-        let (seqs, mut to) = self.claims.store.read(next).await?;
+        let (seqs, mut next_seq) = self.claims.store.read(next_events).await?;
+
         let mut skipped = 0;
-        let action = if replay.destination.is_none() && replay.payload_filter.is_none() {
-            ReplayAction::Apply(seqs)
-        } else {
+        let needs_bodies = replay.destination.is_some() || replay.payload_filter.is_some();
+        let action = if needs_bodies {
+            // The events that do not fit into this read are left for the following batch.
             let read = ReadPast { seqs: seqs.clone() };
             let (events, read_count) = self.claims.store.read(read).await?;
-            // The remaining events did not fit into this read.
-            to = seqs.get(read_count).copied().unwrap_or(to);
-            // Filters may be slow, and other replays wait.
-            let (mut events, began) = (events.into_iter(), Instant::now());
-            let in_time =
-                std::iter::from_fn(|| (began.elapsed() < BATCH_BUDGET).then(|| events.next())?);
-            let action = self.select_events(replay, in_time, &mut skipped)?;
-            to = events.next().map_or(to, |next| next.event.seq);
+            next_seq = seqs.get(read_count).copied().unwrap_or(next_seq);
+
+            // So are those that are not reached in time. Filters may be slow, and other replays are waiting.
+            let mut events = events.into_iter();
+            let began = Instant::now();
+            let events_in_time = std::iter::from_fn(|| {
+                if began.elapsed() < BATCH_BUDGET {
+                    events.next()
+                } else {
+                    None
+                }
+            });
+            let action = self.select_events(replay, events_in_time, &mut skipped)?;
+            if let Some(first_unreached) = events.next() {
+                next_seq = first_unreached.event.seq;
+            }
             action
+        } else {
+            ReplayAction::Apply(seqs)
         };
-        let chosen = i64::try_from(action.len()).unwrap_or(i64::MAX);
-        let pause_ms = chosen.saturating_mul(1000) / replay.per_second.max(1);
-        let moved = ReplayProgress {
+
+        // The pause after a batch keeps the operator's rate. Example: at 1,000 events a second, 200 events are followed by 200 ms.
+        let selected = i64::try_from(action.len()).unwrap_or(i64::MAX);
+        let pause_ms = selected.saturating_mul(1000) / replay.per_second.max(1);
+        let progress = ReplayProgress {
             id: replay.id.clone(),
             from: replay.next_seq,
-            to,
-            is_end: to >= replay.end_seq,
+            to: next_seq,
+            is_end: next_seq >= replay.end_seq,
             pause_ms,
         };
         let batch = ReplayBatch {
-            moved: moved.clone(),
+            progress: progress.clone(),
             action,
             skipped,
             force: replay.force,
@@ -159,18 +178,20 @@ impl Worker {
             sources: self.sources.clone(),
             in_order: self.in_order.clone(),
         };
-        if !self.claims.store.write(batch).await? {
+        let has_advanced = self.claims.store.write(batch).await?;
+        if !has_advanced {
             return Ok(CONFLICT_BACKOFF);
         }
+
         self.claims.wake.announce();
         self.delivery_wakes.iter().for_each(WakeSignal::announce);
-        if moved.is_end {
+        if progress.is_end {
             tracing::info!(
-                target: "sekali::worker::replay",
-                event = "replay.finished",
-                replay = moved.id,
-                "replay finished"
-            );
+                            target: "sekali::worker::replay",
+                            event = "replay.finished",
+            replay = progress.id,
+                            "replay finished"
+                        );
         }
         Ok(Duration::from_millis(pause_ms.try_into().unwrap_or(0)))
     }
@@ -184,6 +205,8 @@ impl Worker {
     }
 
     /// Selects the events that match the payload filter, and plans their messages if the replay has a destination.
+    ///
+    /// Adds to `skipped` the events that are damaged, fail the filter with an error, or have nothing to deliver.
     fn select_events(
         &self,
         replay: &ReplayRow,
@@ -196,7 +219,9 @@ impl Worker {
             .map(Filter::parse)
             .transpose()
             .map_err(|problem| Error::Conflict { problem })?;
-        let (mut seqs, mut planned) = (Vec::new(), Vec::new());
+
+        let mut seqs = Vec::new();
+        let mut planned = Vec::new();
         for past in events {
             let event = &past.event;
             let is_match = match (&past.damage, &filter) {
@@ -204,6 +229,7 @@ impl Worker {
                 (None, Some(filter)) => filter.try_choose(event.body.as_deref()),
                 (None, None) => Ok(true),
             };
+
             match (is_match, &replay.destination) {
                 (Ok(false), _) => {}
                 (Ok(true), None) => seqs.push(event.seq),
@@ -224,6 +250,7 @@ impl Worker {
                 }
             }
         }
+
         Ok(match &replay.destination {
             None => ReplayAction::Apply(seqs),
             Some(to) => ReplayAction::Deliver {
@@ -247,8 +274,9 @@ enum ReplayAction {
 
 /// An event whose messages are delivered again.
 pub(in crate::apply) struct ReplayedMessages {
-    prepared: MatchedEvent,
+    matched: MatchedEvent,
     status: Status,
+    /// Whether another event set the current position of its entity. Its messages are then marked as stale.
     is_superseded: bool,
 }
 
@@ -261,7 +289,7 @@ impl ReplayAction {
     }
 }
 
-/// Builds the messages of events for one destination.
+/// Builds the messages of events for one destination. Those for an application's handlers get sort keys.
 async fn messages_for<'e>(
     conn: &mut Conn<'_>,
     sources: &Sources,
@@ -269,51 +297,58 @@ async fn messages_for<'e>(
     to: &str,
     now_ms: i64,
 ) -> Result<MessageBuffer<'e>> {
-    let is_for_app = |prepared| {
-        planned(prepared).any(|message| *message.planned.to == *to && message.effect.is_for_app())
+    let is_for_app = |matched| {
+        planned(matched).any(|message| *message.planned.to == *to && message.effect.is_for_app())
     };
-    let linked = events
+
+    // Lock what the sort keys depend on, entities first. An entity is needed if its events report the values that they replace,
+    // which orders tied events. An order's payment history is needed if the handlers follow its states.
+    let linked_entities: Vec<_> = events
         .iter()
-        .map(|event| &event.prepared)
-        .filter(|prepared| prepared.source.mapping.links_events() && is_for_app(prepared));
-    let linked: Vec<_> = linked
-        .filter_map(|prepared| prepared.event.entity())
+        .map(|event| &event.matched)
+        .filter(|matched| matched.source.mapping.links_events() && is_for_app(matched))
+        .filter_map(|matched| matched.event.entity())
         .collect();
     let mut loader = SnapshotLoader::new(sources, &OwnerCache::default(), now_ms);
-    loader.lock_entities(conn, linked, &[]).await?;
-    let orders: Vec<_> = events
+    loader.lock_entities(conn, linked_entities, &[]).await?;
+    let followed_entries: Vec<_> = events
         .iter()
-        .filter_map(|event| Some(event.prepared.followed_by(to)?.entry().clone()))
+        .filter_map(|event| Some(event.matched.followed_by(to)?.entry().clone()))
         .collect();
-    loader.lock_entries(conn, &orders, &[]).await?;
+    loader.lock_entries(conn, &followed_entries, &[]).await?;
+
     let mut messages = MessageBuffer::default();
     for ReplayedMessages {
-        prepared,
+        matched,
         is_superseded,
         ..
     } in events
     {
-        for message in planned(prepared).filter(|message| *message.planned.to == *to) {
+        for message in planned(matched).filter(|message| *message.planned.to == *to) {
             messages.push(PendingMessage {
                 is_stale: *is_superseded,
                 ..message
             });
         }
-        if is_for_app(prepared)
-            && let (_, Some(placement)) = place(
+
+        if is_for_app(matched) {
+            let followed = matched.followed_by(to);
+            let (_, placement) = place(
                 conn,
                 &mut loader,
-                prepared,
+                matched,
                 DecisionMode::Replay,
                 true,
-                prepared.followed_by(to),
+                followed,
             )
-            .await?
-        {
-            messages.place(conn, prepared, placement, Some(to)).await?;
+            .await?;
+            if let Some(placement) = placement {
+                messages.place(conn, matched, placement, Some(to)).await?;
+            }
         }
     }
-    if !orders.is_empty() {
+
+    if !followed_entries.is_empty() {
         loader.save_entries(conn).await?;
     }
     Ok(messages)
@@ -329,24 +364,28 @@ pub(in crate::apply) fn plan_delivery(
     if !past.status.is_applied() {
         return None;
     }
-    let prepared = prepare(sources, past.event, true).ok()?;
-    has_messages(&prepared, to).then_some(ReplayedMessages {
-        prepared,
+
+    let matched = prepare(sources, past.event, true).ok()?;
+    if !has_messages(&matched, to) {
+        return None;
+    }
+    Some(ReplayedMessages {
+        matched,
         status: past.status,
         is_superseded: past.is_superseded,
     })
 }
 
-fn has_messages(prepared: &MatchedEvent, to: &str) -> bool {
-    prepared
+fn has_messages(matched: &MatchedEvent, to: &str) -> bool {
+    matched
         .plans
         .iter()
-        .any(|(index, _)| prepared.source.effects[*index].destination() == Some(to))
+        .any(|(index, _)| matched.source.effects[*index].destination() == Some(to))
 }
 
 /// Advances a replay's cursor and replays the events that it passes.
 struct ReplayBatch {
-    moved: ReplayProgress,
+    progress: ReplayProgress,
     action: ReplayAction,
     /// How many events were skipped during selection.
     skipped: usize,
@@ -363,9 +402,14 @@ impl Transaction for ReplayBatch {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        if !advance_replay(conn, &self.moved, now).await? {
+
+        // The cursor moves in the same transaction as the work, and only from where this batch began. So no batch runs twice.
+        //
+        // Example: two nodes both select the events 1 to 200. The second finds the cursor at 201, and changes nothing.
+        if !advance_replay(conn, &self.progress, now).await? {
             return Ok(false);
         }
+
         let (replayed, refused) = match &self.action {
             ReplayAction::Apply(seqs) => self.apply(conn, seqs).await?,
             ReplayAction::Deliver { to, events } => {
@@ -373,13 +417,13 @@ impl Transaction for ReplayBatch {
                 let messages = messages.rows(&self.in_order);
                 let statuses: Vec<_> = events
                     .iter()
-                    .map(|event| (event.prepared.event.seq, event.status))
+                    .map(|event| (event.matched.event.seq, event.status))
                     .collect();
                 deliver_again(conn, &messages, &statuses, &self.note, now).await?;
                 (events.len(), 0)
             }
         };
-        count_replayed(conn, &self.moved.id, replayed, refused + self.skipped).await?;
+        count_replayed(conn, &self.progress.id, replayed, refused + self.skipped).await?;
         Ok(true)
     }
 }
@@ -387,10 +431,12 @@ impl Transaction for ReplayBatch {
 impl ReplayBatch {
     /// Queues events to be applied again. Returns how many were queued and how many were refused.
     async fn apply(&self, conn: &mut Conn<'_>, seqs: &[i64]) -> Result<(usize, usize)> {
+        // An overtaken dead letter would overwrite the values of a later event, so only a forced replay includes it.
         let mut chosen = seqs.to_vec();
         if !self.force {
             chosen = WithoutOvertaken(chosen).run(conn).await?;
         }
+
         let redrive = Redrive {
             seqs: chosen,
             force: self.force,

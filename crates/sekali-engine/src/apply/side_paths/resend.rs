@@ -1,6 +1,7 @@
-//! Recalls stored events as an application has had them, so that a command can send them to one handler.
+//! Reads stored events as an application has received them, so that a command can send them again to one handler.
 //!
-//! Nothing here writes. Unlike a replay, it raises no other event, since that would run other handlers.
+//! Nothing here writes. Unlike a replay, it gives no other event a higher sort key,
+//! since sending that event would run other handlers.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, Transaction};
@@ -22,9 +23,9 @@ use crate::store::{UnleasedEvent, read_attempts, read_placements};
 pub struct ResendableEvent {
     /// The event, with the key of its first receipt.
     pub event: AppEvent,
-    /// The time of each forced replay that is still known. Each has a receipt of its own.
+    /// The time of each forced replay that is still known, in milliseconds UTC. Each has a separate receipt.
     pub forced_at: Vec<i64>,
-    /// Whether its first attempts were pruned, so that `forced_at` may lack a replay.
+    /// Whether the event's first attempts were pruned, so that `forced_at` may lack a replay.
     pub is_history_pruned: bool,
 }
 
@@ -44,23 +45,36 @@ pub enum ResendObstacle {
 }
 
 /// Returns whether an event's object was read from the API, and must not reach a handler that runs for each event.
-fn is_for_latest_only(prepared: &MatchedEvent, to: Option<&Destination>) -> bool {
-    let event = &prepared.event;
-    let mut accepting = prepared.source.accepting_fetched(&event.event_type);
-    headers::read(&event.headers).contains_key(ORIGIN_HEADER)
-        && (event.position.is_import() || !accepting.any(|id| to.is_some_and(|to| *to.id == *id)))
+///
+/// That holds for every imported object. It holds for a fetched one unless the destination accepts fetched objects of its type.
+fn is_for_latest_only(matched: &MatchedEvent, to: Option<&Destination>) -> bool {
+    let event = &matched.event;
+    let is_from_api = headers::read(&event.headers).contains_key(ORIGIN_HEADER);
+    if !is_from_api {
+        return false;
+    }
+    if event.position.is_import() {
+        return true;
+    }
+
+    let accepts_fetched = matched
+        .source
+        .accepting_fetched(&event.event_type)
+        .any(|id| to.is_some_and(|to| *to.id == *id));
+    !accepts_fetched
 }
 
-/// Recalls one event. As a transaction, it reads the keys that the event was sent with.
+/// A stored event that is to be sent again. As a transaction, it reads the sort keys that the event was sent with.
 pub struct Recall {
-    prepared: MatchedEvent,
+    matched: MatchedEvent,
     sources: Sources,
+    /// The id of the destination, or [`FORWARD`].
     to: String,
     body: bytes::Bytes,
 }
 
 impl Recall {
-    /// Prepares an event for a destination, or without one for the forward of its source.
+    /// Prepares an event for a destination. If `to` is `None`, it prepares the event for the forward of its source.
     pub fn new(
         past: UnleasedEvent,
         sources: &Sources,
@@ -69,51 +83,55 @@ impl Recall {
         if past.damage.is_some() {
             return Err(ResendObstacle::Damaged);
         }
-        let prepared =
+        let matched =
             prepare(sources, past.event, true).map_err(|failed| match failed.1.reason {
                 Reason::PayloadUnseen => ResendObstacle::BodyGone,
                 Reason::SourceRetired => ResendObstacle::NotRouted,
                 _ => ResendObstacle::NotApplied,
             })?;
+
         let is_routed = match to {
-            Some(to) => planned(&prepared).any(|message| message.planned.to == to.id),
-            None => prepared.payload.is_some(),
+            Some(to) => planned(&matched).any(|message| message.planned.to == to.id),
+            None => matched.payload.is_some(),
         };
-        if matches!(prepared.excluded, Some(Exclusion::Contradiction(_))) {
+        if matches!(matched.excluded, Some(Exclusion::Contradiction(_))) {
             return Err(ResendObstacle::Contradicted);
         }
-        if !is_routed || is_for_latest_only(&prepared, to) {
+        if !is_routed || is_for_latest_only(&matched, to) {
             return Err(ResendObstacle::NotRouted);
         }
         if !past.status.is_applied() {
             return Err(ResendObstacle::NotApplied);
         }
-        let body = prepared.body.clone();
+
+        let body = matched.body.clone();
         Ok(Self {
             to: to.map_or(FORWARD, |to| &to.id).to_owned(),
             body: match to {
-                Some(to) => to.edited(body, &prepared.event.source, sources),
+                Some(to) => to.edited(body, &matched.event.source, sources),
                 None => body,
             },
-            prepared,
+            matched,
             sources: sources.clone(),
         })
     }
 
-    /// Computes the sort key of an event that has no message, because that was pruned or the event was forwarded.
+    /// Computes the sort key of an event that has no message, because the message was pruned or the event was forwarded.
     ///
-    /// A replay gives all events of a tie new, higher keys. Here only the last of them gets one, and the others go below
-    /// it. Say b follows a, and the application has stored b's first key. With a new key, a would pass that one.
+    /// A replay gives all events of a tie new, higher keys. Here only the last of them gets one, and the others get keys below it.
+    ///
+    /// Example: `b` follows `a` in a tie, and the application has stored the first key of `b`. With a new key, `a` would pass `b`.
     async fn place(&self, conn: &mut Conn<'_>, loader: &mut SnapshotLoader<'_>) -> Result<SortKey> {
         let (_, placement) = place(
             conn,
             loader,
-            &self.prepared,
+            &self.matched,
             DecisionMode::Replay,
             true,
             None,
         )
         .await?;
+
         let mut key = placement.ok_or(DbError::Gone).step(Self::STEP)?.sort_key;
         if let TiePlace::Revised(generation, index) = key.tie
             && index + 1 < generation.tied
@@ -123,18 +141,20 @@ impl Recall {
         Ok(key)
     }
 
-    /// Returns the key that the event has now, if the handlers follow the states of its order. Its messages may be older than that.
+    /// Returns the event's present sort key, if the handlers follow the payment states of its order. The keys in the event's
+    /// messages may be older than that.
     async fn key_by_states(
         &self,
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
     ) -> Result<Option<String>> {
-        let Some(followed) = self.prepared.followed_by(&self.to) else {
+        let Some(followed) = self.matched.followed_by(&self.to) else {
             return Ok(None);
         };
         let entry = loader.peek(conn, followed.entry()).await?;
-        let own = self.prepared.for_order(&self.prepared.source).origin();
-        Ok(followed.key(&entry, &own, &self.place(conn, loader).await?))
+        let origin = self.matched.for_order(&self.matched.source).origin();
+        let sort_key = self.place(conn, loader).await?;
+        Ok(followed.key(&entry, &origin, &sort_key))
     }
 }
 
@@ -143,9 +163,11 @@ impl Transaction for Recall {
     const STEP: &'static str = "read how an event was sent";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<ResendableEvent> {
-        let seq = self.prepared.event.seq;
+        let seq = self.matched.event.seq;
         let sent = read_placements(conn, seq, &self.to).await?;
-        // A forward has no messages, and messages and attempts are pruned at different times.
+
+        // Forced replays are collected from both attempts and messages. A forward has no messages, and the two are pruned at
+        // different times.
         let attempts = read_attempts(conn, seq).await?;
         let forced = attempts.iter().filter(|attempt| attempt.is_forced_replay());
         let mut forced_at: Vec<i64> = forced
@@ -154,17 +176,24 @@ impl Transaction for Recall {
             .collect();
         forced_at.sort_unstable();
         forced_at.dedup();
+
+        // Prefer the key that follows the payment states, then the highest key that was sent. Compute one only if there is neither.
         let mut loader = SnapshotLoader::new(&self.sources, &OwnerCache::default(), 0);
-        let highest = sent.into_iter().map(|placed| placed.sort_key).max();
-        let sort_key = match self.key_by_states(conn, &mut loader).await?.or(highest) {
+        let highest_sent = sent.into_iter().map(|placed| placed.sort_key).max();
+        let sort_key = match self
+            .key_by_states(conn, &mut loader)
+            .await?
+            .or(highest_sent)
+        {
             Some(key) => key,
             None => self.place(conn, &mut loader).await?.to_string(),
         };
+
         let placed = HandlerPosition {
             sort_key,
             ..HandlerPosition::default()
         };
-        let mut event = self.prepared.for_app(placed, self.body.clone());
+        let mut event = self.matched.for_app(placed, self.body.clone());
         event.message.attempt = 1;
         Ok(ResendableEvent {
             event,

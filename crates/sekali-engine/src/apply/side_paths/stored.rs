@@ -1,4 +1,4 @@
-//! Answers what stored events would do under the current configuration, by the workers' own rules.
+//! Works out what stored events would do under the current configuration, by the same rules as the workers.
 //!
 //! This is all that reports and repairs see of `apply`, so a rebuild or a report cannot disagree with a worker. Nothing here
 //! writes to a user's table.
@@ -27,7 +27,7 @@ impl PlannedEvent {
         prepare(sources, event, true).ok().map(Self)
     }
 
-    /// Lists the plans of the matching effects, each with the effect's index in the source. One that lacks a value is left out.
+    /// Lists the plans of the matching effects, each with the effect's index in the source. An effect that lacks a value is left out.
     pub fn plans(&self) -> impl Iterator<Item = (usize, &EffectPlan)> {
         self.0
             .plans
@@ -36,7 +36,7 @@ impl PlannedEvent {
     }
 }
 
-/// Plans the upserts and deletes of an event from `body`, which may be a redacted copy of its own. Returns the rows that
+/// Plans the upserts and deletes of an event from `body`, which may be a redacted copy of the event's body. Returns the rows that
 /// have all their values, each with the index of its effect.
 pub fn plan_rows(source: &Source, event: &ClaimedEvent, body: &Bytes) -> Vec<(usize, PlannedRow)> {
     let headers = headers::read(&event.headers);

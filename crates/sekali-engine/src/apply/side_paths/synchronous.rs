@@ -34,7 +34,7 @@ pub struct LeasedEvent {
     pub lease: RequestLease,
     /// The event as it was stored.
     pub event: NewEvent,
-    /// When the delivery arrived. Identifies the delivery row that gets the result.
+    /// When the delivery arrived, in milliseconds UTC. Identifies the delivery row that gets the result.
     pub received_at: i64,
 }
 
@@ -63,11 +63,11 @@ struct RequestQueue {
 /// A request that waits for its event.
 struct WaitingRequest {
     source: Arc<str>,
-    held: LeasedEvent,
-    since: Instant,
+    leased: LeasedEvent,
+    queued_at: Instant,
     is_caller_waiting: Arc<AtomicBool>,
     answer: oneshot::Sender<Result<Answered>>,
-    /// Its share of [`WAITING_BYTES`].
+    /// The request's share of [`WAITING_BYTES`]. A request that gets none is not queued.
     byte_budget: Option<OwnedSemaphorePermit>,
 }
 
@@ -85,15 +85,18 @@ impl Applier {
     /// Starts a worker for each synchronous source, with that source's lease duration. The tasks end when all clones
     /// are dropped and nothing is in flight.
     pub(crate) fn start(worker: &Worker) -> (Self, Vec<JoinHandle<()>>) {
-        let (mut queues, mut tasks) = (HashMap::new(), Vec::new());
+        let mut queues = HashMap::new();
+        let mut tasks = Vec::new();
         for source in worker.sources.iter() {
             let Some(lease) = source.sync_lease else {
                 continue;
             };
+
             let mut worker = worker.clone();
             worker.claims.limits.lease = lease;
             // A running batch ignores the stop signal, because its senders are waiting.
             let stop = std::mem::replace(&mut worker.claims.stop, watch::channel(false).1);
+
             let (queue, waiting) = mpsc::channel(worker.claims.limits.admission_queue_len);
             let worker = Arc::new(worker);
             let state = (
@@ -109,6 +112,7 @@ impl Applier {
                     worker.serve(source, &mut *waiting.lock().await, stop).await;
                 },
             ));
+
             let requests = RequestQueue {
                 worker,
                 queue,
@@ -116,21 +120,22 @@ impl Applier {
             };
             queues.insert(source.id.clone(), requests);
         }
+
         let queues = Arc::new(queues);
         (Self { queues }, tasks)
     }
 
     /// Applies an event that is leased to a request. The work continues even if the caller stops waiting.
     #[doc(hidden)]
-    pub async fn apply_leased(&self, source: &str, held: LeasedEvent) -> Result<Answered> {
+    pub async fn apply_leased(&self, source: &str, leased: LeasedEvent) -> Result<Answered> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, answered) = oneshot::channel();
         let caller = CallerGuard(Arc::new(AtomicBool::new(true)));
-        let len = held.event.body.len().min(WAITING_BYTES) as u32;
+        let len = leased.event.body.len().min(WAITING_BYTES) as u32;
         let waiting = WaitingRequest {
             source: source.into(),
-            held,
-            since: Instant::now(),
+            leased,
+            queued_at: Instant::now(),
             is_caller_waiting: caller.0.clone(),
             answer,
             byte_budget: requests
@@ -139,19 +144,23 @@ impl Applier {
                 .try_acquire_many_owned(len)
                 .ok(),
         };
-        let refused = match &waiting.byte_budget {
-            Some(_) => requests
+
+        // The request is refused if the source's queue is full, either in bytes or in requests.
+        let refused = if waiting.byte_budget.is_some() {
+            requests
                 .queue
                 .try_send(waiting)
                 .err()
-                .map(TrySendError::into_inner),
-            None => Some(waiting),
+                .map(TrySendError::into_inner)
+        } else {
+            Some(waiting)
         };
         if let Some(waiting) = refused {
             // Release the lease so that a worker or the next delivery can take the event at once.
             requests.worker.claims.release(leases_of([&waiting])).await;
             return Err(Error::Busy { queue: "apply" });
         }
+
         answered.await.map_err(|_| Error::Closed)?
     }
 }
@@ -174,11 +183,13 @@ impl Worker {
         };
         let slots = Arc::new(Semaphore::new(concurrency as usize));
         let in_flight = InFlight::default();
+
         while let Some(first) = waiting.recv().await {
             // The semaphore is never closed.
             let slot = slots.clone().acquire_owned().await;
             let max_len = if has_forward {
-                // One slow forward must not delay the answer to another request. They meet again in `forward_groups`.
+                // One slow forward must not delay the answer to another request. The requests still share transactions,
+                // in `forward_groups`.
                 1
             } else {
                 self.claims
@@ -186,14 +197,18 @@ impl Worker {
                     .transaction_len(std::iter::repeat(&*source.id))
             };
             let batch = gather(first, waiting, max_len, &in_flight).await;
-            let guard = in_flight.enter(batch.len());
-            let (worker, is_stopped) = (self.clone(), *stop.borrow());
+
+            let in_flight_guard = in_flight.enter(batch.len());
+            let worker = self.clone();
+            let is_stopped = *stop.borrow();
             tokio::spawn(async move {
                 worker.apply_requests(batch, is_stopped).await;
-                drop((guard, slot));
+                drop((in_flight_guard, slot));
             });
         }
-        let _all = slots.acquire_many(concurrency).await;
+
+        // All slots are free only once every batch has ended.
+        let _all_slots = slots.acquire_many(concurrency).await;
     }
 
     /// Applies a batch and answers its requests. During shutdown, it releases the leases instead.
@@ -212,40 +227,47 @@ impl Worker {
             () = applied => {}
             () = self.claims.renew(&leases) => {}
         }
+
         let mut answers = lock_leases(&leases).take_answered();
-        let left = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
-        self.claims.release(left).await;
+        let unfinished = leases.into_inner().unwrap_or_else(PoisonError::into_inner);
+        self.claims.release(unfinished).await;
+
         if answers.len() < batch.len() {
             // Another worker has finished the remaining events, or will.
-            let seqs = batch.iter().map(|waiting| waiting.held.seq).collect();
+            let seqs = batch.iter().map(|waiting| waiting.leased.seq).collect();
             let read = self.claims.store.read(ReadAnswers { seqs }).await;
             answers.extend(read.unwrap_or_default());
         }
+
         for waiting in batch {
-            let answered = answers.remove(&waiting.held.seq).ok_or(Error::Closed);
+            let answered = answers.remove(&waiting.leased.seq).ok_or(Error::Closed);
             // A sender that disconnected gets the answer when it retries.
             let _ = waiting.answer.send(answered);
         }
     }
 }
 
-/// Collects requests until the batch has `max_len` of them, or as many as are in flight.
+/// Collects a batch of up to `max_len` requests.
+///
+/// It takes the requests that are queued already. It waits for more only while the batch is smaller than the number of requests
+/// in flight, and for at most [`MAX_BATCH_WAIT`]. So a request to an idle source never waits.
 async fn gather(
     first: WaitingRequest,
     waiting: &mut mpsc::Receiver<WaitingRequest>,
     max_len: usize,
     in_flight: &InFlight,
 ) -> Vec<WaitingRequest> {
-    let (mut batch, mut others) = (vec![first], in_flight.subscribe());
+    let mut batch = vec![first];
+    let mut in_flight_count = in_flight.subscribe();
     let end = tokio::time::Instant::now() + MAX_BATCH_WAIT;
     while batch.len() < max_len {
         let next = match waiting.try_recv() {
             Ok(next) => Some(next),
-            Err(_) if batch.len() >= *others.borrow_and_update() => None,
+            Err(_) if batch.len() >= *in_flight_count.borrow_and_update() => None,
             Err(_) => tokio::select! {
                 next = waiting.recv() => next,
                 // This cannot fail, because `in_flight` keeps the channel open.
-                _ = others.changed() => continue,
+                _ = in_flight_count.changed() => continue,
                 // Do not wait for a slow batch that is in flight.
                 () = tokio::time::sleep_until(end) => None,
             },
@@ -256,37 +278,44 @@ async fn gather(
     batch
 }
 
-/// Builds the events from memory if all are new and their leases are fresh. This saves reading what was just written.
+/// Builds the events from memory, which saves reading what was just written. Returns `None` if they have to be read, because
+/// one of them is not new or has been queued for half of its lease.
 fn from_memory(batch: &[WaitingRequest], lease: Duration) -> Option<LeasedRows<ClaimedEvent>> {
-    let is_fresh =
-        |waiting: &WaitingRequest| waiting.held.lease.is_new && waiting.since.elapsed() < lease / 2;
-    let events = || batch.iter().map(claimed).collect::<Vec<_>>().into();
-    batch.iter().all(is_fresh).then(events)
+    let is_fresh = |waiting: &WaitingRequest| {
+        waiting.leased.lease.is_new && waiting.queued_at.elapsed() < lease / 2
+    };
+    if !batch.iter().all(is_fresh) {
+        return None;
+    }
+    let events: Vec<_> = batch.iter().map(claimed_event).collect();
+    Some(events.into())
 }
 
-fn claimed(waiting: &WaitingRequest) -> ClaimedEvent {
-    let held = &waiting.held;
+/// Returns a request's event as a claim would have read it.
+fn claimed_event(waiting: &WaitingRequest) -> ClaimedEvent {
+    let leased = &waiting.leased;
     ClaimedEvent::new(
-        &held.event,
+        &leased.event,
         &waiting.source,
-        held.seq,
-        Some(&held.lease.token),
-        held.received_at,
+        leased.seq,
+        Some(&leased.lease.token),
+        leased.received_at,
     )
 }
 
+/// Combines the leases of requests. All of them have the same token.
 fn leases_of<'w>(batch: impl IntoIterator<Item = &'w WaitingRequest>) -> Leases {
     let mut leases = Leases::default();
     for waiting in batch {
-        let held = &waiting.held;
-        leases.token.clone_from(&held.lease.token);
-        leases.scheduled.push(held.seq);
+        let leased = &waiting.leased;
+        leases.token.clone_from(&leased.lease.token);
+        leases.scheduled.push(leased.seq);
         let delivery = WaitingDelivery {
-            received_at: held.received_at,
+            received_at: leased.received_at,
             is_caller_waiting: waiting.is_caller_waiting.clone(),
-            was_taken_over: held.lease.was_taken_over,
+            was_taken_over: leased.lease.was_taken_over,
         };
-        leases.answers.insert(held.seq, delivery);
+        leases.answers.insert(leased.seq, delivery);
     }
     leases
 }

@@ -1,6 +1,6 @@
 //! The transactions that the concurrent forwards of a source share: one before the calls, and one after them.
 //!
-//! Each call is still a request of its own, so no answer waits for a slow call to end.
+//! Each call is still a separate request, so no answer waits for a slow call to end.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const AT_ONCE: usize = 4;
 
 /// With this many calls in flight, the application is the bottleneck, and larger commits leave it more of the machine.
 const MANY_CALLS: usize = 16;
-/// The longest that an answer waits for those calls.
+/// The longest that a commit waits for half of those calls to end.
 const MAX_GATHER: Duration = Duration::from_millis(20);
 
 /// The groups of each source that forwards. Clones share them.
@@ -28,10 +28,12 @@ pub(crate) struct AllForwardGroups(Arc<HashMap<Arc<str>, ForwardGroups>>);
 
 /// The groups of one source.
 pub(crate) struct ForwardGroups {
+    /// The transaction before the calls, which compares each event with its entity.
     pub(crate) orders: TaskGroup<Arc<MatchedEvent>, ForwardOrder>,
-    /// Takes an answered event with its request's lease, and yields the group's leases after the commit.
+    /// The transaction after the calls. It takes an answered event with its request's lease, and returns the group's leases
+    /// after the commit.
     pub(crate) commits: TaskGroup<(MatchedEvent, Leases), Arc<Leases>>,
-    /// Counts the calls of the application.
+    /// Counts the calls of the application that are in flight.
     pub(crate) calls: InFlight,
 }
 
@@ -46,13 +48,13 @@ impl Default for ForwardGroups {
 }
 
 impl ForwardGroups {
-    /// Waits until half of the calls have ended, if there are many.
+    /// If many calls are in flight, waits briefly for half of them to end, so that their answers can share the next commit.
     pub(crate) async fn gather(&self) {
         let mut calls = self.calls.subscribe();
-        let at_first = *calls.borrow_and_update();
-        if at_first >= MANY_CALLS {
-            let _ = tokio::time::timeout(MAX_GATHER, calls.wait_for(|left| *left <= at_first / 2))
-                .await;
+        let initial_calls = *calls.borrow_and_update();
+        if initial_calls >= MANY_CALLS {
+            let half_ended = calls.wait_for(|in_flight| *in_flight <= initial_calls / 2);
+            let _ = tokio::time::timeout(MAX_GATHER, half_ended).await;
         }
     }
 }
@@ -72,21 +74,23 @@ impl AllForwardGroups {
     }
 }
 
-/// An event's order before it is forwarded.
+/// How an event compares with the other events of its entity, before it is forwarded.
 #[derive(Default)]
 pub(crate) struct ForwardOrder {
     /// Whether a newer event of the entity was already applied.
     pub(crate) is_late: bool,
-    /// Its place for an application's handlers. A plain forward has none.
+    /// The event's sort key for an application's handlers. A plain forward has none, and leaves this at its default.
     pub(crate) placed: HandlerPosition,
-    /// The events that it shows to be newer than the handlers were told.
+    /// The other events that this one reveals to be newer than their sort keys said.
     pub(crate) raised: Vec<RaisedEvent>,
 }
 
-/// Another event that is sent again with a higher key.
+/// An event that is sent to the handlers again, with a higher sort key.
 pub(crate) struct RaisedEvent {
-    pub(crate) prepared: MatchedEvent,
+    pub(crate) matched: MatchedEvent,
+    /// The higher sort key.
     pub(crate) placed: HandlerPosition,
+    /// Whether another attempt may be forwarding this event right now, with its old key.
     pub(crate) is_in_flight: bool,
 }
 

@@ -8,41 +8,44 @@ use sekali_model::placed::HandlerPosition;
 use sekali_model::reason::{Reason, Status};
 
 use super::ForwardResult;
-use super::groups::{ForwardOrder, RaisedEvent};
+use super::groups::ForwardOrder;
 use crate::apply::prepare::MatchedEvent;
 use crate::apply::worker::Worker;
 use crate::sources::app::{AppAnswer, AppProtocol, AppRequest, FORWARD};
 use crate::sources::forward::{Forwarder, forward_failed, idempotency_key, stored_part};
 
 impl Worker {
-    /// Calls the handlers for an event, and then for each event that it shows to be newer than they were told.
+    /// Calls the handlers for an event. Then calls them again for each event that it reveals to be newer than its sort key said.
+    ///
+    /// Example: a restore is forwarded before the deletion that it undoes, and has the lower key. When the deletion is forwarded,
+    /// the restore is sent again with a higher key.
     pub(super) async fn call_handlers(
         &self,
-        prepared: Arc<MatchedEvent>,
+        matched: Arc<MatchedEvent>,
         app: &AppProtocol,
         forwarder: &dyn Forwarder,
     ) -> Result<ForwardResult, Failure> {
-        let (source, order) = (&prepared.source, self.order_forward(&prepared).await);
-        let ForwardOrder {
-            placed: own,
-            raised,
-            ..
-        } = order.map_err(|error| forward_failed(chain(&error)))?;
-        let mut answer = self.call_once(&prepared, &own, app, forwarder).await?;
-        for RaisedEvent {
-            prepared,
-            placed,
-            is_in_flight,
-        } in &raised
-        {
-            let Err(failure) = self.call_once(prepared, placed, app, forwarder).await else {
+        let ForwardOrder { placed, raised, .. } = self
+            .order_forward(&matched)
+            .await
+            .map_err(|error| forward_failed(chain(&error)))?;
+        let mut answer = self.call_once(&matched, &placed, app, forwarder).await?;
+
+        for raised_event in &raised {
+            let result = self
+                .call_once(&raised_event.matched, &raised_event.placed, app, forwarder)
+                .await;
+            let Err(failure) = result else {
                 continue;
             };
-            // The application answers "wait" for an event that it has no receipt for. Such an event gets the higher key
-            // at its own next attempt, unless that attempt has already begun.
-            let was_never_handled = !is_in_flight && failure.reason == Reason::WaitingForRow;
+
+            // The application answers "wait" for an event that it has no receipt for. Such an event gets the higher key at its
+            // next attempt, unless that attempt has already begun. After any other temporary failure, this forward has to be
+            // retried, so that the higher key is not lost.
+            let was_never_handled =
+                !raised_event.is_in_flight && failure.reason == Reason::WaitingForRow;
             if !failure.is_permanent && !was_never_handled {
-                let id = &prepared.event.position.event_id;
+                let id = &raised_event.matched.event.position.event_id;
                 let message = format!(
                     "this event is handled, and shows that {id} is newer; for that one, {}",
                     failure.message
@@ -50,30 +53,29 @@ impl Worker {
                 return Err(Failure { message, ..failure });
             }
         }
-        let usual = || {
-            StoredAnswer::of(
-                &source.sender.answers,
+
+        // The sender gets a handler's response, or else the source's usual answer for a processed event.
+        let answer_for_sender = match answer.response.take() {
+            Some(response) => stored_part(response),
+            None => StoredAnswer::of(
+                &matched.source.sender.answers,
                 (Status::Processed, None),
-                &prepared.event.position.event_id,
-            )
+                &matched.event.position.event_id,
+            ),
         };
-        Ok((
-            answer.response.take().map_or_else(usual, stored_part),
-            Some(answer),
-        ))
+        Ok((answer_for_sender, Some(answer)))
     }
 
+    /// Sends one event to the handlers, and reports the call to the observer.
     async fn call_once(
         &self,
-        prepared: &MatchedEvent,
+        matched: &MatchedEvent,
         placed: &HandlerPosition,
         app: &AppProtocol,
         forwarder: &dyn Forwarder,
     ) -> Result<AppAnswer, Failure> {
-        let (event, forward_key) = (
-            prepared.for_app(placed.clone(), prepared.body.clone()),
-            idempotency_key(&prepared.event),
-        );
+        let event = matched.for_app(placed.clone(), matched.body.clone());
+        let forward_key = idempotency_key(&matched.event);
         let request = AppRequest {
             destination: FORWARD,
             event: &event,
@@ -81,10 +83,12 @@ impl Worker {
             action: None,
             wants_handlers: app.takes_turn_to_list(self.clock.now_ms()),
         };
+
         let reply = app.send(&request, forwarder, &self.clock).await;
         self.claims.observer.handled(request.handled(&reply));
+
         reply.result.map_err(|failure| Failure {
-            // Events have other codes for these than messages.
+            // `send` returns the reason codes of messages. A forwarded event has different codes for these two failures.
             reason: match failure.reason {
                 Reason::DestinationUnavailable => Reason::ForwardFailed,
                 Reason::MessageRefused => Reason::HandlerFailed,

@@ -21,20 +21,22 @@ use crate::store::entities::read_entities;
 use crate::store::{lock_entities, record_positions};
 
 impl Worker {
-    /// Compares an event with its entity, and places it if it goes to an application's handlers.
-    pub(super) async fn order_forward(&self, prepared: &Arc<MatchedEvent>) -> Result<ForwardOrder> {
-        if let Some(groups) = self.forward_groups.get(&prepared.source.id) {
+    /// Compares an event with its entity, and gives it a sort key if it goes to an application's handlers.
+    pub(super) async fn order_forward(&self, matched: &Arc<MatchedEvent>) -> Result<ForwardOrder> {
+        if let Some(groups) = self.forward_groups.get(&matched.source.id) {
             let max_len = || ready(self.claims.limits.apply_len);
             let run = |events| async { self.order_all(events).await.unwrap_or_default() };
-            if let Some(order) = groups.orders.join(prepared.clone(), max_len, run).await {
+            if let Some(order) = groups.orders.join(matched.clone(), max_len, run).await {
                 return Ok(order);
             }
         }
-        // Alone, so that only a faulty event fails.
-        let mut alone = self.order_all(vec![prepared.clone()]).await?;
+
+        // If the shared transaction has failed, each of its events tries again alone, so that only the faulty one fails.
+        let mut alone = self.order_all(vec![matched.clone()]).await?;
         Ok(alone.pop().unwrap_or_default())
     }
 
+    /// Orders events in one transaction, and returns a result for each.
     async fn order_all(&self, events: Vec<Arc<MatchedEvent>>) -> Result<Vec<ForwardOrder>> {
         let store = &self.claims.store;
         let order = OrderForwards {
@@ -51,41 +53,46 @@ impl Worker {
 
 impl RaisedEvent {
     /// Returns `None` if the event cannot be sent, because its body is gone.
-    fn new(
-        prepared: MatchedEvent,
-        status: Option<Status>,
-        placed: HandlerPosition,
-    ) -> Option<Self> {
+    fn new(matched: MatchedEvent, status: Option<Status>, placed: HandlerPosition) -> Option<Self> {
+        // An event that is leased through its chunk still has the status `Received`. So that status counts as in flight too,
+        // unless the event is known to wait.
         let is_in_flight = match status {
-            Some(Status::Received) => prepared.event.waited_for.is_none(),
-            status => status == Some(Status::Processing),
+            Some(Status::Received) => matched.event.waited_for.is_none(),
+            Some(Status::Processing) => true,
+            _ => false,
         };
-        prepared.payload.is_some().then_some(Self {
-            prepared,
+        let has_body = matched.payload.is_some();
+        if !has_body {
+            return None;
+        }
+        Some(Self {
+            matched,
             placed,
             is_in_flight,
         })
     }
 }
 
-/// Orders events of one source, each as if it came after the one before.
+/// Orders the events of one source in turn, with the same results as if each had a transaction to itself.
 struct OrderForwards {
     events: Vec<Arc<MatchedEvent>>,
     sources: Sources,
 }
 
 impl OrderForwards {
-    /// Returns whether keys depend on other events. Those in flight then have to find each other.
+    /// Returns whether the transaction has to write. It does if a sort key can depend on the entity's other events. Events that
+    /// are in flight together then have to find each other, so their positions are recorded before the calls.
     fn writes(&self) -> bool {
-        let needs_history = |prepared: &Arc<MatchedEvent>| {
-            is_for_app(prepared) && prepared.source.mapping.orders_by_history()
+        let needs_history = |matched: &Arc<MatchedEvent>| {
+            is_for_app(matched) && matched.source.mapping.orders_by_history()
         };
         self.events.iter().any(needs_history)
     }
 }
 
-fn is_for_app(prepared: &MatchedEvent) -> bool {
-    let forward = prepared.source.forward.as_ref();
+/// Returns whether an event is forwarded to an application's handlers, with `format = "app"`.
+fn is_for_app(matched: &MatchedEvent) -> bool {
+    let forward = matched.source.forward.as_ref();
     forward.is_some_and(|forward| forward.app().is_some())
 }
 
@@ -101,7 +108,7 @@ impl Transaction for OrderForwards {
         let keys: Vec<_> = self
             .events
             .iter()
-            .map(|prepared| prepared.event.entity())
+            .map(|matched| matched.event.entity())
             .collect();
         let entities = keys.iter().flatten().cloned();
         let writes = self.writes();
@@ -112,41 +119,52 @@ impl Transaction for OrderForwards {
         } else {
             read_entities(conn, entities).await?
         };
-        let position = |index: usize| {
+
+        let position_to_record = |index: usize| {
             let event = &self.events[index].event;
             let key = keys[index].as_ref()?;
-            writes.then_some((key, event.position.version, event.seq))
+            if writes {
+                Some((key, event.position.version, event.seq))
+            } else {
+                None
+            }
         };
-        // An entity's second event is recorded at its own turn. Otherwise the first would raise an event that was never sent.
+
+        // The first event of each entity is recorded now, all in one step. A later event of the same entity is recorded only
+        // when its turn comes. Otherwise the first could raise an event that was never sent.
+        //
+        // Example: the events are a1, b1, a2. The positions of a1 and b1 are recorded, both are ordered, and then a2 follows.
         let mut seen = HashSet::new();
         let is_first: Vec<bool> = keys.iter().map(|key| seen.insert(key)).collect();
-        let firsts: Vec<_> = (0..keys.len())
+        let first_positions: Vec<_> = (0..keys.len())
             .filter(|index| is_first[*index])
-            .filter_map(position)
+            .filter_map(position_to_record)
             .collect();
-        record_positions(conn, firsts.into_iter()).await?;
+        record_positions(conn, first_positions.into_iter()).await?;
+
         let mut orders = Vec::with_capacity(keys.len());
-        for (index, prepared) in self.events.iter().enumerate() {
+        for (index, matched) in self.events.iter().enumerate() {
             if !is_first[index] {
-                record_positions(conn, position(index).into_iter()).await?;
+                record_positions(conn, position_to_record(index).into_iter()).await?;
             }
-            orders.push(order(conn, &mut loader, prepared).await?);
+            orders.push(order_event(conn, &mut loader, matched).await?);
         }
         Ok(orders)
     }
 }
 
-async fn order(
+/// Decides whether one event is late. For an application's handlers, also computes its sort key and reads the events that it raises.
+async fn order_event(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,
-    prepared: &MatchedEvent,
+    matched: &MatchedEvent,
 ) -> Result<ForwardOrder> {
     let (comparison, placement) = place(
         conn,
         loader,
-        prepared,
+        matched,
         DecisionMode::Forward,
-        is_for_app(prepared),
+        is_for_app(matched),
         None,
     )
     .await?;
@@ -157,17 +175,19 @@ async fn order(
             ..ForwardOrder::default()
         });
     };
+
     let mut raised = Vec::new();
-    for other in &placement.forwarded_earlier {
-        raised.extend(raise_overtaker(conn, loader, prepared, other).await?);
+    for earlier in &placement.forwarded_earlier {
+        raised.extend(raise_forwarded_earlier(conn, loader, matched, earlier).await?);
     }
     for (other, placed) in placement.raised {
-        let stored = prepare_stored(conn, &prepared.source, other.seq, |_| false).await?;
+        let stored = prepare_stored(conn, &matched.source, other.seq, |_| false).await?;
         raised.extend(stored.and_then(|stored| RaisedEvent::new(stored, other.status, placed)));
     }
+
     let placed = HandlerPosition {
         sort_key: placement.sort_key.to_string(),
-        replayed_at: forced_replay(conn, &prepared.event, None).await?,
+        replayed_at: forced_replay(conn, &matched.event, None).await?,
         is_latest_only: false,
     };
     Ok(ForwardOrder {
@@ -177,27 +197,32 @@ async fn order(
     })
 }
 
-/// Gives a new key to an event that overtook one without a time, unless it is late.
-async fn raise_overtaker(
+/// Gives a new sort key to an event that arrived after the `untimed` one, but was forwarded before it.
+///
+/// Returns `None` if that event is late, or if it or its body is gone.
+async fn raise_forwarded_earlier(
     conn: &mut Conn<'_>,
     loader: &mut SnapshotLoader<'_>,
     untimed: &MatchedEvent,
-    other: &EventSummary,
+    earlier: &EventSummary,
 ) -> Result<Option<RaisedEvent>> {
-    let Some(prepared) = prepare_stored(conn, &untimed.source, other.seq, |_| false).await? else {
+    let Some(matched) = prepare_stored(conn, &untimed.source, earlier.seq, |_| false).await? else {
         return Ok(None);
     };
-    Ok(
-        match place(conn, loader, &prepared, DecisionMode::Forward, true, None).await? {
-            (comparison, Some(placement)) if !comparison.is_late() => {
-                let placed = HandlerPosition {
-                    sort_key: placement.sort_key.to_string(),
-                    replayed_at: None,
-                    is_latest_only: true,
-                };
-                RaisedEvent::new(prepared, other.status, placed)
-            }
-            _ => None,
-        },
-    )
+
+    let (comparison, placement) =
+        place(conn, loader, &matched, DecisionMode::Forward, true, None).await?;
+    let Some(placement) = placement else {
+        return Ok(None);
+    };
+    if comparison.is_late() {
+        return Ok(None);
+    }
+
+    let placed = HandlerPosition {
+        sort_key: placement.sort_key.to_string(),
+        replayed_at: None,
+        is_latest_only: true,
+    };
+    Ok(RaisedEvent::new(matched, earlier.status, placed))
 }

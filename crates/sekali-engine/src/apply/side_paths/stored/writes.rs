@@ -24,40 +24,40 @@ use crate::sources::source::Source;
 pub struct TableEvent {
     /// The event, under the entity that it would have today.
     pub origin: Origin,
-    /// Its source.
+    /// The event's source.
     pub source: Arc<Source>,
-    /// The private values of its body, which no message may quote.
+    /// The private values of the event's body, which no error message may quote.
     pub private: Private,
-    /// Its upserts, updates and deletes of each row, in the order of its effects.
+    /// The event's upserts, updates and deletes of each row, in the order of its effects.
     pub rows: BTreeMap<RowId, Vec<ComputedWrite>>,
-    /// What its statements, transitions and handlers write.
+    /// What the event's statements, transitions and handlers write.
     pub opaque: Vec<OpaqueWrite>,
-    /// The lists that it has in full, or whose parent it deletes.
+    /// The lists that the event has in full, or whose parent it deletes.
     pub lists: Vec<ListId>,
-    /// Those of them that delete unknown rows, each with the values of its parent's columns.
+    /// Those of `lists` that delete unknown rows, each with the values of its parent's columns.
     pub clearing_lists: Vec<(ListId, Vec<Cell>)>,
-    /// Whether it lacks a value that one of the table's effects needs.
+    /// Whether the event lacks a value that one of the table's effects needs.
     pub is_unusable: bool,
-    /// Whether it contradicts its signature, and so writes nothing.
+    /// Whether the event contradicts its signature, and so writes nothing.
     pub is_contradicted: bool,
     is_timed: bool,
 }
 
 /// A write whose values are known.
 pub struct ComputedWrite {
-    /// The effect that reads them.
+    /// The effect that reads the values from the event.
     pub effect: Arc<RowEffect>,
     /// The values.
     pub cells: Vec<Cell>,
-    /// The name of the list that it belongs to.
+    /// The name of the list that the row belongs to.
     pub list: Option<Arc<str>>,
-    /// The digests of its values in columns that name a parent.
+    /// The digests of the row's values in columns that name a parent.
     pub parents: Parents,
-    /// What it reports, if its effect has `states`.
+    /// The payment update, if the effect has `states`.
     pub report: Option<PaymentUpdate>,
 }
 
-/// A write whose values only the table has.
+/// A write whose values cannot be computed from the event, such as that of a statement or a handler. Only the table has them.
 #[derive(Clone)]
 pub struct OpaqueWrite {
     /// The rows that it may have written.
@@ -73,9 +73,9 @@ pub struct OpaqueWrite {
 /// The rows that a write may have changed.
 #[derive(Clone, PartialEq, Eq)]
 pub enum ChangedRows {
-    /// This one.
+    /// Exactly this row.
     Row(RowId),
-    /// Those that its entity's other events write, as is assumed of a handler.
+    /// The rows that the other events of the same entity write. This is assumed for a handler.
     Entity,
     /// Any row.
     Table,
@@ -90,45 +90,48 @@ impl TableEvent {
         seq: i64,
         table: &str,
     ) -> Result<Option<Self>> {
-        let prepared =
+        let matched =
             prepare_stored(conn, source, seq, |effect| effect.destination().is_none()).await?;
-        let (Some(prepared), Some(written)) = (
-            prepared,
-            loader.sources.tables().get(&table_identity(table)),
-        ) else {
+        let Some(matched) = matched else {
             return Ok(None);
         };
-        let ordered = EventWithValues::of(conn, loader.sources.tables(), &prepared)
+        let Some(written) = loader.sources.tables().get(&table_identity(table)) else {
+            return Ok(None);
+        };
+
+        let ordered = EventWithValues::of(conn, loader.sources.tables(), &matched)
             .await?
             .event;
         let mut event = Self {
             origin: ordered.origin(),
             source: source.clone(),
-            private: prepared.event.private.clone(),
+            private: matched.event.private.clone(),
             rows: BTreeMap::new(),
             opaque: Vec::new(),
             lists: Vec::new(),
             clearing_lists: Vec::new(),
             is_unusable: false,
-            is_contradicted: matches!(prepared.excluded, Some(Exclusion::Contradiction(_))),
+            is_contradicted: matches!(matched.excluded, Some(Exclusion::Contradiction(_))),
             is_timed: ordered.is_timed(),
         };
-        for ((index, plan), ordered) in prepared.plans.iter().zip(&ordered.plans) {
+
+        for ((index, plan), ordered_plan) in matched.plans.iter().zip(&ordered.plans) {
             let effect = &source.effects[*index];
             match plan {
                 Ok(plan) => {
                     event
-                        .add(conn, loader, (table, written), (effect, plan), ordered)
+                        .add_plan(conn, loader, (table, written), (effect, plan), ordered_plan)
                         .await?
                 }
                 Err(_) => event.is_unusable |= may_write(effect, table),
             }
         }
-        event.add_handlers(&prepared);
+        event.add_handlers(&matched);
         Ok(Some(event))
     }
 
-    async fn add(
+    /// Adds what one effect writes to the table. `plan` has the effect's values, and `ordered` the rows that they go to.
+    async fn add_plan(
         &mut self,
         conn: &mut Conn<'_>,
         loader: &mut SnapshotLoader<'_>,
@@ -136,35 +139,26 @@ impl TableEvent {
         (effect, plan): (&Effect, &EffectPlan),
         ordered: &order::Plan<'_>,
     ) -> Result<()> {
+        // A delete in any table also concerns this table, if the deleted row is the parent of one of its lists.
+        let row_change = plan.row().map(|row| row.effect.change());
+        let statement_change = effect
+            .statements()
+            .and_then(|sql| Some(sql.keyed_write()?.1.change));
+        let is_delete = matches!(row_change.or(statement_change), Some(RowChange::Delete));
+        if is_delete && let Some(parent_id) = ordered.row(0) {
+            self.add_lists_under(conn, loader, (name, table), parent_id)
+                .await?;
+        }
+
         let is_of_table = effect
             .key()
             .is_some_and(|key| key.shape.table == table_identity(name));
-        let change = plan.row().map(|row| row.effect.change()).or(effect
-            .statements()
-            .and_then(|sql| Some(sql.keyed_write()?.1.change)));
-        if let (Some(RowChange::Delete), Some(id)) = (change, ordered.row(0)) {
-            let under = loader
-                .ask(conn, |snapshot| snapshot.lists_under(id))
-                .await?;
-            for list in under {
-                if *list.table != table_identity(name) {
-                    continue;
-                }
-                if let Some(effect) = table.list(&list.name)
-                    && loader.snapshot.schema.deletes_unknown(&list)
-                {
-                    let parent = effect.parent_cells(conn, id).await;
-                    let parent = parent.step("read the foreign keys of a table")?;
-                    self.clearing_lists.push((list.clone(), parent));
-                }
-                self.lists.push(list);
-            }
-        }
         let id = if is_of_table {
             ordered.row(0).cloned()
         } else {
             None
         };
+
         match (plan, &ordered.action, id) {
             (EffectPlan::Row(row), PlanAction::Row(ordered), Some(id)) => {
                 let write = ComputedWrite {
@@ -189,7 +183,9 @@ impl TableEvent {
                     .await?
             }
             (EffectPlan::Transition(planned), _, id) => {
-                if let (Some(state), Some(id)) = (&planned.transition.column, id) {
+                if let Some(state) = &planned.transition.column
+                    && let Some(id) = id
+                {
                     let write = TableWrite {
                         change: RowChange::Update,
                         columns: vec![state.column().to_owned()],
@@ -212,11 +208,45 @@ impl TableEvent {
         Ok(())
     }
 
+    /// Adds the table's lists whose parent is the row that the event deletes.
+    async fn add_lists_under(
+        &mut self,
+        conn: &mut Conn<'_>,
+        loader: &mut SnapshotLoader<'_>,
+        (name, table): (&str, &WrittenTable),
+        parent_id: &RowId,
+    ) -> Result<()> {
+        let lists = loader
+            .ask(conn, |snapshot| snapshot.lists_under(parent_id))
+            .await?;
+        for list in lists {
+            if *list.table != table_identity(name) {
+                continue;
+            }
+            if let Some(effect) = table.list(&list.name)
+                && loader.snapshot.schema.deletes_unknown(&list)
+            {
+                let parent_cells = effect
+                    .parent_cells(conn, parent_id)
+                    .await
+                    .step("read the foreign keys of a table")?;
+                self.clearing_lists.push((list.clone(), parent_cells));
+            }
+            self.lists.push(list);
+        }
+        Ok(())
+    }
+
+    /// Adds the rows of a list, and the list itself if the event has all of its elements.
     fn add_list(&mut self, planned: &PlannedList, ordered: &ListPlan<'_>, schema: &OrderSchema) {
         let form = planned.effect.form_with(&ordered.effect.key.shape.columns);
-        let (Some(list), Some(form)) = (&ordered.values, form) else {
+        let Some(list) = &ordered.values else {
             return;
         };
+        let Some(form) = form else {
+            return;
+        };
+
         if !list.is_cut_short {
             self.lists.push(list.id.clone());
             if schema.deletes_unknown(&list.id) {
@@ -224,6 +254,7 @@ impl TableEvent {
                     .push((list.id.clone(), planned.parent.clone()));
             }
         }
+
         for (row, cells) in list.rows.iter().zip(&planned.rows) {
             let Some(id) = row.id.clone() else { continue };
             self.rows.entry(id).or_default().push(ComputedWrite {
@@ -236,7 +267,8 @@ impl TableEvent {
         }
     }
 
-    /// Adds statements that name no row. A condition such as `where id = :id` still shows which one they write.
+    /// Adds the writes of statements whose effect names no row.
+    /// A condition such as `where id = :id` can still show which row they write.
     async fn add_statements(
         &mut self,
         conn: &mut Conn<'_>,
@@ -245,10 +277,12 @@ impl TableEvent {
         planned: &PlannedStatements,
     ) -> Result<()> {
         for sql in planned.statements.all() {
+            // If it is not known what a statement changes, any mention of the table counts as a write to all of it.
             if sql.changes().is_none() && sql.names(name) {
                 self.opaque
                     .push(opaque(effect, ChangedRows::Table, TableWrite::ANYTHING));
             }
+
             for change in sql
                 .changes()
                 .into_iter()
@@ -278,13 +312,18 @@ impl TableEvent {
         Ok(())
     }
 
-    /// A handler counts as writing the whole row, unless the event's own upsert or delete says which columns.
-    fn add_handlers(&mut self, prepared: &MatchedEvent) {
-        let effects = prepared
+    /// Adds the event's handlers. Each counts as writing the whole row, unless the event has an upsert or delete in this table,
+    /// which then says which columns it writes.
+    fn add_handlers(&mut self, matched: &MatchedEvent) {
+        if !self.rows.is_empty() {
+            return;
+        }
+
+        let handlers = matched
             .plans
             .iter()
-            .map(|(index, _)| &prepared.source.effects[*index]);
-        let handlers = effects.filter(|effect| effect.is_handler() && self.rows.is_empty());
+            .map(|(index, _)| &matched.source.effects[*index])
+            .filter(|effect| effect.is_handler());
         self.opaque.extend(
             handlers.map(|effect| opaque(effect, ChangedRows::Entity, TableWrite::ANYTHING)),
         );
@@ -323,15 +362,23 @@ async fn pinned_row(
             .columns
             .iter()
             .zip(&key.lookups)
-            .map(|((name, _), lookup)| {
+            .map(|((name, _), key_lookup)| {
                 let (_, parameter) = change
                     .pinned
                     .iter()
                     .find(|(column, _)| column.eq_ignore_ascii_case(name))?;
-                let [own, theirs] = [lookup, &planned.statements.lookups[*parameter]]
-                    .map(|lookup| lookup.as_ref().map(|lookup| &lookup.shape));
-                (own == theirs).then(|| planned.cells[*parameter].clone())
+
+                // The parameter gives the key's value only if both use the same lookup, or neither uses one.
+                let parameter_lookup = &planned.statements.lookups[*parameter];
+                let key_shape = key_lookup.as_ref().map(|lookup| &lookup.shape);
+                let parameter_shape = parameter_lookup.as_ref().map(|lookup| &lookup.shape);
+                if key_shape == parameter_shape {
+                    Some(planned.cells[*parameter].clone())
+                } else {
+                    None
+                }
             });
+
         if let Some(cells) = cells.collect::<Option<Vec<Cell>>>() {
             return key
                 .identify(conn, &cells, offset)

@@ -10,7 +10,7 @@ use sekali_model::error::Failure;
 use sekali_model::event::StoredAnswer;
 use tokio::sync::oneshot;
 
-use super::{Applier, LeasedEvent, WaitingRequest, claimed, leases_of};
+use super::{Applier, LeasedEvent, WaitingRequest, claimed_event, leases_of};
 use crate::apply::prepare::{MatchedEvent, prepare};
 use crate::apply::worker::Worker;
 use crate::queue::claims::lock_leases;
@@ -25,19 +25,20 @@ impl Applier {
     pub async fn answer(
         &self,
         source: &str,
-        held: LeasedEvent,
+        leased: LeasedEvent,
         work: impl Future<Output = Result<StoredAnswer, Failure>> + Send,
     ) -> Result<()> {
         let requests = self.queues.get(source).ok_or(Error::Closed)?;
         let (answer, _) = oneshot::channel();
         let waiting = WaitingRequest {
             source: source.into(),
-            held,
-            since: Instant::now(),
+            leased,
+            queued_at: Instant::now(),
             is_caller_waiting: Arc::new(AtomicBool::new(true)),
             answer,
             byte_budget: None,
         };
+
         let leases = Mutex::new(leases_of([&waiting]));
         let result = tokio::select! {
             result = work => result,
@@ -61,22 +62,26 @@ impl Worker {
     ) -> Result<()> {
         let began = Instant::now();
         while began.elapsed() < self.claims.limits.lease && !lock_leases(leases).is_empty() {
-            let event = claimed(waiting);
-            let prepared = match (prepare(&self.sources, event, true), result.clone()) {
-                (Ok(prepared), Ok(answer)) => Ok(MatchedEvent {
+            let event = claimed_event(waiting);
+            let matched = match (prepare(&self.sources, event, true), result.clone()) {
+                (Ok(matched), Ok(answer)) => Ok(MatchedEvent {
                     answer: Some(answer),
-                    ..prepared
+                    ..matched
                 }),
-                (Ok(prepared), Err(failure)) => Err((prepared.event, failure)),
+                (Ok(matched), Err(failure)) => Err((matched.event, failure)),
                 (Err(refused), _) => Err(*refused),
             };
-            match prepared {
-                Ok(prepared) => self.apply(&[prepared].into(), leases).await,
+
+            match matched {
+                Ok(matched) => self.apply(&[matched].into(), leases).await,
                 Err((event, failure)) => {
                     self.fail(&event, leases, &failure, Duration::ZERO).await;
                 }
             }
-            if !lock_leases(leases).take_answered().is_empty() {
+
+            // The request gets a result only once that result is stored.
+            let is_stored = !lock_leases(leases).take_answered().is_empty();
+            if is_stored {
                 return Ok(());
             }
             tokio::time::sleep(STORE_RETRY_DELAY).await;
