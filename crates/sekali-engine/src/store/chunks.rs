@@ -24,11 +24,13 @@ pub(super) use table::{ChunkTable, OF_EVENTS, OF_MESSAGES};
 pub(super) struct FreeChunk {
     pub(super) id: i64,
     pub(super) source: Arc<str>,
-    /// The sequence numbers of its events.
+    /// The sequence numbers of the chunk's events.
     pub(super) seqs: Vec<i64>,
+    /// The total size of the events' bodies.
     pub(super) bytes: i64,
+    /// When the first event arrived, in milliseconds UTC.
     pub(super) received_at: i64,
-    /// Whether another worker's lease on it expired.
+    /// Whether another worker leased the chunk and let the lease expire.
     pub(super) is_expired: bool,
 }
 
@@ -36,8 +38,11 @@ pub(super) struct FreeChunk {
 #[derive(Clone, Debug)]
 pub(crate) struct ChunkRemainder {
     id: i64,
+    /// The token of the chunk's lease.
     token: String,
+    /// The text for the column `seqs`.
     seqs: String,
+    /// The number of unfinished events. At 0, the chunk is deleted.
     events: i64,
 }
 
@@ -47,22 +52,26 @@ impl ChunkRemainder {
             id,
             token: token.to_owned(),
             seqs: format_seqs(seqs),
-            events: len(seqs),
+            events: event_count(seqs),
         }
     }
 }
 
 /// A chunk to insert.
 pub(super) struct NewChunk<'p> {
+    /// The source of the events, or the destination of the messages.
     pub(super) source: &'p str,
     pub(super) seqs: Vec<i64>,
+    /// The total size of the bodies.
     pub(super) bytes: i64,
+    /// When the first event arrived, or the messages were written, in milliseconds UTC.
     pub(super) received_at: i64,
 }
 
 /// A lease's expiry time and token.
 #[derive(Clone, Copy)]
 pub(super) struct Lease<'l> {
+    /// When the lease expires, in milliseconds UTC on the database's clock.
     pub(super) until: i64,
     pub(super) token: &'l str,
 }
@@ -71,7 +80,7 @@ pub(super) struct Lease<'l> {
 pub(crate) struct EncodedChunk<'p>(pub(super) NewChunk<'p>, String);
 
 impl<'p> EncodedChunk<'p> {
-    /// Returns its source or destination, and the sequence numbers in it.
+    /// Returns the chunk's source or destination, and its sequence numbers.
     pub(crate) fn content(&self) -> (&'p str, &[i64]) {
         (self.0.source, &self.0.seqs)
     }
@@ -84,6 +93,7 @@ impl<'p> From<NewChunk<'p>> for EncodedChunk<'p> {
     }
 }
 
+/// Returns the values with which a chunk is inserted.
 fn row<'r>(
     EncodedChunk(chunk, seqs): &'r EncodedChunk<'_>,
     lease: Option<&Lease<'r>>,
@@ -91,7 +101,7 @@ fn row<'r>(
     [
         Value::Text(chunk.source),
         Value::Text(seqs),
-        len(&chunk.seqs).into(),
+        event_count(&chunk.seqs).into(),
         chunk.bytes.into(),
         chunk.received_at.into(),
         lease.map(|lease| lease.until).into(),
@@ -103,11 +113,15 @@ impl ChunkTable {
     /// Builds the insert for chunks that any worker may claim.
     pub(super) fn queue<'p>(&'static self, chunks: &'p [EncodedChunk<'_>]) -> BulkWrite<'p> {
         let mut rows = ValueRows::with_capacity(7, chunks.len());
-        chunks.iter().for_each(|chunk| rows.push(row(chunk, None)));
-        BulkWrite::insert(&self.new, rows)
+        for chunk in chunks {
+            rows.push(row(chunk, None));
+        }
+        BulkWrite::insert(&self.insert, rows)
     }
 
-    /// Runs the writes in `before`, and inserts a chunk that is already leased. Returns their row counts and its id.
+    /// Runs the writes in `before`, and inserts a chunk that is already leased, in one round trip.
+    ///
+    /// Returns the row count of each write, and the id of the chunk.
     pub(super) async fn queue_leased(
         &'static self,
         conn: &mut Conn<'_>,
@@ -117,10 +131,12 @@ impl ChunkTable {
     ) -> Result<(Vec<u64>, Option<i64>), DbError> {
         let mut rows = ValueRows::with_capacity(7, 1);
         rows.push(row(chunk, Some(lease)));
-        conn.insert_after(before, &self.new, rows).await
+        conn.insert_after(before, &self.insert, rows).await
     }
 
     /// Locks the oldest free chunks of each `(source, lowest id, limit)`. Returns each chunk with its source's index.
+    ///
+    /// Chunks that another claim has locked are skipped, so claims do not wait for each other.
     pub(super) async fn lock_free<'s>(
         &'static self,
         conn: &mut Conn<'_>,
@@ -129,16 +145,17 @@ impl ChunkTable {
     ) -> Result<Vec<(usize, FreeChunk)>> {
         let mut rows = ValueRows::with_capacity(4, sources.len());
         let mut names = Vec::with_capacity(sources.len());
-        for (source, from, limit) in sources {
+        for (source, lowest_id, limit) in sources {
             names.push(source);
             rows.push([
                 Value::Text(source),
-                from.into(),
+                lowest_id.into(),
                 now_ms.into(),
                 limit.into(),
             ]);
         }
-        let found = conn.select_all(&self.free, &rows, |index, row| {
+
+        let found = conn.select_all(&self.lock_free, &rows, |index, row| {
             let chunk = from_row!(row => FreeChunk {
                 id,
                 source: names[index].clone(),
@@ -151,7 +168,7 @@ impl ChunkTable {
         found.await.step("find queue chunks")
     }
 
-    /// Leases chunks that this transaction has locked.
+    /// Builds the update that leases chunks. This transaction must have locked them.
     pub(super) fn lease<'l>(
         &'static self,
         chunks: &[&FreeChunk],
@@ -165,98 +182,109 @@ impl ChunkTable {
         BulkWrite::update(&self.lease, rows)
     }
 
-    /// Moves the `first` events of a locked chunk into a new leased chunk. Returns its id and events.
+    /// Moves the first `count` events of a locked chunk into a new leased chunk. Returns the new chunk's id and events.
+    ///
+    /// The other events stay in the old chunk, which is still free and keeps its place in the queue.
+    ///
+    /// Example: a chunk has the events 1 to 100, and a claim may take 30. The claim leases a new chunk with 1 to 30, and the next
+    /// claim finds 31 to 100 in the old one.
     pub(super) async fn split(
         &'static self,
         conn: &mut Conn<'_>,
         chunk: &FreeChunk,
-        first: usize,
+        count: usize,
         lease: &Lease<'_>,
     ) -> Result<(i64, Vec<i64>)> {
         const STEP: &str = "split a queue chunk";
-        let (taken, rest) = chunk.seqs.split_at(first);
+        let (taken, rest) = chunk.seqs.split_at(count);
         // An estimate. Individual sizes are unknown here, and the value only limits the size of the next claim.
-        let bytes = chunk.bytes / len(&chunk.seqs).max(1) * len(taken);
+        let taken_bytes = chunk.bytes / event_count(&chunk.seqs).max(1) * event_count(taken);
+
         let rest_text = format_seqs(rest);
-        let mut rows = ValueRows::with_capacity(4, 1);
-        rows.push([
+        let mut rest_row = ValueRows::with_capacity(4, 1);
+        rest_row.push([
             chunk.id.into(),
             Value::Text(&rest_text),
-            len(rest).into(),
-            (chunk.bytes - bytes).into(),
+            event_count(rest).into(),
+            (chunk.bytes - taken_bytes).into(),
         ]);
-        let new = EncodedChunk::from(NewChunk {
+        let shrink_old_chunk = [BulkWrite::update(&self.shrink_free, rest_row)];
+
+        let new_chunk = EncodedChunk::from(NewChunk {
             source: &chunk.source,
             seqs: taken.to_vec(),
-            bytes,
+            bytes: taken_bytes,
             received_at: chunk.received_at,
         });
-        let id = self
-            .queue_leased(
-                conn,
-                &[BulkWrite::update(&self.shrink_free, rows)],
-                &new,
-                lease,
-            )
+        let (_, id) = self
+            .queue_leased(conn, &shrink_old_chunk, &new_chunk, lease)
             .await
-            .step(STEP)?
-            .1
-            .ok_or(Error::LostLease { seq: taken[0] })?;
+            .step(STEP)?;
+        let id = id.ok_or(Error::LostLease { seq: taken[0] })?;
         Ok((id, taken.to_vec()))
     }
 
-    /// Shrinks leased chunks to their unfinished events and deletes empty ones.
+    /// Builds two writes: an update that shrinks leased chunks to their unfinished events, and a delete for the empty chunks.
     ///
-    /// The leases are extended to `until`, or released if it is `None`.
-    pub(super) fn keep<'l>(
+    /// The leases are extended to `until_ms`, or released if it is `None`. Both writes check the lease's token. So if their row
+    /// counts add up to less than `remainders.len()`, another worker has taken over a chunk.
+    pub(super) fn shrink_or_delete<'l>(
         &'static self,
-        left: &'l [ChunkRemainder],
-        until: Option<i64>,
+        remainders: &'l [ChunkRemainder],
+        until_ms: Option<i64>,
     ) -> [BulkWrite<'l>; 2] {
-        let (mut kept, mut done) = (
-            ValueRows::with_capacity(6, 0),
-            ValueRows::with_capacity(2, 0),
-        );
-        for left in left {
-            let (id, token) = (left.id.into(), Value::Text(&left.token));
-            match left.events {
-                0 => done.push([id, token]),
-                events => kept.push([
-                    id,
-                    token,
-                    Value::Text(&left.seqs),
-                    events.into(),
-                    until.into(),
-                    until.map(|_| &*left.token).into(),
-                ]),
+        let mut to_shrink = ValueRows::with_capacity(6, 0);
+        let mut to_delete = ValueRows::with_capacity(2, 0);
+        for remainder in remainders {
+            let id = remainder.id.into();
+            let token = Value::Text(&remainder.token);
+            if remainder.events == 0 {
+                to_delete.push([id, token]);
+                continue;
             }
+
+            let is_released = until_ms.is_none();
+            let new_token = if is_released {
+                None
+            } else {
+                Some(&*remainder.token)
+            };
+            to_shrink.push([
+                id,
+                token,
+                Value::Text(&remainder.seqs),
+                remainder.events.into(),
+                until_ms.into(),
+                new_token.into(),
+            ]);
         }
+
         [
-            BulkWrite::update(&self.keep, kept),
-            BulkWrite::delete(&self.done, done),
+            BulkWrite::update(&self.shrink_leased, to_shrink),
+            BulkWrite::delete(&self.delete_leased, to_delete),
         ]
     }
 
-    /// Extends the leases on these chunks.
+    /// Builds the update that extends the leases on the chunks with these ids.
     pub(super) fn renew<'l>(
         &'static self,
-        chunks: impl Iterator<Item = i64>,
+        chunk_ids: impl Iterator<Item = i64>,
         lease: &Lease<'l>,
     ) -> BulkWrite<'l> {
         let mut rows = ValueRows::with_capacity(3, 0);
-        for id in chunks {
+        for id in chunk_ids {
             rows.push([id.into(), Value::Text(lease.token), lease.until.into()]);
         }
         BulkWrite::update(&self.renew, rows)
     }
 
-    /// Deletes chunks that this transaction has locked.
-    pub(super) fn remove(&'static self, chunks: &[&FreeChunk]) -> BulkWrite<'static> {
+    /// Builds the delete for chunks that this transaction has locked.
+    pub(super) fn delete(&'static self, chunks: &[&FreeChunk]) -> BulkWrite<'static> {
         let ids = chunks.iter().map(|chunk| chunk.id);
-        BulkWrite::delete(&self.remove, ids.collect())
+        BulkWrite::delete(&self.delete_locked, ids.collect())
     }
 
-    /// Expires all leases.
+    /// Ends all leases on chunks now. Returns how many there were.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
         conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
             .await
@@ -267,11 +295,11 @@ impl ChunkTable {
     pub(super) async fn bounds(
         &'static self,
         conn: &mut Conn<'_>,
-        from: &[(Arc<str>, QueueHead)],
+        heads: &[(Arc<str>, QueueHead)],
     ) -> Result<Vec<Option<(i64, i64)>>> {
-        let mut rows = ValueRows::with_capacity(2, from.len());
-        for (source, from) in from {
-            rows.push([Value::Text(source), from.chunk.into()]);
+        let mut rows = ValueRows::with_capacity(2, heads.len());
+        for (source, head) in heads {
+            rows.push([Value::Text(source), head.chunk.into()]);
         }
         conn.select_all(&self.bounds, &rows, |_, row| {
             Ok(row.get::<Option<i64>>("first_id")?.zip(row.get("last_id")?))
@@ -285,25 +313,32 @@ const NEWEST: &str = "select seqs from webhook_parcels where source = ? order by
 // Sources are visited one by one, because not every database can scan the chunks of all sources in id order.
 const NEXT_SOURCE: &str = "select min(source) from webhook_parcels where source > ?";
 
-/// Lists the events in the newest chunks of one source or of all. Returns at least `len`, if there are that many.
+/// Lists the events in the newest chunks of one source, or of all sources.
+///
+/// Returns at least `min_len` events, if that many are queued.
 pub(super) async fn newest(
     conn: &mut Conn<'_>,
     source: Option<&str>,
-    len: usize,
+    min_len: usize,
 ) -> Result<Vec<i64>> {
     const STEP: &str = "read queue chunks";
-    let limit = i64::try_from(len).unwrap_or(i64::MAX);
-    let (mut found, mut next) = (Vec::new(), source.map(str::to_owned));
-    if source.is_none() {
-        next = source_after(conn, "").await.step(STEP)?;
-    }
-    while let Some(name) = next.filter(|_| found.len() < len) {
+    let limit = i64::try_from(min_len).unwrap_or(i64::MAX);
+    let mut next_source = match source {
+        Some(source) => Some(source.to_owned()),
+        None => source_after(conn, "").await.step(STEP)?,
+    };
+
+    let mut found = Vec::new();
+    while let Some(name) = next_source
+        && found.len() < min_len
+    {
         let values = [Value::Text(&name), limit.into()];
         let seqs = conn.query(NEWEST, &values, |row| {
             Ok(parse_seqs(&row.get::<String>("seqs")?))
         });
         found.extend(seqs.await.step(STEP)?.concat());
-        next = match source {
+
+        next_source = match source {
             Some(_) => None,
             None => source_after(conn, &name).await.step(STEP)?,
         };
@@ -311,13 +346,14 @@ pub(super) async fn newest(
     Ok(found)
 }
 
+/// Returns the first source that sorts after `name` and has a chunk.
 async fn source_after(conn: &mut Conn<'_>, name: &str) -> Result<Option<String>, DbError> {
     let values = [Value::Text(name)];
     let next = conn.query_value::<Option<String>>(NEXT_SOURCE, &values);
     Ok(next.await?.flatten())
 }
 
-fn len(seqs: &[i64]) -> i64 {
+fn event_count(seqs: &[i64]) -> i64 {
     i64::try_from(seqs.len()).unwrap_or(i64::MAX)
 }
 

@@ -3,6 +3,10 @@
 //! A claim writes the lease on the chunk's row, or on the event's row if the event is scheduled. It commits before
 //! anything is applied, so an event that crashes the process still uses up an attempt. The claimed events are read
 //! afterwards, in a separate transaction that can be retried ([`super::leases`]).
+//!
+//! Leases and due times use the database's clock, so nodes whose own clocks differ still agree on when a lease ends.
+//!
+//! The relay claims messages with the same code. For messages, read "destination" for "source".
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -27,6 +31,7 @@ pub(crate) struct FairShare {
     pub(crate) source: Arc<str>,
     /// Maximum number of events.
     pub(crate) max_len: usize,
+    /// Where the claim starts to scan.
     pub(crate) from: QueueHead,
 }
 
@@ -35,7 +40,7 @@ pub(crate) struct FairShare {
 pub(crate) struct QueueHead {
     /// No chunk has a lower id.
     pub(crate) chunk: i64,
-    /// No scheduled event is due earlier.
+    /// No scheduled event is due before this time, in milliseconds UTC.
     pub(crate) due_at: i64,
 }
 
@@ -45,6 +50,7 @@ impl FairShare {
         i64::try_from(self.max_len).unwrap_or(i64::MAX)
     }
 
+    /// Returns how many chunks the claim reads. Each has at least one event, so more than `max_len` cannot be used.
     fn chunk_limit(&self) -> i64 {
         self.limit().min(MAX_CHUNKS)
     }
@@ -55,9 +61,12 @@ pub(crate) struct ClaimDueWork {
     pub(crate) queue: &'static QueueTables,
     /// The sources, in the order in which they are served.
     pub(crate) shares: Vec<FairShare>,
+    /// The claim takes nothing more once it has this many events.
     pub(crate) max_len: usize,
+    /// The claim takes nothing more once the bodies reach this size.
     pub(crate) max_bytes: i64,
     pub(crate) lease_ms: i64,
+    /// The token of all leases of this claim.
     pub(crate) token: String,
 }
 
@@ -74,32 +83,39 @@ impl Transaction for ClaimDueWork {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Leases> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut offers: Vec<ClaimableRows> = self
-            .shares
-            .iter()
-            .map(|_| ClaimableRows::default())
-            .collect();
-        for (index, scheduled) in self
-            .queue
-            .scheduled
-            .lock_due(conn, &self.shares, now)
-            .await?
-        {
-            offers[index].scheduled.push(scheduled);
-        }
-        let shares = self
-            .shares
-            .iter()
-            .map(|share| (&share.source, share.from.chunk, share.chunk_limit()));
-        for (index, chunk) in self.queue.chunks.lock_free(conn, shares, now).await? {
-            offers[index].chunks.push(chunk);
-        }
-        self.take(conn, &offers, now).await
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let claimable = self.lock_claimable(conn, now_ms).await?;
+        let selection = self.select(&claimable);
+        let chunks = self
+            .write_leases(conn, &claimable, &selection, now_ms)
+            .await?;
+
+        let claimable_count: usize = claimable.iter().map(ClaimableRows::row_count).sum();
+        // A chunk that was split is still in the queue, so it does not count as taken.
+        let taken_count = selection.scheduled.len() + selection.whole_chunks.len();
+
+        Ok(Leases {
+            queue_places: self.queue_places(&claimable),
+            claimed_at: now_ms,
+            token: self.token.clone(),
+            chunks,
+            arrivals: selection
+                .whole_chunks
+                .iter()
+                .map(|chunk| (chunk.id, chunk.received_at))
+                .collect(),
+            deadline: LeaseDeadline::default(),
+            is_takeover: selection.is_takeover,
+            is_more: claimable_count > taken_count,
+            waiting: selection.backlogged_sources,
+            answers: HashMap::new(),
+            answered: Arc::default(),
+            scheduled: selection.scheduled,
+        })
     }
 }
 
-/// The claimable rows of one source.
+/// The rows of one source that a claim has locked, and may lease.
 #[derive(Default)]
 struct ClaimableRows {
     scheduled: Vec<ScheduledRow>,
@@ -107,143 +123,184 @@ struct ClaimableRows {
 }
 
 impl ClaimableRows {
-    /// Returns whether a query hit its limit, so that the source may have more.
-    fn fills(&self, share: &FairShare) -> bool {
+    fn row_count(&self) -> usize {
+        self.scheduled.len() + self.chunks.len()
+    }
+
+    /// Returns whether a query hit its limit, so that the source may have more rows than these.
+    fn hit_limit(&self, share: &FairShare) -> bool {
         let is_full = |len: usize, limit: i64| i64::try_from(len).is_ok_and(|len| len >= limit);
         is_full(self.chunks.len(), share.chunk_limit())
             || is_full(self.scheduled.len(), share.limit())
     }
 }
 
-/// The rows that a claim selected from the offers.
+/// The claimable rows that a claim leases.
 #[derive(Default)]
-struct ClaimSelection<'o> {
+struct ClaimSelection<'c> {
+    /// The `seq` of each scheduled event.
     scheduled: Vec<i64>,
-    whole: Vec<&'o FreeChunk>,
+    whole_chunks: Vec<&'c FreeChunk>,
     /// Chunks to split, each with the number of events to take.
-    splits: Vec<(&'o FreeChunk, usize)>,
+    splits: Vec<(&'c FreeChunk, usize)>,
+    /// The number of selected events.
     len: usize,
+    /// The size of their bodies. A chunk that is split counts in full.
     bytes: i64,
+    /// Whether the selection is one event whose previous lease expired.
     is_takeover: bool,
-    waiting: Vec<Arc<str>>,
+    /// The sources that have, or may have, more work than was selected.
+    backlogged_sources: Vec<Arc<str>>,
 }
 
 impl ClaimDueWork {
-    async fn take(
-        &self,
-        conn: &mut Conn<'_>,
-        offers: &[ClaimableRows],
-        now: i64,
-    ) -> Result<Leases> {
-        let all = || offers.iter().flat_map(|offer| &offer.chunks);
-        let expired: Vec<&FreeChunk> = all().filter(|chunk| chunk.is_expired).collect();
-        let selection = self.choose(offers);
-        let lease = Lease {
-            until: now.saturating_add(self.lease_ms),
-            token: &self.token,
-        };
+    /// Locks the due scheduled events and the free chunks. Returns one entry for each of `self.shares`.
+    async fn lock_claimable(&self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<ClaimableRows>> {
         let QueueTables {
             chunks, scheduled, ..
         } = self.queue;
-        let changes = [
-            scheduled.schedule(&expired, now),
-            chunks.remove(&expired),
-            scheduled.take(selection.scheduled.iter().map(|seq| (*seq, lease))),
-            chunks.lease(&selection.whole, &lease),
-        ];
-        conn.change_all(&changes).await.step(Self::STEP)?;
-        let mut taken: Vec<(i64, Vec<i64>)> = selection
-            .whole
+        let mut claimable: Vec<ClaimableRows> = self
+            .shares
             .iter()
-            .map(|chunk| (chunk.id, chunk.seqs.clone()))
+            .map(|_| ClaimableRows::default())
             .collect();
-        for (chunk, len) in &selection.splits {
-            taken.push(chunks.split(conn, chunk, *len, &lease).await?);
+
+        for (index, row) in scheduled.lock_due(conn, &self.shares, now_ms).await? {
+            claimable[index].scheduled.push(row);
         }
-        let offered = offers
+
+        let sources = self
+            .shares
             .iter()
-            .map(|offer| offer.scheduled.len() + offer.chunks.len());
-        let chosen = selection.scheduled.len() + selection.whole.len();
-        let places = offers.iter().zip(&self.shares).flat_map(|(offer, share)| {
-            offer.scheduled.iter().map(|row| {
-                let (source, due_at) = (share.source.clone(), row.due_at);
-                (row.seq, QueuePlace { source, due_at })
-            })
-        });
-        Ok(Leases {
-            places: places.collect(),
-            claimed_at: now,
-            token: self.token.clone(),
-            chunks: taken,
-            arrivals: selection
-                .whole
-                .iter()
-                .map(|chunk| (chunk.id, chunk.received_at))
-                .collect(),
-            deadline: LeaseDeadline::default(),
-            is_takeover: selection.is_takeover,
-            is_more: offered.sum::<usize>() > chosen,
-            waiting: selection.waiting,
-            answers: HashMap::new(),
-            answered: Arc::default(),
-            scheduled: selection.scheduled,
-        })
+            .map(|share| (&share.source, share.from.chunk, share.chunk_limit()));
+        for (index, chunk) in chunks.lock_free(conn, sources, now_ms).await? {
+            claimable[index].chunks.push(chunk);
+        }
+        Ok(claimable)
     }
 
-    /// Divides the claim evenly among the sources that have work, then fills any remaining capacity.
+    /// Chooses the rows to lease. Divides the claim evenly among the sources that have work, then fills any remaining capacity.
     ///
-    /// An event whose worker died is claimed alone. It may have caused the crash, and another crash must not use up the
-    /// attempts of other events.
-    fn choose<'o>(&self, offers: &'o [ClaimableRows]) -> ClaimSelection<'o> {
-        let scheduled = || offers.iter().flat_map(|offer| &offer.scheduled);
-        if let Some(expired) = scheduled().find(|scheduled| scheduled.is_expired) {
+    /// Example: the claim may take 10 events, and so may each source. `a` has 20 scheduled events and `b` has 2. The first pass
+    /// takes 5 of `a` and both of `b`. The second takes 3 more of `a`, which is then reported as backlogged.
+    fn select<'c>(&self, claimable: &'c [ClaimableRows]) -> ClaimSelection<'c> {
+        // An event whose worker died is claimed alone. It may have caused the crash, and another crash must not use up the
+        // attempts of other events.
+        let mut all_scheduled = claimable.iter().flat_map(|rows| &rows.scheduled);
+        if let Some(expired) = all_scheduled.find(|row| row.is_expired) {
             return ClaimSelection {
                 scheduled: vec![expired.seq],
                 is_takeover: true,
                 ..ClaimSelection::default()
             };
         }
-        let has_any =
-            |offer: &&ClaimableRows| !offer.scheduled.is_empty() || !offer.chunks.is_empty();
-        let active = offers.iter().filter(has_any).count().max(1);
-        let even_share = self.max_len.div_ceil(active);
+
+        let sources_with_work = claimable.iter().filter(|rows| rows.row_count() > 0).count();
+        let even_share = self.max_len.div_ceil(sources_with_work.max(1));
+
         let mut selection = ClaimSelection::default();
-        let mut cursors: Vec<OfferCursor<'o>> = offers.iter().map(OfferCursor::over).collect();
-        for limit in [even_share, self.max_len] {
+        let mut cursors: Vec<ClaimCursor<'c>> = claimable.iter().map(ClaimCursor::new).collect();
+        for limit_of_pass in [even_share, self.max_len] {
             for (cursor, share) in cursors.iter_mut().zip(&self.shares) {
-                let limit = limit.min(share.max_len);
-                while cursor.taken < limit
-                    && self.has_room(&selection)
-                    && cursor.take(&mut selection, limit)
-                {}
+                let limit = limit_of_pass.min(share.max_len);
+                while cursor.taken < limit && self.has_room(&selection) {
+                    let took_any = cursor.take_next(&mut selection, limit);
+                    if !took_any {
+                        break;
+                    }
+                }
             }
         }
-        let waiting = cursors
-            .iter()
-            .zip(offers)
-            .zip(&self.shares)
-            .filter(|((cursor, offer), share)| cursor.has_more() || offer.fills(share));
-        selection.waiting = waiting.map(|(_, share)| share.source.clone()).collect();
+
+        for ((cursor, rows), share) in cursors.iter().zip(claimable).zip(&self.shares) {
+            if cursor.has_more() || rows.hit_limit(share) {
+                selection.backlogged_sources.push(share.source.clone());
+            }
+        }
         selection
     }
 
+    /// Returns whether the claim may take more. An empty claim always may, whatever the limits are.
     fn has_room(&self, selection: &ClaimSelection<'_>) -> bool {
         selection.len == 0 || (selection.len < self.max_len && selection.bytes < self.max_bytes)
     }
+
+    /// Leases the selected rows, and breaks up the chunks whose lease expired. Returns the id and events of each leased chunk.
+    async fn write_leases(
+        &self,
+        conn: &mut Conn<'_>,
+        claimable: &[ClaimableRows],
+        selection: &ClaimSelection<'_>,
+        now_ms: i64,
+    ) -> Result<Vec<(i64, Vec<i64>)>> {
+        let QueueTables {
+            chunks, scheduled, ..
+        } = self.queue;
+        let lease = Lease {
+            until: now_ms.saturating_add(self.lease_ms),
+            token: &self.token,
+        };
+
+        // A chunk whose lease expired is not leased again, because any of its events may have crashed the worker. The chunk is
+        // deleted and its events are scheduled, so that later claims take them one at a time.
+        //
+        // Example: a worker leases a chunk with the events 1, 2 and 3, and event 2 crashes the process. Each of the three loses one
+        // attempt. Then 1 and 3 are applied, and only 2 uses up its other attempts.
+        let expired_chunks: Vec<&FreeChunk> = claimable
+            .iter()
+            .flat_map(|rows| &rows.chunks)
+            .filter(|chunk| chunk.is_expired)
+            .collect();
+        let changes = [
+            scheduled.schedule_expired(&expired_chunks, now_ms),
+            chunks.delete(&expired_chunks),
+            scheduled.take(selection.scheduled.iter().map(|seq| (*seq, lease))),
+            chunks.lease(&selection.whole_chunks, &lease),
+        ];
+        conn.change_all(&changes).await.step(Self::STEP)?;
+
+        let mut leased_chunks: Vec<(i64, Vec<i64>)> = selection
+            .whole_chunks
+            .iter()
+            .map(|chunk| (chunk.id, chunk.seqs.clone()))
+            .collect();
+        for (chunk, count) in &selection.splits {
+            leased_chunks.push(chunks.split(conn, chunk, *count, &lease).await?);
+        }
+        Ok(leased_chunks)
+    }
+
+    /// Returns the source and due time that each scheduled event had before the claim, by `seq`.
+    fn queue_places(&self, claimable: &[ClaimableRows]) -> HashMap<i64, QueuePlace> {
+        let places = claimable
+            .iter()
+            .zip(&self.shares)
+            .flat_map(|(rows, share)| {
+                rows.scheduled.iter().map(|row| {
+                    let place = QueuePlace {
+                        source: share.source.clone(),
+                        due_at_ms: row.due_at_ms,
+                    };
+                    (row.seq, place)
+                })
+            });
+        places.collect()
+    }
 }
 
-/// A claim's progress through one source's offer.
-struct OfferCursor<'o> {
-    scheduled: std::slice::Iter<'o, ScheduledRow>,
-    chunks: std::iter::Peekable<std::slice::Iter<'o, FreeChunk>>,
+/// A claim's progress through the claimable rows of one source.
+struct ClaimCursor<'c> {
+    scheduled: std::slice::Iter<'c, ScheduledRow>,
+    chunks: std::iter::Peekable<std::slice::Iter<'c, FreeChunk>>,
+    /// The number of events that the claim has selected from this source.
     taken: usize,
 }
 
-impl<'o> OfferCursor<'o> {
-    fn over(offer: &'o ClaimableRows) -> Self {
+impl<'c> ClaimCursor<'c> {
+    fn new(rows: &'c ClaimableRows) -> Self {
         Self {
-            scheduled: offer.scheduled.iter(),
-            chunks: offer.chunks.iter().peekable(),
+            scheduled: rows.scheduled.iter(),
+            chunks: rows.chunks.iter().peekable(),
             taken: 0,
         }
     }
@@ -252,33 +309,42 @@ impl<'o> OfferCursor<'o> {
         self.scheduled.len() + self.chunks.len() > 0
     }
 
-    /// Selects the next scheduled event or chunk, and returns `false` if none fits.
+    /// Selects the next scheduled event, or else the next chunk. Returns `false` if nothing is left that fits within `limit`.
     ///
     /// A chunk that is too large is split only if the source would otherwise get nothing.
-    fn take(&mut self, selection: &mut ClaimSelection<'o>, limit: usize) -> bool {
+    fn take_next(&mut self, selection: &mut ClaimSelection<'c>, limit: usize) -> bool {
         if let Some(scheduled) = self.scheduled.next() {
             selection.scheduled.push(scheduled.seq);
-            selection.bytes += scheduled.bytes;
-            selection.len += 1;
-            self.taken += 1;
+            self.count(selection, 1, scheduled.bytes);
             return true;
         }
+
+        // Skip expired chunks, which `write_leases` breaks up.
         while self.chunks.next_if(|chunk| chunk.is_expired).is_some() {}
+
         let room = limit - self.taken;
-        let (bytes, len) =
-            if let Some(chunk) = self.chunks.next_if(|chunk| chunk.seqs.len() <= room) {
-                selection.whole.push(chunk);
-                (chunk.bytes, chunk.seqs.len())
-            } else if let Some(chunk) = self.chunks.peek().filter(|_| self.taken == 0) {
-                selection.splits.push((chunk, room));
-                (chunk.bytes, room)
-            } else {
-                return false;
-            };
+        if let Some(chunk) = self.chunks.next_if(|chunk| chunk.seqs.len() <= room) {
+            selection.whole_chunks.push(chunk);
+            self.count(selection, chunk.seqs.len(), chunk.bytes);
+            return true;
+        }
+
+        // The cursor stays on a chunk that is split, so `has_more` reports the rest of that chunk.
+        if let Some(&chunk) = self.chunks.peek()
+            && self.taken == 0
+        {
+            selection.splits.push((chunk, room));
+            self.count(selection, room, chunk.bytes);
+            return true;
+        }
+        false
+    }
+
+    /// Counts selected events against the limits of the claim and of the source.
+    fn count(&mut self, selection: &mut ClaimSelection<'c>, events: usize, bytes: i64) {
         selection.bytes += bytes;
-        selection.len += len;
-        self.taken += len;
-        true
+        selection.len += events;
+        self.taken += events;
     }
 }
 
@@ -297,12 +363,14 @@ impl Transaction for ReleaseLeases {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let (left, taken) = (self.taken.left(), &self.taken);
-        let [kept, done] = self.queue.chunks.keep(&left, None);
-        let due = self.due_times(conn, now).await?;
-        let scheduled = self.queue.scheduled.release(&due, &taken.token);
-        conn.change_all(&[kept, done, scheduled])
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let remainders = self.taken.remainders();
+        let [shrink_chunks, delete_chunks] = self.queue.chunks.shrink_or_delete(&remainders, None);
+
+        let due_times = self.due_times(conn, now_ms).await?;
+        let release_scheduled = self.queue.scheduled.release(&due_times, &self.taken.token);
+
+        conn.change_all(&[shrink_chunks, delete_chunks, release_scheduled])
             .await
             .step(Self::STEP)
             .map(drop)
@@ -310,39 +378,59 @@ impl Transaction for ReleaseLeases {
 }
 
 impl ReleaseLeases {
-    /// Returns each scheduled row with its new due time.
+    /// Returns the `seq` of each scheduled row, with its new due time in milliseconds UTC.
     ///
-    /// A row cannot simply get its old time back, because a node's low-water mark may have passed it. No mark passes a row
-    /// that is still due. So the row gets the time of the next due row, which stays locked until the commit.
-    async fn due_times(&self, conn: &mut Conn<'_>, now: i64) -> Result<Vec<(i64, i64)>> {
+    /// A row cannot simply get its old time back. A node's low-water mark may have passed that time meanwhile, and the node's claims
+    /// would then miss the row. But no mark passes a row that is still due. So the released row gets the time of the source's next
+    /// due row, which stays locked until the commit. If there is no such row, the released row is due now.
+    ///
+    /// Example: event 7 was due at 10:00:00, and event 9 is still due at 10:00:05. Event 7 becomes due at 10:00:05 too. It still runs
+    /// first, because rows with the same due time are claimed in the order of `seq`.
+    async fn due_times(&self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<(i64, i64)>> {
         let Leases {
-            scheduled, places, ..
+            scheduled,
+            queue_places,
+            ..
         } = &self.taken;
-        let mut earliest = BTreeMap::<&Arc<str>, i64>::new();
-        for place in scheduled.iter().filter_map(|seq| places.get(seq)) {
-            let due_at = earliest.entry(&place.source).or_insert(place.due_at);
-            *due_at = place.due_at.min(*due_at);
+
+        let mut earliest_by_source = BTreeMap::<&Arc<str>, i64>::new();
+        for place in scheduled.iter().filter_map(|seq| queue_places.get(seq)) {
+            let earliest_ms = earliest_by_source
+                .entry(&place.source)
+                .or_insert(place.due_at_ms);
+            *earliest_ms = place.due_at_ms.min(*earliest_ms);
         }
-        let shares: Vec<FairShare> = earliest
+
+        // Lock each source's first due row at or after the earliest released one.
+        let shares: Vec<FairShare> = earliest_by_source
             .into_iter()
-            .map(|(source, due_at)| FairShare {
+            .map(|(source, earliest_ms)| FairShare {
                 source: source.clone(),
                 max_len: 1,
-                from: QueueHead { chunk: 0, due_at },
+                from: QueueHead {
+                    chunk: 0,
+                    due_at: earliest_ms,
+                },
             })
             .collect();
-        let found = self.queue.scheduled.lock_due(conn, &shares, now).await?;
-        let next: HashMap<&Arc<str>, i64> = found
+        let next_rows = self.queue.scheduled.lock_due(conn, &shares, now_ms).await?;
+        let next_due_by_source: HashMap<&Arc<str>, i64> = next_rows
             .iter()
-            .map(|(index, row)| (&shares[*index].source, row.due_at))
+            .map(|(index, row)| (&shares[*index].source, row.due_at_ms))
             .collect();
-        let due_at = |seq: &i64| {
-            let place = places.get(seq)?;
-            Some(place.due_at.max(*next.get(&place.source)?))
+
+        let new_due_at_ms = |seq: &i64| {
+            if let Some(place) = queue_places.get(seq)
+                && let Some(next_due_ms) = next_due_by_source.get(&place.source)
+            {
+                place.due_at_ms.max(*next_due_ms)
+            } else {
+                now_ms
+            }
         };
         Ok(scheduled
             .iter()
-            .map(|seq| (*seq, due_at(seq).unwrap_or(now)))
+            .map(|seq| (*seq, new_due_at_ms(seq)))
             .collect())
     }
 }
@@ -363,14 +451,14 @@ impl Transaction for RenewLeases {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let lease = Lease {
-            until: now.saturating_add(self.lease_ms),
+            until: now_ms.saturating_add(self.lease_ms),
             token: &self.taken.token,
         };
-        let chunks = self.taken.chunks.iter().map(|(id, _)| *id);
+        let chunk_ids = self.taken.chunks.iter().map(|(id, _)| *id);
         let changes = [
-            self.queue.chunks.renew(chunks, &lease),
+            self.queue.chunks.renew(chunk_ids, &lease),
             self.queue.scheduled.renew(&self.taken.scheduled, &lease),
         ];
         conn.change_all(&changes).await.step(Self::STEP).map(drop)
@@ -380,6 +468,7 @@ impl Transaction for RenewLeases {
 /// Finds where the queue of each source begins and ends.
 pub(crate) struct ReadQueueBounds {
     pub(crate) queue: &'static QueueTables,
+    /// The sources, each with the low-water mark at which the search starts.
     pub(crate) from: Vec<(Arc<str>, QueueHead)>,
 }
 
@@ -388,9 +477,9 @@ pub(crate) struct ReadQueueBounds {
 pub(crate) struct QueueBounds {
     /// Each source's lowest and highest chunk id.
     pub(crate) chunks: Vec<Option<(i64, i64)>>,
-    /// Each source's earliest due time, if a scheduled event is due.
+    /// Each source's earliest due time in milliseconds UTC, if a scheduled event is due.
     pub(crate) due_at: Vec<Option<i64>>,
-    /// When the bounds were read.
+    /// When the bounds were read, in milliseconds UTC on the database's clock.
     pub(crate) now: i64,
     /// The transaction ids `(oldest, next)`, if the database reports them. Transactions below `oldest` ended before
     /// this read. Transactions that began before this read ended are below `next`.
@@ -406,6 +495,7 @@ impl Transaction for ReadQueueBounds {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<QueueBounds> {
+        // The order matters for `QueueBounds::open`: `oldest` is read before the bounds, and `next` after them.
         let oldest = conn.oldest_transaction().await.step(Self::STEP)?;
         let now = conn.now_ms().await.step(Self::STEP)?;
         let chunks = self.queue.chunks.bounds(conn, &self.from).await?;
@@ -415,6 +505,7 @@ impl Transaction for ReadQueueBounds {
             .first_due(conn, &self.from, now)
             .await?;
         let next = conn.next_transaction().await.step(Self::STEP)?;
+
         Ok(QueueBounds {
             chunks,
             due_at,
@@ -424,13 +515,15 @@ impl Transaction for ReadQueueBounds {
     }
 }
 
-/// Expires all leases. A process that starts on SQLite is the only one, so no lease can still be in use.
+/// Ends all leases on events and messages now. Returns how many there were.
+///
+/// This is for a process that starts on SQLite. It is the only process that serves the file, so no lease can still be in use.
 pub(crate) async fn expire_all_leases(conn: &mut Conn<'_>) -> Result<u64> {
-    let now = conn.now_ms().await.step("expire leases")?;
+    let now_ms = conn.now_ms().await.step("expire leases")?;
     let mut expired = 0;
     for queue in [&EVENTS, &MESSAGES] {
-        expired += queue.chunks.expire(conn, now).await?;
-        expired += queue.scheduled.expire(conn, now).await?;
+        expired += queue.chunks.expire(conn, now_ms).await?;
+        expired += queue.scheduled.expire(conn, now_ms).await?;
     }
     Ok(expired)
 }
@@ -454,11 +547,11 @@ mod tests {
         const STEP: &'static str = "stay";
 
         async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
-            const OWN: &str = "select pg_current_xact_id()::text::bigint";
-            let own = conn.query_value::<i64>(OWN, &[]).await;
+            const CURRENT_ID: &str = "select pg_current_xact_id()::text::bigint";
+            let id = conn.query_value::<i64>(CURRENT_ID, &[]).await;
             self.began.notify_one();
             self.may_end.notified().await;
-            Ok(own.step(Self::STEP)?.unwrap_or_default())
+            Ok(id.step(Self::STEP)?.unwrap_or_default())
         }
     }
 
@@ -477,6 +570,7 @@ mod tests {
                 .await;
             bounds.unwrap().open.unwrap()
         };
+
         let transaction = OpenTransaction::default();
         let readings = async {
             transaction.began.notified().await;
@@ -492,6 +586,7 @@ mod tests {
                 "{number} is open: {oldest}, {next}"
             );
         }
+
         let (oldest, _) = read_bounds().await;
         assert!(
             oldest > number,

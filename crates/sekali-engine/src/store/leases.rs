@@ -1,4 +1,4 @@
-//! Tracks a worker's leases, and reads the leased events and their payloads.
+//! Tracks a worker's leases, and reads the leased events and their payloads. The relay tracks its messages in the same way.
 //!
 //! InnoDB commits in two steps. On MySQL a locking read can therefore see a row that a plain read just after it cannot
 //! see yet. A missing row thus proves nothing, and the caller must read again in a new transaction.
@@ -24,18 +24,20 @@ use super::{answers, markers};
 /// The leases that a worker holds from one claim.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Leases {
+    /// The token that every write under these leases must present.
     pub(crate) token: String,
     /// The id of each leased chunk, with its events' sequence numbers.
     pub(crate) chunks: Vec<(i64, Vec<i64>)>,
-    /// When the first event of each claimed chunk arrived, by the chunk's id.
+    /// When the first event of each chunk arrived, in milliseconds UTC, by the chunk's id. Chunks made by a split are left out.
     pub(crate) arrivals: HashMap<i64, i64>,
-    /// Scheduled events, which are leased individually.
+    /// The sequence numbers of scheduled events, which are leased individually.
     pub(crate) scheduled: Vec<i64>,
-    /// Where each scheduled event stood before it was claimed.
-    pub(crate) places: HashMap<i64, QueuePlace>,
+    /// Where each scheduled event was in the queue before it was claimed, by `seq`.
+    pub(crate) queue_places: HashMap<i64, QueuePlace>,
+    /// When the claim ran, in milliseconds UTC on the database's clock.
     pub(crate) claimed_at: i64,
     pub(crate) deadline: LeaseDeadline,
-    /// Whether this is an event whose previous lease expired. Such an event is always claimed alone.
+    /// Whether the claim took an event whose previous lease expired. Such an event is always claimed alone.
     pub(crate) is_takeover: bool,
     /// Whether another claim may find work immediately.
     pub(crate) is_more: bool,
@@ -47,11 +49,11 @@ pub(crate) struct Leases {
     pub(crate) answered: Arc<Mutex<HashMap<i64, Answered>>>,
 }
 
-/// The position of a scheduled event in its source's queue.
+/// The place of a scheduled event in its source's queue.
 #[derive(Clone, Debug)]
 pub(crate) struct QueuePlace {
     pub(super) source: Arc<str>,
-    pub(super) due_at: i64,
+    pub(super) due_at_ms: i64,
 }
 
 /// The local time until which a lease is certain to be valid. Clones share the value.
@@ -59,7 +61,10 @@ pub(crate) struct QueuePlace {
 pub(crate) struct LeaseDeadline(Arc<Mutex<Option<Instant>>>);
 
 impl LeaseDeadline {
-    /// Records that a statement that started at `began` acquired or renewed the lease.
+    /// Records that a statement acquired or renewed the lease.
+    ///
+    /// The lease is counted from `began`, the time at which that statement started. The database read its clock later, so the
+    /// deadline errs on the early side.
     pub(crate) fn holds(&self, began: Instant, lease: Duration) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(began + lease);
     }
@@ -74,10 +79,11 @@ impl LeaseDeadline {
 /// A synchronous delivery that waits for its event to be applied.
 #[derive(Clone, Debug)]
 pub(crate) struct WaitingDelivery {
+    /// When the delivery arrived, in milliseconds UTC.
     pub(crate) received_at: i64,
     /// Whether the request is still waiting. If it was already answered, its delivery row is not updated.
     pub(crate) is_caller_waiting: Arc<AtomicBool>,
-    /// Whether the previous lease on its event expired.
+    /// Whether the previous lease on the delivery's event expired.
     pub(crate) was_taken_over: bool,
 }
 
@@ -87,10 +93,10 @@ impl Leases {
         std::mem::take(&mut *self.answered.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Joins the leases of synchronous requests, which all have the same token.
-    pub(crate) fn join_requests(all: Vec<Self>) -> Self {
+    /// Merges the leases of synchronous requests, so that their events can be applied together. All must have the same token.
+    pub(crate) fn join_requests(requests: Vec<Self>) -> Self {
         let mut joint = Self::default();
-        for leases in all {
+        for leases in requests {
             joint.token = leases.token;
             joint.scheduled.extend(leases.scheduled);
             joint.answers.extend(leases.answers);
@@ -98,7 +104,9 @@ impl Leases {
         joint
     }
 
-    /// Takes over what has happened to a request's events under the `joint` leases.
+    /// Updates one request's leases after its events ran under the `joint` leases from [`Self::join_requests`].
+    ///
+    /// Moves the results of the request's events here, and drops the events that `joint` no longer holds.
     pub(crate) fn follow(&mut self, joint: &Self) {
         let mut answered = joint
             .answered
@@ -109,16 +117,18 @@ impl Leases {
                 self.note(*seq, || result);
             }
         }
+
         self.scheduled.retain(|seq| joint.scheduled.contains(seq));
     }
 
-    /// Returns the arrival time of the delivery that is waiting for event `seq`, if any.
+    /// Returns when the delivery arrived whose sender still waits for event `seq`, in milliseconds UTC.
     pub(crate) fn waited_for(&self, seq: i64) -> Option<i64> {
         let delivery = self.answers.get(&seq)?;
-        delivery
-            .is_caller_waiting
-            .load(Ordering::Relaxed)
-            .then_some(delivery.received_at)
+        if delivery.is_caller_waiting.load(Ordering::Relaxed) {
+            Some(delivery.received_at)
+        } else {
+            None
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -128,8 +138,8 @@ impl Leases {
     /// Records an event's result if it belongs to a synchronous request.
     pub(crate) fn note(&self, seq: i64, answered: impl FnOnce() -> Answered) {
         if self.answers.contains_key(&seq) {
-            let mut all = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
-            all.insert(seq, answered());
+            let mut results = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
+            results.insert(seq, answered());
         }
     }
 
@@ -137,23 +147,27 @@ impl Leases {
     pub(crate) fn finish(&mut self, is_done: impl Fn(i64) -> bool) {
         self.scheduled.retain(|seq| !is_done(*seq));
         self.chunks.retain_mut(|(_, seqs)| {
-            let len = seqs.len();
+            let len_before = seqs.len();
             seqs.retain(|seq| !is_done(*seq));
-            len == seqs.len() || !seqs.is_empty()
+            // A chunk that was empty before is still in the database, because the transaction did not touch it.
+            let was_deleted = len_before > 0 && seqs.is_empty();
+            !was_deleted
         });
     }
 
     /// Splits off the matching events. A chunk moves as a whole if any of its events matches.
     pub(crate) fn part(&mut self, matches: impl Fn(i64) -> bool) -> Self {
         let has_match = |(_, seqs): &(i64, Vec<i64>)| seqs.iter().any(|seq| matches(*seq));
-        let (chunks, others) = std::mem::take(&mut self.chunks)
+        let (chunks, other_chunks) = std::mem::take(&mut self.chunks)
             .into_iter()
             .partition(has_match);
-        self.chunks = others;
-        let (scheduled, others) = std::mem::take(&mut self.scheduled)
+        self.chunks = other_chunks;
+
+        let (scheduled, other_scheduled) = std::mem::take(&mut self.scheduled)
             .into_iter()
             .partition(|seq| matches(*seq));
-        self.scheduled = others;
+        self.scheduled = other_scheduled;
+
         Self {
             chunks,
             scheduled,
@@ -162,29 +176,29 @@ impl Leases {
     }
 
     /// Drops events that are no longer leased. Empty chunks are kept, so that releasing the leases deletes them.
-    pub(crate) fn remove(&mut self, is_done: impl Fn(i64) -> bool) {
-        self.scheduled.retain(|seq| !is_done(*seq));
+    pub(crate) fn remove(&mut self, is_gone: impl Fn(i64) -> bool) {
+        self.scheduled.retain(|seq| !is_gone(*seq));
         for (_, seqs) in &mut self.chunks {
-            seqs.retain(|seq| !is_done(*seq));
+            seqs.retain(|seq| !is_gone(*seq));
         }
     }
 
-    /// Forgets an event and its whole chunk. The chunk stays leased until the lease expires.
-    pub(crate) fn forget(&mut self, lost: i64) {
-        self.scheduled.retain(|seq| *seq != lost);
-        self.chunks.retain(|(_, seqs)| !seqs.contains(&lost));
+    /// Forgets an event whose lease was lost, and its whole chunk. In the database, the chunk stays leased until the lease expires.
+    pub(crate) fn forget(&mut self, lost_seq: i64) {
+        self.scheduled.retain(|seq| *seq != lost_seq);
+        self.chunks.retain(|(_, seqs)| !seqs.contains(&lost_seq));
     }
 
-    /// Returns the length of the prefix of `seqs` that is leased.
+    /// Counts how many of `seqs` are leased, from the start up to the first event that is not.
     pub(crate) fn holding(&self, seqs: impl Iterator<Item = i64>) -> usize {
         let scheduled: HashSet<i64> = self.scheduled.iter().copied().collect();
-        let queued: HashSet<i64> = self
+        let in_chunks: HashSet<i64> = self
             .chunks
             .iter()
             .flat_map(|(_, seqs)| seqs)
             .copied()
             .collect();
-        seqs.take_while(|seq| scheduled.contains(seq) || queued.contains(seq))
+        seqs.take_while(|seq| scheduled.contains(seq) || in_chunks.contains(seq))
             .count()
     }
 
@@ -201,7 +215,7 @@ impl Leases {
     }
 
     /// Returns the current contents of all leased chunks.
-    pub(super) fn left(&self) -> Vec<ChunkRemainder> {
+    pub(super) fn remainders(&self) -> Vec<ChunkRemainder> {
         self.chunks
             .iter()
             .map(|(id, seqs)| ChunkRemainder::new(*id, &self.token, seqs))
@@ -240,40 +254,44 @@ impl<T> LeasedRows<T> {
     }
 }
 
-/// Reads claimed rows. `read` gets the expected lease token if the row is scheduled, and returns `None` if the row is
-/// no longer leased.
+/// Runs `query` for every leased `seq`, and sorts the rows into those that are still leased, gone or not visible.
+///
+/// `read` decodes a row, and returns `None` if the row is no longer leased. For a scheduled row, it also gets the expected token.
 pub(super) async fn read_leased<T: Send>(
     conn: &mut Conn<'_>,
-    taken: &Leases,
-    rows: &'static Select,
+    leases: &Leases,
+    query: &'static Select,
     mut read: impl FnMut(&NamedRow<'_>, Option<&str>) -> Result<Option<T>, DbError> + Send,
 ) -> Result<LeasedRows<T>> {
-    let queued = taken.chunks.iter().flat_map(|(_, seqs)| seqs);
-    let wanted: Vec<(i64, bool)> = taken
-        .scheduled
-        .iter()
-        .map(|seq| (*seq, true))
-        .chain(queued.map(|seq| (*seq, false)))
-        .collect();
-    let seqs: ValueRows<'_> = wanted.iter().map(|(seq, _)| *seq).collect();
-    let mut found: HashMap<usize, Option<T>> = conn
-        .select_all(rows, &seqs, |index, row| {
-            let token = wanted[index].1.then_some(&*taken.token);
-            Ok((index, read(row, token)?))
-        })
-        .await
-        .step("read claimed rows")?
-        .into_iter()
-        .collect();
-    let mut seen = LeasedRows::from(Vec::with_capacity(wanted.len()));
-    for (index, (seq, _)) in wanted.into_iter().enumerate() {
-        match found.remove(&index) {
-            Some(Some(row)) => seen.held.push(row),
-            Some(None) => seen.gone.push(seq),
-            None => seen.unseen.push(seq),
+    // The scheduled rows come first, so a row's index says whether it has a token of its own.
+    let in_chunks = leases.chunks.iter().flat_map(|(_, seqs)| seqs);
+    let seqs: Vec<i64> = leases.scheduled.iter().chain(in_chunks).copied().collect();
+    let keys: ValueRows<'_> = seqs.iter().copied().collect();
+
+    let found = conn.select_all(query, &keys, |index, row| {
+        let is_scheduled = index < leases.scheduled.len();
+        let token = if is_scheduled {
+            Some(&*leases.token)
+        } else {
+            None
+        };
+        Ok((index, read(row, token)?))
+    });
+    let mut found: HashMap<usize, Option<T>> =
+        found.await.step("read claimed rows")?.into_iter().collect();
+
+    let mut rows = LeasedRows::from(Vec::with_capacity(seqs.len()));
+    for (index, seq) in seqs.into_iter().enumerate() {
+        let Some(visible_row) = found.remove(&index) else {
+            rows.unseen.push(seq);
+            continue;
+        };
+        match visible_row {
+            Some(row) => rows.held.push(row),
+            None => rows.gone.push(seq),
         }
     }
-    Ok(seen)
+    Ok(rows)
 }
 
 /// Reads the events that a claim took.
@@ -281,7 +299,9 @@ pub(crate) struct ReadLeasedEvents {
     pub(crate) taken: Leases,
 }
 
-/// The columns are in the order in which they are read, which is the fastest.
+/// Reads an event with its payload. The join is a left join, so that an event whose payload is not visible is still found.
+///
+/// The columns are listed in the order in which the code reads them, because that is the fastest.
 static EVENTS: Select = Select::new(
     "i.processing_status, i.lease_token, i.next_attempt_at, i.source_version, i.occurred_at, i.type_rank, i.event_id, \
      p.headers, i.seq, i.received_at, i.source, i.scope, i.event_type, i.entity_type, i.entity_id, i.content_hash, \
@@ -301,23 +321,25 @@ impl Transaction for ReadLeasedEvents {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<ClaimedEvent>> {
-        let taken = &self.taken;
         let read = |row: &NamedRow<'_>, token: Option<&str>| {
-            if is_held(row, token)? {
-                claimed(row, token, taken).map(Some)
+            if is_still_leased(row, token)? {
+                decode_event(row, token, &self.taken).map(Some)
             } else {
                 Ok(None)
             }
         };
-        let mut events = read_leased(conn, taken, &EVENTS, read).await?;
+        let mut events = read_leased(conn, &self.taken, &EVENTS, read).await?;
+
         let without_body = events.held.iter().filter(|event| event.body.is_none());
         events.without_payload = without_body.count();
         Ok(events)
     }
 }
 
-/// Returns whether a row is still leased under `token` or, without a token, is still unprocessed in its chunk.
-pub(super) fn is_held(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, DbError> {
+/// Returns whether a row is still leased under `token`.
+///
+/// A row that is leased through its chunk has no token. It counts as leased while it is `received` and has no due time.
+pub(super) fn is_still_leased(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, DbError> {
     let status: Option<Status> = row.get("processing_status")?;
     Ok(match token {
         Some(token) => {
@@ -331,22 +353,26 @@ pub(super) fn is_held(row: &NamedRow<'_>, token: Option<&str>) -> Result<bool, D
 }
 
 /// Reads an event and its payload, regardless of status and lease.
-pub(super) async fn event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(Status, ClaimedEvent)>> {
+pub(super) async fn read_unleased(
+    conn: &mut Conn<'_>,
+    seq: i64,
+) -> Result<Option<(Status, ClaimedEvent)>> {
     let seqs: ValueRows<'_> = std::iter::once(seq).collect();
     let no_leases = Leases::default();
     let found = conn.select_all(&EVENTS, &seqs, |_, row| {
         let status = row
             .get::<Option<Status>>("processing_status")?
             .unwrap_or(Status::Received);
-        Ok((status, claimed(row, None, &no_leases)?))
+        Ok((status, decode_event(row, None, &no_leases)?))
     });
     Ok(found.await.step("read an event")?.pop())
 }
 
-fn claimed(
+/// Decodes a row of [`EVENTS`]. `token` is set if the event is leased individually.
+fn decode_event(
     row: &NamedRow<'_>,
     token: Option<&str>,
-    taken: &Leases,
+    leases: &Leases,
 ) -> Result<ClaimedEvent, DbError> {
     let position = Position {
         version: row.get("source_version")?,
@@ -354,15 +380,26 @@ fn claimed(
         rank: row.get("type_rank")?,
         event_id: row.get("event_id")?,
     };
+
     // If `headers` was overwritten with another type, treat the payload as unreadable, so that only this event fails.
     let headers = row.get::<Option<String>>("headers").ok().flatten();
-    let marked = headers.as_deref().unwrap_or_default();
-    let (seq, received_at): (i64, i64) = (row.get("seq")?, row.get("received_at")?);
-    let due_at = taken
-        .places
+    let headers_text = headers.as_deref().unwrap_or_default();
+
+    // An event in a chunk has been due since it arrived.
+    let seq: i64 = row.get("seq")?;
+    let received_at_ms: i64 = row.get("received_at")?;
+    let due_at_ms = leases
+        .queue_places
         .get(&seq)
-        .map_or(received_at, |place| place.due_at);
+        .map_or(received_at_ms, |place| place.due_at_ms);
+
+    let was_taken_over = leases.is_takeover
+        || leases
+            .answers
+            .get(&seq)
+            .is_some_and(|delivery| delivery.was_taken_over);
     let response: Option<Vec<u8>> = row.get("response")?;
+
     Ok(ClaimedEvent {
         seq,
         source: row.get("source")?,
@@ -378,24 +415,21 @@ fn claimed(
         payload_hash: row
             .get::<Option<Vec<u8>>>("payload_hash")?
             .unwrap_or_default(),
-        received_at,
-        waited_ms: taken.claimed_at.saturating_sub(due_at).max(0),
-        // The claim already counted the attempt of a scheduled event.
+        received_at: received_at_ms,
+        waited_ms: leases.claimed_at.saturating_sub(due_at_ms).max(0),
+        // The claim already counted the attempt of a scheduled event, but not that of an event in a chunk.
         attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
-        was_taken_over: taken.is_takeover
-            || taken
-                .answers
-                .get(&seq)
-                .is_some_and(|delivery| delivery.was_taken_over),
+        was_taken_over,
         waited_for: row.get("status_reason")?,
         bypasses_equal_version: row.get("bypass_equal")?,
-        allowed_effects: markers::allowed_effects(row.get("allowed_effects")?, marked),
-        key_form: markers::key_form(row.get("key_form")?, marked),
+        allowed_effects: markers::allowed_effects(row.get("allowed_effects")?, headers_text),
+        key_form: markers::key_form(row.get("key_form")?, headers_text),
         token: token.map(str::to_owned),
         traceparent: row.get("traceparent")?,
-        body: StoredBody::read_bytes(row)?
-            .filter(|_| headers.is_some())
-            .map(Into::into),
+        body: match StoredBody::read_bytes(row)? {
+            Some(body) if headers.is_some() => Some(body.into()),
+            _ => None,
+        },
         document: None,
         was_read_back: true,
         headers: headers.unwrap_or_default(),

@@ -2,7 +2,9 @@
 //!
 //! Each message has its own id. A destination can use it to detect a duplicate caused by a lost answer. A deliberate
 //! replay creates a new message with a new id. In edition 2, the id of an event's first message is derived from the event,
-//! so that a resend after a restore has it too. Messages with the same `order_key` are sent one at a time, in order.
+//! so the message has the same id if it is sent again after a restore of the database.
+//!
+//! Messages with the same `order_key` are sent one at a time, in the order of their `seq`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -19,7 +21,7 @@ use sekali_model::reason::{Reason, Status};
 
 use super::chunks::{EncodedChunk, NewChunk};
 use super::claim::WORKER_TIMEOUT;
-use super::leases::{LeasedRows, Leases, is_held, read_leased};
+use super::leases::{LeasedRows, Leases, is_still_leased, read_leased};
 use super::payloads::StoredBody;
 use super::queue::MESSAGES;
 
@@ -34,12 +36,13 @@ const MAX_INSERT_BYTES: usize = 4 << 20;
 
 /// A message to insert.
 pub(crate) struct NewMessage<'m> {
-    /// The derived id. Without one, the message gets a random id.
+    /// The id that was derived from the event. If it is `None`, the message gets a random id.
     pub(crate) id: Option<String>,
     pub(crate) destination: &'m str,
-    /// The event that it delivers.
+    /// The event that the message delivers.
     pub(crate) inbox_seq: i64,
     pub(crate) effect: &'m str,
+    /// Messages with the same key are sent in order.
     pub(crate) order_key: Option<i64>,
     pub(crate) topic: Option<&'m str>,
     /// A transformed body to send instead of the event's own.
@@ -49,11 +52,12 @@ pub(crate) struct NewMessage<'m> {
     pub(crate) is_stale: bool,
     /// The transform error, if any. Such a message becomes a dead letter and can never be sent.
     pub(crate) problem: Option<&'m str>,
-    /// Set if it goes to an application's handlers.
+    /// The event's position for an application's handlers. `None` if the message goes to another kind of destination.
     pub(crate) placed: Option<&'m HandlerPosition>,
 }
 
-static NEW: Insert = Insert::new(
+/// Inserts messages. MySQL does not report new rows, so there `lease_token` gets a random tag by which they are found again.
+static INSERT: Insert = Insert::new(
     "webhook_outbox",
     &[
         ("nonce", Kind::Key),
@@ -86,12 +90,14 @@ static NEW: Insert = Insert::new(
 pub(crate) struct WrittenMessages<'m> {
     /// The `seq` and nonce of each message.
     rows: Vec<(Option<i64>, String)>,
-    /// One for each destination. The caller must queue them.
+    /// One chunk for each destination. The caller must queue them.
     pub(crate) chunks: Vec<EncodedChunk<'m>>,
 }
 
 impl WrittenMessages<'_> {
-    /// Returns the message at `index` as its first attempt would read it, given its event as stored and that event's body.
+    /// Builds the message at `index` from memory, as its first attempt would read it from the database.
+    ///
+    /// `event` is the message's event as it is stored, and `body` is that event's body. Returns `None` if the message cannot be sent.
     pub(crate) fn leased(
         &self,
         index: usize,
@@ -100,7 +106,15 @@ impl WrittenMessages<'_> {
         body: &Bytes,
     ) -> Option<LeasedMessage> {
         let (seq, nonce) = self.rows.get(index)?;
-        let seq = seq.filter(|_| message.problem.is_none())?;
+        let seq = (*seq)?;
+        if message.problem.is_some() {
+            return None;
+        }
+
+        let body = match message.body {
+            Some(transformed) => Bytes::copy_from_slice(transformed),
+            None => body.clone(),
+        };
         Some(LeasedMessage {
             seq,
             id: message.id.clone().unwrap_or_else(|| random_id(seq, nonce)),
@@ -121,11 +135,7 @@ impl WrittenMessages<'_> {
             received_at: event.received_at,
             traceparent: event.traceparent.clone(),
             headers: event.headers.clone(),
-            body: Some(
-                message
-                    .body
-                    .map_or_else(|| body.clone(), Bytes::copy_from_slice),
-            ),
+            body: Some(body),
             is_damaged: false,
             is_transformed: message.body.is_some(),
             original: None,
@@ -145,24 +155,25 @@ pub(crate) async fn write_messages<'m>(
     if messages.is_empty() {
         return Ok(WrittenMessages::default());
     }
+
     let mut rows = Vec::with_capacity(messages.len());
-    let mut rest = messages;
-    while !rest.is_empty() {
-        let mut bytes = 0;
-        let fits = |message: &&NewMessage<'_>| {
-            bytes += message.body.map_or(0, <[u8]>::len);
-            bytes <= MAX_INSERT_BYTES
-        };
-        let len = rest.iter().take_while(fits).count().max(1);
-        let (first, others) = rest.split_at(len);
-        rows.extend(insert(conn, first, now_ms).await?);
-        rest = others;
+    let mut remaining = messages;
+    while !remaining.is_empty() {
+        let (batch, rest) = remaining.split_at(next_insert_len(remaining));
+        rows.extend(insert(conn, batch, now_ms).await?);
+        remaining = rest;
     }
+
     let mut chunks: BTreeMap<&str, NewChunk<'_>> = BTreeMap::new();
     for (message, (seq, _)) in messages.iter().zip(&rows) {
-        let Some(seq) = seq.filter(|_| message.problem.is_none()) else {
+        let Some(seq) = *seq else {
             continue;
         };
+        // A message whose transform failed is a dead letter, so it is not queued.
+        if message.problem.is_some() {
+            continue;
+        }
+
         let chunk = chunks
             .entry(message.destination)
             .or_insert_with(|| NewChunk {
@@ -174,8 +185,21 @@ pub(crate) async fn write_messages<'m>(
         chunk.seqs.push(seq);
         chunk.bytes += message.bytes;
     }
+
     let chunks = chunks.into_values().map(EncodedChunk::from).collect();
     Ok(WrittenMessages { rows, chunks })
+}
+
+/// Returns how many of these messages the next insert takes: as many as fit in [`MAX_INSERT_BYTES`], but at least one.
+fn next_insert_len(messages: &[NewMessage<'_>]) -> usize {
+    let mut bytes = 0;
+    for (index, message) in messages.iter().enumerate() {
+        bytes += message.body.map_or(0, <[u8]>::len);
+        if bytes > MAX_INSERT_BYTES {
+            return index.max(1);
+        }
+    }
+    messages.len()
 }
 
 /// Inserts messages and returns the `seq` and nonce of each.
@@ -184,18 +208,33 @@ async fn insert(
     messages: &[NewMessage<'_>],
     now_ms: i64,
 ) -> Result<Vec<(Option<i64>, String)>> {
-    let mark = (!conn.reports_new_rows()).then(|| format!("new-{:032x}", fastrand::u128(..)));
+    let insert_tag = if conn.reports_new_rows() {
+        None
+    } else {
+        Some(format!("new-{:032x}", fastrand::u128(..)))
+    };
     let nonces: Vec<String> = messages
         .iter()
         .map(|_| format!("{:016x}", fastrand::u64(..)))
         .collect();
+
     let mut rows = ValueRows::with_capacity(19, messages.len());
     for (message, nonce) in messages.iter().zip(&nonces) {
-        let status = match message.problem {
-            None => Status::Received,
-            Some(_) => Status::DeadLetter,
-        };
-        let reason = message.problem.map(|_| Reason::TransformFailed.code());
+        let mut status = Status::Received;
+        let mut reason = None;
+        let mut next_attempt_at_ms = None;
+        if message.problem.is_some() {
+            status = Status::DeadLetter;
+            reason = Some(Reason::TransformFailed.code());
+            next_attempt_at_ms = Some(NEVER_MS);
+        }
+
+        // The column `latest_only` is 1 or null.
+        let is_latest_only = message
+            .placed
+            .is_some_and(|position| position.is_latest_only);
+        let latest_only = if is_latest_only { Some(1_i64) } else { None };
+
         rows.push([
             Value::Text(nonce),
             Value::Text(message.destination),
@@ -210,19 +249,23 @@ async fn insert(
             Value::Text(status.code()),
             reason.into(),
             message.problem.into(),
-            message.problem.map(|_| NEVER_MS).into(),
-            message.placed.map(|placed| placed.sort_key.as_str()).into(),
-            message.placed.and_then(|placed| placed.replayed_at).into(),
+            next_attempt_at_ms.into(),
             message
                 .placed
-                .and_then(|placed| placed.is_latest_only.then_some(1_i64))
+                .map(|position| position.sort_key.as_str())
                 .into(),
+            message
+                .placed
+                .and_then(|position| position.replayed_at)
+                .into(),
+            latest_only.into(),
             message.id.as_deref().into(),
-            mark.as_deref().into(),
+            insert_tag.as_deref().into(),
         ]);
     }
+
     let seqs = conn
-        .insert_new(&NEW, 1, &rows)
+        .insert_new(&INSERT, 1, &rows)
         .await
         .step("write messages")?;
     Ok(seqs.into_iter().zip(nonces).collect())
@@ -242,7 +285,7 @@ pub(crate) async fn has_message(
     Ok(found.step("look for an event's messages")?.is_some())
 }
 
-/// Reads the places with which an event's messages went to an application.
+/// Reads the handler position, with its sort key, of each message that an event has for an application.
 pub(crate) async fn read_placements(
     conn: &mut Conn<'_>,
     inbox_seq: i64,
@@ -250,7 +293,7 @@ pub(crate) async fn read_placements(
 ) -> Result<Vec<HandlerPosition>> {
     const ALL: &str = "select sort_key, replayed_at, latest_only from webhook_outbox where inbox_seq = ? and destination = ?";
     let values = [inbox_seq.into(), Value::Text(destination)];
-    let found = conn.query(ALL, &values, placed).await;
+    let found = conn.query(ALL, &values, handler_position).await;
     Ok(found
         .step("read an event's messages")?
         .into_iter()
@@ -275,7 +318,7 @@ pub(crate) struct LeasedMessage {
     pub(crate) is_stale: bool,
     /// The attempt number, starting at 1.
     pub(crate) attempt: i64,
-    /// Its own lease token, or `None` if it is leased through its chunk.
+    /// The message's own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
     pub(crate) source: String,
     pub(crate) scope: String,
@@ -286,23 +329,24 @@ pub(crate) struct LeasedMessage {
     pub(crate) version: Option<i64>,
     /// The event's time, in nanoseconds UTC.
     pub(crate) occurred_at: Option<i64>,
+    /// When the event arrived, in milliseconds UTC.
     pub(crate) received_at: i64,
     pub(crate) traceparent: Option<String>,
     /// The stored headers of the event's delivery.
     pub(crate) headers: String,
     /// `None` if the event's payload is no longer stored.
     pub(crate) body: Option<Bytes>,
-    /// Whether `body` is `None` because it cannot be decompressed.
+    /// Whether `body` is `None` because the stored body is damaged.
     pub(crate) is_damaged: bool,
     /// Whether `body` is the result of a transform.
     pub(crate) is_transformed: bool,
     /// The event's own body, if `body` is transformed and the source is one of [`ReadMessages::with_claims`].
     pub(crate) original: Option<Bytes>,
-    /// Set if it was made for an application's handlers.
+    /// The event's position for an application's handlers. `None` if the message was made for another kind of destination.
     pub(crate) placed: Option<HandlerPosition>,
-    /// Since when a handler has asked it to wait, in milliseconds UTC.
+    /// Since when a handler has asked the message to wait, in milliseconds UTC.
     pub(crate) waits_since: Option<i64>,
-    /// The message that must finish first.
+    /// The nearest earlier message with the same order key that is blocking or sent. If it is blocking, it must finish first.
     pub(crate) before: Option<Predecessor>,
 }
 
@@ -311,7 +355,7 @@ pub(crate) struct LeasedMessage {
 pub(crate) struct Predecessor {
     pub(crate) seq: i64,
     pub(crate) status: Status,
-    /// Its due time, if it is scheduled.
+    /// Its due time in milliseconds UTC, if it is scheduled.
     pub(crate) due_at: Option<i64>,
 }
 
@@ -320,14 +364,21 @@ pub(crate) struct ReadMessages {
     pub(crate) taken: Leases,
     /// The destinations at which a dead letter blocks later messages.
     pub(crate) blocking: Arc<HashSet<Arc<str>>>,
-    /// The sources whose events can contradict their signatures.
+    /// The sources whose events can contradict their signatures. The relay checks that against the signed body, so it needs the
+    /// original body of a transformed message.
     pub(crate) with_claims: Arc<HashSet<Arc<str>>>,
 }
 
-const ORIGINAL: &str = "select p.body, p.encoding, p.raw_bytes \
+/// Reads the untransformed body of a message's event.
+const ORIGINAL_BODY: &str = "select p.body, p.encoding, p.raw_bytes \
     from webhook_outbox o join webhook_payloads p on p.seq = o.inbox_seq where o.seq = ?";
 
-static HELD: Select = Select::new(
+/// Reads a message (`o`) with its event (`i`) and that event's payload (`p`).
+///
+/// A message stores a body only if it was transformed, and otherwise sends the event's. `encoding` and `payload_hash` describe the
+/// event's body, so they are null for a transformed one. If a handler has asked the message to wait, `waits_since` is the start of
+/// its latest recorded attempt.
+static LEASED: Select = Select::new(
     "o.processing_status, o.lease_token, o.next_attempt_at, o.seq, o.message_id, o.nonce, o.destination, o.order_key, o.topic, o.stale, \
      o.attempts, i.source, i.scope, i.event_id, i.event_type, i.entity_type, i.entity_id, i.source_version, \
      i.occurred_at, i.received_at, i.traceparent, p.headers, coalesce(o.body, p.body) as body, \
@@ -340,8 +391,11 @@ static HELD: Select = Select::new(
     &[Kind::Int],
 );
 
-/// Finds the nearest earlier message that is either blocking or sent. The search can stop at a sent message, because
-/// nothing before it was blocking.
+/// Finds the nearest earlier message with the same order key that is either blocking or sent. The search can stop at a sent
+/// message, because nothing before it was blocking.
+///
+/// Example: message 1 is sent, 2 is a dead letter, and 3 is claimed. If dead letters block, the query finds 2, and 3 waits.
+/// Otherwise it finds 1, and 3 is sent.
 ///
 /// Parameters: order key, message `seq`, limit (1), whether dead letters block.
 static PREDECESSOR: Select = Select::new(
@@ -363,46 +417,76 @@ impl Transaction for ReadMessages {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<LeasedRows<LeasedMessage>> {
         let read = |row: &NamedRow<'_>, token: Option<&str>| {
-            if is_held(row, token)? {
-                message(row, token).map(Some)
+            if is_still_leased(row, token)? {
+                decode_message(row, token).map(Some)
             } else {
                 Ok(None)
             }
         };
-        let mut seen = read_leased(conn, &self.taken, &HELD, read).await?;
-        for message in &mut seen.held {
+        let mut messages = read_leased(conn, &self.taken, &LEASED, read).await?;
+
+        self.read_original_bodies(conn, &mut messages.held).await?;
+        self.read_predecessors(conn, &mut messages.held).await?;
+        Ok(messages)
+    }
+}
+
+impl ReadMessages {
+    /// Sets [`LeasedMessage::original`] for the messages that need it.
+    async fn read_original_bodies(
+        &self,
+        conn: &mut Conn<'_>,
+        messages: &mut [LeasedMessage],
+    ) -> Result<()> {
+        for message in messages {
             if message.is_transformed && self.with_claims.contains(&*message.source) {
                 let seq = [message.seq.into()];
-                let body = conn.query_one(ORIGINAL, &seq, StoredBody::read_bytes);
+                let body = conn.query_one(ORIGINAL_BODY, &seq, StoredBody::read_bytes);
                 message.original = body.await.step(Self::STEP)?.flatten().map(Bytes::from);
             }
         }
-        let ordered: Vec<(usize, i64)> = seen
-            .held
+        Ok(())
+    }
+
+    /// Sets [`LeasedMessage::before`] for the messages that have an order key.
+    async fn read_predecessors(
+        &self,
+        conn: &mut Conn<'_>,
+        messages: &mut [LeasedMessage],
+    ) -> Result<()> {
+        let ordered: Vec<(usize, i64)> = messages
             .iter()
             .enumerate()
             .filter_map(|(index, message)| Some((index, message.order_key?)))
             .collect();
+
         let mut rows = ValueRows::with_capacity(4, ordered.len());
-        for (index, key) in &ordered {
-            let message = &seen.held[*index];
-            let blocks = i64::from(self.blocking.contains(&*message.destination));
-            rows.push([(*key).into(), message.seq.into(), 1.into(), blocks.into()]);
+        for &(message_index, order_key) in &ordered {
+            let message = &messages[message_index];
+            let dead_letters_block = i64::from(self.blocking.contains(&*message.destination));
+            rows.push([
+                order_key.into(),
+                message.seq.into(),
+                1.into(),
+                dead_letters_block.into(),
+            ]);
         }
-        let before = conn.select_all(&PREDECESSOR, &rows, |index, row| {
-            let before = Predecessor {
+
+        let found = conn.select_all(&PREDECESSOR, &rows, |index, row| {
+            let predecessor = Predecessor {
                 seq: row.get("seq")?,
                 status: row
                     .get::<Option<Status>>("processing_status")?
                     .unwrap_or(Status::Received),
                 due_at: row.get("next_attempt_at")?,
             };
-            Ok((index, before))
+            Ok((index, predecessor))
         });
-        for (index, before) in before.await.step(Self::STEP)? {
-            seen.held[ordered[index].0].before = Some(before);
+        for (index, predecessor) in found.await.step(Self::STEP)? {
+            let (message_index, _) = ordered[index];
+            messages[message_index].before = Some(predecessor);
         }
-        Ok(seen)
+        Ok(())
     }
 }
 
@@ -414,15 +498,18 @@ pub fn message_id(row: &NamedRow<'_>, seq: i64) -> Result<String, DbError> {
     }
 }
 
+/// Formats the id of a message that has no derived id.
 fn random_id(seq: i64, nonce: &str) -> String {
     format!("msg_{seq}_{nonce}")
 }
 
-fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
+/// Decodes a row of [`LEASED`]. `token` is set if the message is leased individually.
+fn decode_message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbError> {
     let seq = row.get("seq")?;
     let stored = StoredBody::read(row)?;
     let is_damaged = stored.as_ref().is_some_and(StoredBody::is_damaged);
     let body = stored.and_then(StoredBody::intact).map(Bytes::from);
+
     Ok(LeasedMessage {
         seq,
         id: message_id(row, seq)?,
@@ -430,7 +517,7 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
         order_key: row.get("order_key")?,
         topic: row.get("topic")?,
         is_stale: row.get("stale")?,
-        // The claim already counted the attempt of a scheduled message.
+        // The claim already counted the attempt of a scheduled message, but not that of a message in a chunk.
         attempt: row.get::<i64>("attempts")? + i64::from(token.is_none()),
         token: token.map(str::to_owned),
         source: row.get("source")?,
@@ -448,13 +535,14 @@ fn message(row: &NamedRow<'_>, token: Option<&str>) -> Result<LeasedMessage, DbE
         is_damaged,
         is_transformed: row.get("is_transformed")?,
         original: None,
-        placed: placed(row)?,
+        placed: handler_position(row)?,
         waits_since: row.get("waits_since")?,
         before: None,
     })
 }
 
-fn placed(row: &NamedRow<'_>) -> Result<Option<HandlerPosition>, DbError> {
+/// Decodes a message's position for an application's handlers. Other messages have no sort key.
+fn handler_position(row: &NamedRow<'_>) -> Result<Option<HandlerPosition>, DbError> {
     let Some(sort_key) = row.get("sort_key")? else {
         return Ok(None);
     };

@@ -13,12 +13,12 @@ use serde::Deserialize;
 
 use super::attempts::decode_decisions;
 use super::entities::read_entity;
-use super::leases::event;
+use super::leases::read_unleased;
 
 /// A batch ends once its bodies reach this size. The last body may exceed the limit.
 pub const MAX_BODY_BYTES: usize = 16 << 20;
 
-/// Returns the `seq` of the event with this id.
+/// Returns the `seq` of the event with this id. `key` supplies the source and the tenant.
 pub async fn find_event_seq(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -32,7 +32,7 @@ pub async fn find_event_seq(
         .step("find an event by its id")
 }
 
-/// Returns an event's entity and status. The entity's id is empty if it has none.
+/// Returns an event's entity and status. If the event has no entity, the id in the key is empty.
 pub async fn find_entity(
     conn: &mut Conn<'_>,
     seq: i64,
@@ -51,9 +51,9 @@ pub async fn find_entity(
 
 /// Reads an event and its body, regardless of status. Returns `None` if it was pruned.
 ///
-/// A damaged body is logged and left out, so that it decides nothing about another event.
+/// A damaged body is logged and left out, so that it cannot influence the decision about another event.
 pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedEvent>> {
-    let Some((_, mut event)) = event(conn, seq).await? else {
+    let Some((_, mut event)) = read_unleased(conn, seq).await? else {
         return Ok(None);
     };
     if is_damaged(&event) {
@@ -68,6 +68,7 @@ pub async fn find_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<ClaimedE
     Ok(Some(event))
 }
 
+/// Returns whether the body lacks the hash with which it arrived, or the headers cannot be decoded.
 fn is_damaged(event: &ClaimedEvent) -> bool {
     let body = event.body.as_deref();
     body.is_some_and(|body| event.payload_hash != payload_hash(body))
@@ -78,15 +79,16 @@ fn is_damaged(event: &ClaimedEvent) -> bool {
 pub struct UnleasedEvent {
     /// The event, with its body unless that is damaged.
     pub event: ClaimedEvent,
-    /// Its status.
+    /// The event's status.
     pub status: Status,
-    /// Whether another event set its entity's current position.
+    /// Whether another event set the entity's current position.
     pub(crate) is_superseded: bool,
-    /// What is wrong with its body or its entity's order.
+    /// What is wrong with the event's body, or with the stored order of its entity.
     pub(crate) damage: Option<String>,
 }
 
 impl UnleasedEvent {
+    /// Completes an event with what its entity's row says about it, and checks it for damage.
     async fn read(conn: &mut Conn<'_>, status: Status, mut event: ClaimedEvent) -> Result<Self> {
         let mut is_superseded = false;
         let mut damage = None;
@@ -94,18 +96,22 @@ impl UnleasedEvent {
             let state = read_entity(conn, &key).await?;
             let origins = super::decode_origins(&key, &state);
             damage = origins.as_ref().err().map(|error| chain(error));
-            let last = match state.position {
-                Some(last) if last.is_import() => {
+
+            // An imported object runs only row effects. So if one set the position, the last event that was sent counts instead.
+            let latest = match state.position {
+                Some(position) if position.is_import() => {
                     origins.ok().and_then(|origins| origins.last_sent)
                 }
-                last => last,
+                position => position,
             };
-            is_superseded = last.is_some_and(|last| last.event_id != event.position.event_id);
+            is_superseded = latest.is_some_and(|latest| latest.event_id != event.position.event_id);
         }
+
         if is_damaged(&event) {
             event.body = None;
             damage = Some(Reason::PayloadDamaged.sentence().to_owned());
         }
+
         Ok(Self {
             event,
             status,
@@ -117,7 +123,7 @@ impl UnleasedEvent {
 
 /// Reads events in the given order until their bodies reach [`MAX_BODY_BYTES`].
 pub struct ReadPast {
-    /// The events' numbers in the inbox.
+    /// The events' sequence numbers.
     pub seqs: Vec<i64>,
 }
 
@@ -127,13 +133,15 @@ impl Transaction for ReadPast {
     const STEP: &'static str = "read events to replay";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<(Vec<UnleasedEvent>, usize)> {
-        let (mut events, mut bytes, mut consumed) = (Vec::new(), 0, 0);
+        let mut events = Vec::new();
+        let mut bytes = 0;
+        let mut consumed = 0;
         for seq in &self.seqs {
             if bytes >= MAX_BODY_BYTES {
                 break;
             }
             consumed += 1;
-            let Some((status, event)) = event(conn, *seq).await? else {
+            let Some((status, event)) = read_unleased(conn, *seq).await? else {
                 continue;
             };
             bytes += event.body.as_ref().map_or(0, |body| body.len());
@@ -145,7 +153,7 @@ impl Transaction for ReadPast {
 
 /// Reads the applied effects of each event, by `seq`. The entry is empty if the event's attempts were pruned.
 pub struct ReadAppliedEffects {
-    /// The events' numbers in the inbox.
+    /// The events' sequence numbers.
     pub seqs: Vec<i64>,
 }
 
@@ -169,22 +177,17 @@ impl Transaction for ReadAppliedEffects {
             order by id desc limit 50";
         let mut effects = HashMap::new();
         for seq in &self.seqs {
-            let event = [(*seq).into()];
             let attempts = conn
-                .query_column::<String>(DECISIONS, &event)
+                .query_column::<String>(DECISIONS, &[(*seq).into()])
                 .await
-                .step(Self::STEP)?
+                .step(Self::STEP)?;
+            let applied: AppliedEffects = attempts
                 .into_iter()
-                .map(|text| decode_decisions::<StoredDecision>(*seq, &text));
-            let applied = attempts
-                .flatten()
-                .filter(|stored| stored.decision == "applied");
-            effects.insert(
-                *seq,
-                applied
-                    .map(|stored| (stored.effect, stored.columns))
-                    .collect(),
-            );
+                .flat_map(|json| decode_decisions::<StoredDecision>(*seq, &json))
+                .filter(|stored| stored.decision == "applied")
+                .map(|stored| (stored.effect, stored.columns))
+                .collect();
+            effects.insert(*seq, applied);
         }
         Ok(effects)
     }

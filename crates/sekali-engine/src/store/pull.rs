@@ -2,6 +2,9 @@
 //!
 //! The attempt row is written with the lease, and its id is the fencing token. Tokens only increase. A later lease on
 //! the message has a higher token, and so has a lease on the next message for the same entity.
+//!
+//! Example: a worker gets a message with the token 7 and stalls. The lease expires, and another worker gets the message with the
+//! token 8. If the workers store the token with their data, the first one can see that its write is outdated.
 
 use std::time::Duration;
 
@@ -28,7 +31,7 @@ pub(crate) struct MessageToLease {
 pub(crate) struct LeaseToPuller {
     pub(crate) leases: Vec<MessageToLease>,
     pub(crate) token: String,
-    /// The remainders of their chunks.
+    /// The remainders of the messages' chunks. Their leases are released.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
@@ -36,12 +39,15 @@ pub(crate) struct LeaseToPuller {
 /// The leases that were granted.
 #[derive(Debug)]
 pub(crate) struct GrantedLeases {
+    /// When the leases began, in milliseconds UTC.
     pub(crate) now: i64,
+    /// When they expire, in milliseconds UTC.
     pub(crate) until: i64,
     /// The fencing token of each message.
     pub(crate) fences: Vec<i64>,
 }
 
+/// Finds a message's newest attempt row, which is the one that was written with the lease.
 static FENCING_TOKEN: Select = Select::new(
     "max(id) as fencing_token",
     "webhook_outbox_attempts",
@@ -60,22 +66,56 @@ impl Transaction for LeaseToPuller {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<GrantedLeases> {
         let now = conn.now_ms().await.step(Self::STEP)?;
-        let until = now.saturating_add(self.lease_ms);
-        let token = &self.token;
-        let lease = Lease { until, token };
-        let seqs = |is_scheduled| {
-            self.leases
-                .iter()
-                .filter(|message| message.is_scheduled == is_scheduled)
-                .map(|message| message.seq)
-                .collect::<Vec<_>>()
+        let lease = Lease {
+            until: now.saturating_add(self.lease_ms),
+            token: &self.token,
         };
-        let mut attempts = ValueRows::with_capacity(8, self.leases.len());
+
+        // A scheduled message has its own lease already, which only gets a new end. A message in a chunk leaves that chunk.
+        let scheduled = self.seqs_where(|message| message.is_scheduled);
+        let in_chunks = self.seqs_where(|message| !message.is_scheduled);
+        let [shrink_chunks, delete_chunks] = MESSAGES.chunks.shrink_or_delete(&self.left, None);
+        let changes = [
+            MESSAGES.scheduled.renew(&scheduled, &lease),
+            MESSAGES.scheduled.lease_from_chunk(&in_chunks, &lease),
+            shrink_chunks,
+            delete_chunks,
+            self.start_attempts(now),
+        ];
+        let counts = conn.change_all(&changes).await.step(Self::STEP)?;
+
+        // The first four writes must together have changed every message and every chunk.
+        let expected = (self.leases.len() + self.left.len()) as u64;
+        if counts[..4].iter().sum::<u64>() != expected {
+            let problem = "another worker took over the messages".into();
+            return Err(Error::Conflict { problem });
+        }
+
+        Ok(GrantedLeases {
+            now,
+            until: lease.until,
+            fences: self.read_fences(conn).await?,
+        })
+    }
+}
+
+impl LeaseToPuller {
+    fn seqs_where(&self, matches: impl Fn(&MessageToLease) -> bool) -> Vec<i64> {
+        self.leases
+            .iter()
+            .filter(|message| matches(message))
+            .map(|message| message.seq)
+            .collect()
+    }
+
+    /// Builds the insert for the attempt rows. Duration, reason, HTTP status and message are filled in when the worker reports.
+    fn start_attempts(&self, now_ms: i64) -> BulkWrite<'static> {
+        let mut rows = ValueRows::with_capacity(8, self.leases.len());
         for message in &self.leases {
-            attempts.push([
+            rows.push([
                 message.seq.into(),
                 message.attempt.into(),
-                now.into(),
+                now_ms.into(),
                 0.into(),
                 Value::Text(Status::Processing.code()),
                 None::<&str>.into(),
@@ -83,20 +123,11 @@ impl Transaction for LeaseToPuller {
                 None::<&str>.into(),
             ]);
         }
-        let [kept, done] = MESSAGES.chunks.keep(&self.left, None);
-        let changes = [
-            MESSAGES.scheduled.renew(&seqs(true), &lease),
-            MESSAGES.scheduled.lease(&seqs(false), &lease),
-            kept,
-            done,
-            BulkWrite::insert(&ATTEMPTS, attempts),
-        ];
-        let changed = conn.change_all(&changes).await.step(Self::STEP)?;
-        let held = (self.leases.len() + self.left.len()) as u64;
-        if changed[..4].iter().sum::<u64>() != held {
-            let problem = "another worker took over the messages".into();
-            return Err(Error::Conflict { problem });
-        }
+        BulkWrite::insert(&ATTEMPTS, rows)
+    }
+
+    /// Reads the fencing tokens, in the order of `self.leases`.
+    async fn read_fences(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         let seqs: ValueRows<'_> = self.leases.iter().map(|message| message.seq).collect();
         let mut fences = conn
             .select_all(&FENCING_TOKEN, &seqs, |index, row| {
@@ -105,11 +136,7 @@ impl Transaction for LeaseToPuller {
             .await
             .step(Self::STEP)?;
         fences.sort_unstable();
-        Ok(GrantedLeases {
-            now,
-            until,
-            fences: fences.into_iter().map(|(_, id)| id).collect(),
-        })
+        Ok(fences.into_iter().map(|(_, fence)| fence).collect())
     }
 }
 
@@ -121,19 +148,23 @@ pub(crate) struct ExtendLease {
 }
 
 impl Transaction for ExtendLease {
-    /// The new expiry time, or `None` if the lease was lost.
+    /// The new expiry time in milliseconds UTC, or `None` if the lease was lost.
     type Output = Option<i64>;
     const STEP: &'static str = "extend a lease";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<i64>> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let until = now.saturating_add(self.lease_ms);
-        let token = &self.token;
-        let renew = MESSAGES
-            .scheduled
-            .renew(&[self.seq], &Lease { until, token });
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let lease = Lease {
+            until: now_ms.saturating_add(self.lease_ms),
+            token: &self.token,
+        };
+        let renew = MESSAGES.scheduled.renew(&[self.seq], &lease);
         let renewed = conn.change(renew).await.step(Self::STEP)?;
-        Ok((renewed == 1).then_some(until))
+        Ok(if renewed == 1 {
+            Some(lease.until)
+        } else {
+            None
+        })
     }
 }
 
@@ -148,11 +179,11 @@ impl Transaction for ReadAttemptStatus {
     const STEP: &'static str = "read how an attempt ended";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Status>> {
-        const END: &str =
+        const STATUS: &str =
             "select status from webhook_outbox_attempts where id = ? and message_seq = ?";
         let values = [self.fence.into(), self.seq.into()];
         let status = conn
-            .query_value::<Option<Status>>(END, &values)
+            .query_value::<Option<Status>>(STATUS, &values)
             .await
             .step(Self::STEP)?
             .flatten();

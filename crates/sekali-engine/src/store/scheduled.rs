@@ -1,8 +1,8 @@
 //! Scheduled events and messages. These are queued by their own row's due time instead of in a chunk.
 //!
 //! An event is scheduled when it has to wait, is retried or is redriven, or when the lease on its chunk expires.
-//! `next_attempt_at` holds its due time, or the lease's expiry time while it is leased. A dead letter is never due.
-//! Index names call these rows `parked`.
+//! `next_attempt_at` holds its due time, or the lease's expiry time while it is leased. So a row whose worker died simply becomes
+//! due again. Both times are on the database's clock. A dead letter is never due. Index names call these rows `parked`.
 
 use std::sync::Arc;
 
@@ -21,9 +21,10 @@ pub(super) use table::{OF_EVENTS, OF_MESSAGES, ScheduledTable};
 /// A scheduled event or message that is due.
 pub(super) struct ScheduledRow {
     pub(super) seq: i64,
+    /// The size of the body.
     pub(super) bytes: i64,
-    pub(super) due_at: i64,
-    /// Whether another worker's lease on it expired.
+    pub(super) due_at_ms: i64,
+    /// Whether the row is due because another worker's lease on it expired.
     pub(super) is_expired: bool,
 }
 
@@ -37,16 +38,21 @@ impl ScheduledTable {
     ) -> Result<Vec<(usize, ScheduledRow)>> {
         let mut rows = ValueRows::with_capacity(4, shares.len());
         for share in shares {
-            let (source, from) = (Value::Text(&share.source), share.from.due_at);
-            rows.push([source, now_ms.into(), share.limit().into(), from.into()]);
+            rows.push([
+                Value::Text(&share.source),
+                now_ms.into(),
+                share.limit().into(),
+                share.from.due_at.into(),
+            ]);
         }
-        let due = conn.select_all(&self.due, &rows, |index, row| {
+
+        let due = conn.select_all(&self.lock_due, &rows, |index, row| {
             let scheduled = ScheduledRow {
                 seq: row.get("seq")?,
                 is_expired: row.get::<Option<Status>>("processing_status")?
                     == Some(Status::Processing),
                 bytes: row.get::<Option<i64>>("bytes")?.unwrap_or(0),
-                due_at: row.get("next_attempt_at")?,
+                due_at_ms: row.get("next_attempt_at")?,
             };
             Ok((index, scheduled))
         });
@@ -57,25 +63,26 @@ impl ScheduledTable {
     pub(super) async fn first_due(
         &'static self,
         conn: &mut Conn<'_>,
-        from: &[(Arc<str>, QueueHead)],
+        heads: &[(Arc<str>, QueueHead)],
         now_ms: i64,
     ) -> Result<Vec<Option<i64>>> {
-        let mut rows = ValueRows::with_capacity(4, from.len());
-        for (source, from) in from {
+        let mut rows = ValueRows::with_capacity(4, heads.len());
+        for (source, head) in heads {
             let source = Value::Text(source);
-            rows.push([source, now_ms.into(), from.due_at.into(), 1.into()]);
+            rows.push([source, now_ms.into(), head.due_at.into(), 1.into()]);
         }
-        let mut first = vec![None; from.len()];
-        let found = conn.select_all(&self.first, &rows, |index, row| {
+
+        let mut earliest = vec![None; heads.len()];
+        let found = conn.select_all(&self.first_due, &rows, |index, row| {
             Ok((index, row.get("next_attempt_at")?))
         });
-        for (index, due_at) in found.await.step("find the start of the queue")? {
-            first[index] = Some(due_at);
+        for (index, due_at_ms) in found.await.step("find the start of the queue")? {
+            earliest[index] = Some(due_at_ms);
         }
-        Ok(first)
+        Ok(earliest)
     }
 
-    /// Leases events that this transaction has locked, and counts an attempt for each.
+    /// Builds the update that leases events, and counts an attempt for each. This transaction must have locked them.
     pub(super) fn take<'l>(
         &'static self,
         events: impl Iterator<Item = (i64, Lease<'l>)>,
@@ -84,11 +91,14 @@ impl ScheduledTable {
         for (seq, lease) in events {
             rows.push([seq.into(), lease.until.into(), Value::Text(lease.token)]);
         }
-        BulkWrite::update(&self.take, rows)
+        BulkWrite::update(&self.lease_locked, rows)
     }
 
-    /// Schedules the events of chunks whose lease expired. Each uses up an attempt and is then claimed alone.
-    pub(super) fn schedule(
+    /// Builds the update that schedules the events of chunks whose lease expired.
+    ///
+    /// Each event gets a lease of its own that has already ended. So it uses up an attempt, and is then claimed alone like any other
+    /// event whose worker died.
+    pub(super) fn schedule_expired(
         &'static self,
         chunks: &[&FreeChunk],
         now_ms: i64,
@@ -97,30 +107,44 @@ impl ScheduledTable {
             until: now_ms,
             token: "expired",
         };
-        let seqs = chunks.iter().flat_map(|chunk| &chunk.seqs);
-        self.lease(&seqs.copied().collect::<Vec<_>>(), &lease)
+        let seqs: Vec<i64> = chunks
+            .iter()
+            .flat_map(|chunk| &chunk.seqs)
+            .copied()
+            .collect();
+        self.lease_from_chunk(&seqs, &lease)
     }
 
-    /// Leases events from leased chunks individually, and counts an attempt for each.
-    pub(super) fn lease<'l>(&'static self, seqs: &[i64], lease: &Lease<'l>) -> BulkWrite<'l> {
-        BulkWrite::update(&self.schedule, leased(seqs, lease))
+    /// Builds the update that gives events in leased chunks a lease of their own, and counts an attempt for each.
+    pub(super) fn lease_from_chunk<'l>(
+        &'static self,
+        seqs: &[i64],
+        lease: &Lease<'l>,
+    ) -> BulkWrite<'l> {
+        BulkWrite::update(&self.lease_from_chunk, lease_rows(seqs, lease))
     }
 
-    /// Releases events that were not processed, each with its due time. Their attempt does not count.
-    pub(super) fn release<'l>(&'static self, due: &[(i64, i64)], token: &'l str) -> BulkWrite<'l> {
-        let mut rows = ValueRows::with_capacity(3, due.len());
-        for &(seq, due_at) in due {
-            rows.push([seq.into(), due_at.into(), Value::Text(token)]);
+    /// Builds the update that releases events which were not processed. Their attempt does not count.
+    ///
+    /// `due_times` has the `seq` and the new due time of each event.
+    pub(super) fn release<'l>(
+        &'static self,
+        due_times: &[(i64, i64)],
+        token: &'l str,
+    ) -> BulkWrite<'l> {
+        let mut rows = ValueRows::with_capacity(3, due_times.len());
+        for &(seq, due_at_ms) in due_times {
+            rows.push([seq.into(), due_at_ms.into(), Value::Text(token)]);
         }
         BulkWrite::update(&self.release, rows)
     }
 
-    /// Extends the leases on these events.
+    /// Builds the update that extends the leases on these events.
     pub(super) fn renew<'l>(&'static self, seqs: &[i64], lease: &Lease<'l>) -> BulkWrite<'l> {
-        BulkWrite::update(&self.renew, leased(seqs, lease))
+        BulkWrite::update(&self.renew, lease_rows(seqs, lease))
     }
 
-    /// Expires all leases.
+    /// Ends all leases on scheduled rows now. Returns how many there were.
     pub(super) async fn expire(&'static self, conn: &mut Conn<'_>, now_ms: i64) -> Result<u64> {
         conn.execute(self.expire, &[now_ms.into(), now_ms.into()])
             .await
@@ -128,7 +152,8 @@ impl ScheduledTable {
     }
 }
 
-fn leased<'l>(seqs: &[i64], lease: &Lease<'l>) -> ValueRows<'l> {
+/// Returns one row of parameters for each event: its `seq`, the end of the lease and the token.
+fn lease_rows<'l>(seqs: &[i64], lease: &Lease<'l>) -> ValueRows<'l> {
     let mut rows = ValueRows::with_capacity(3, seqs.len());
     for seq in seqs {
         rows.push([(*seq).into(), lease.until.into(), Value::Text(lease.token)]);

@@ -1,7 +1,10 @@
-//! Settling: saves the new state of events at the end of an attempt.
+//! Saves the new state of events at the end of an attempt. The code calls this settling.
 //!
 //! Every write checks the lease on the event or its chunk. If another worker took the lease over, the transaction rolls
-//! back and changes nothing.
+//! back and changes nothing. That includes the effects, which ran in the same transaction.
+//!
+//! Example: a worker stalls until its lease expires, and a second worker takes over the event. When the first worker goes on, its
+//! status update matches no row. Its effects are rolled back, so the event is applied once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,21 +33,25 @@ use super::{EntityState, entities};
 #[derive(Clone, Debug)]
 pub(crate) struct StatusUpdate {
     pub(crate) seq: i64,
-    /// Its own lease token, or `None` if it is leased through its chunk.
+    /// The event's own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
     pub(crate) detail: Option<Detail>,
-    /// Whether it was tried before, so that it may have a detail to clear.
+    /// Whether the event was tried before, so that it may have a detail to clear.
     pub(crate) was_tried: bool,
     pub(crate) message: Option<String>,
-    /// When to try again, if the status is pending.
+    /// When to try again in milliseconds UTC, if the status is pending.
     pub(crate) next_attempt_at: Option<i64>,
     /// The number of attempts that count toward the retry limit. Excludes this one if the event only waited.
     pub(crate) attempts: i64,
 }
 
-static SETTLE: Update = Update::new(
+/// Saves an event's new state and ends its lease, but only if the lease still holds.
+///
+/// `{1}` is the token of an event that is leased individually. An event in a chunk has no token. It must still be `received` without
+/// a due time, which is no longer true once another claim has broken up the chunk.
+static SAVE_STATE: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
      attempts = {7}, lease_until = null, lease_token = null",
@@ -62,8 +69,8 @@ static SETTLE: Update = Update::new(
     ],
 );
 
-/// Like [`SETTLE`], but also stores the answer.
-static SETTLE_ANSWERED: Update = Update::new(
+/// Like [`SAVE_STATE`], but also stores an answer and its HTTP status. An event that gets no answer keeps the one that it has.
+static SAVE_STATE_AND_ANSWER: Update = Update::new(
     "webhook_inbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, processed_at = {5}, next_attempt_at = {6}, \
      attempts = {7}, response = coalesce({8}, response), \
@@ -88,73 +95,86 @@ static SETTLE_ANSWERED: Update = Update::new(
 pub(crate) type EncodedAnswer = (i64, Vec<u8>, u16);
 
 /// Builds the update that saves the events' new states and answers.
-fn settlement_update<'s>(
-    settlements: impl Iterator<Item = &'s StatusUpdate>,
-    kept: &'s [EncodedAnswer],
+fn save_states<'s>(
+    updates: impl Iterator<Item = &'s StatusUpdate>,
+    answers: &'s [EncodedAnswer],
     now_ms: i64,
 ) -> BulkWrite<'s> {
-    let mut rows = ValueRows::with_capacity(if kept.is_empty() { 8 } else { 10 }, 0);
-    for settlement in settlements {
-        let done_at = (!settlement.status.is_pending()).then_some(now_ms);
-        let due_at = match settlement.status {
+    let has_answers = !answers.is_empty();
+    let column_count = if has_answers { 10 } else { 8 };
+    let mut rows = ValueRows::with_capacity(column_count, 0);
+
+    for update in updates {
+        let processed_at_ms = if update.status.is_pending() {
+            None
+        } else {
+            Some(now_ms)
+        };
+        let due_at_ms = match update.status {
             Status::DeadLetter => Some(NEVER_MS),
-            _ => settlement.next_attempt_at,
+            _ => update.next_attempt_at,
         };
         let row = [
-            settlement.seq.into(),
-            settlement.token.as_deref().into(),
-            Value::Text(settlement.status.code()),
-            settlement.reason.map(Reason::code).into(),
-            settlement.message.as_deref().into(),
-            done_at.into(),
-            due_at.into(),
-            settlement.attempts.into(),
+            update.seq.into(),
+            update.token.as_deref().into(),
+            Value::Text(update.status.code()),
+            update.reason.map(Reason::code).into(),
+            update.message.as_deref().into(),
+            processed_at_ms.into(),
+            due_at_ms.into(),
+            update.attempts.into(),
         ];
-        if kept.is_empty() {
+
+        if has_answers {
+            let answer = answers.iter().find(|(seq, ..)| *seq == update.seq);
+            let response = answer.map(|(_, encoded, _)| encoded.as_slice());
+            let http_status = answer.map(|(.., http_status)| i64::from(*http_status));
+            rows.push_both(row, [response.into(), http_status.into()]);
+        } else {
             rows.push(row);
-            continue;
         }
-        let answer = kept.iter().find(|(seq, ..)| *seq == settlement.seq);
-        let written = answer.map(|(_, written, _)| written.as_slice());
-        let status = answer.map(|(.., status)| i64::from(*status));
-        rows.push_both(row, [written.into(), status.into()]);
     }
-    if kept.is_empty() {
-        BulkWrite::update(&SETTLE, rows)
+
+    if has_answers {
+        BulkWrite::update(&SAVE_STATE_AND_ANSWER, rows)
     } else {
-        BulkWrite::update(&SETTLE_ANSWERED, rows)
+        BulkWrite::update(&SAVE_STATE, rows)
     }
 }
 
-/// Saves the events' new states now instead of at the end of the transaction.
+/// Saves the events' new states now instead of at the end of the transaction. Fails if a lease was taken over.
 pub(crate) async fn settle<'s>(
     conn: &mut Conn<'_>,
-    settlements: impl Iterator<Item = &'s StatusUpdate>,
-    kept: &[EncodedAnswer],
+    updates: impl Iterator<Item = &'s StatusUpdate>,
+    answers: &[EncodedAnswer],
     now_ms: i64,
 ) -> Result<()> {
-    let settlements: Vec<&StatusUpdate> = settlements.collect();
-    let settlement_update = settlement_update(settlements.iter().copied(), kept, now_ms);
-    let settled = conn.change_all(&[settlement_update]).await;
-    match settlements.first() {
-        Some(first) if settled.step("settle events")?[0] != settlements.len() as u64 => {
-            Err(Error::LostLease { seq: first.seq })
+    let updates: Vec<&StatusUpdate> = updates.collect();
+    let write = save_states(updates.iter().copied(), answers, now_ms);
+    let counts = conn.change_all(&[write]).await;
+
+    if let Some(first) = updates.first() {
+        let saved = counts.step("settle events")?[0];
+        if saved != updates.len() as u64 {
+            return Err(Error::LostLease { seq: first.seq });
         }
-        _ => save_details(conn, &settlements).await,
     }
+    save_details(conn, &updates).await
 }
 
-async fn save_details(conn: &mut Conn<'_>, settlements: &[&StatusUpdate]) -> Result<()> {
-    let changes: Vec<_> = settlements
+/// Stores the events' detail codes, and clears those that earlier attempts may have left.
+async fn save_details(conn: &mut Conn<'_>, updates: &[&StatusUpdate]) -> Result<()> {
+    let changes: Vec<_> = updates
         .iter()
-        .filter(|settlement| settlement.detail.is_some() || settlement.was_tried)
-        .map(|settlement| (settlement.seq, settlement.detail))
+        .filter(|update| update.detail.is_some() || update.was_tried)
+        .map(|update| (update.seq, update.detail))
         .collect();
     details::save(conn, &changes).await
 }
 
 /// Everything to write after an attempt to apply a batch of events.
 pub(crate) struct AttemptResults<'e> {
+    /// The events' new states.
     pub(crate) settlements: Vec<&'e StatusUpdate>,
     pub(crate) attempts: &'e [Attempt],
     /// The entities' new states, or `None` if nothing was applied.
@@ -165,8 +185,9 @@ pub(crate) struct AttemptResults<'e> {
     pub(crate) positions: Vec<PositionRow<'e>>,
     /// The keys of rows that the events name.
     pub(crate) row_keys: &'e [RowKeyEntry],
-    /// The remainders of the events' chunks. Their leases are extended to `until`.
+    /// The remainders of the events' chunks.
     pub(crate) left: &'e [ChunkRemainder],
+    /// The new end of the leases on those chunks, in milliseconds UTC.
     pub(crate) until: i64,
     /// Answers to store with the events.
     pub(crate) kept: &'e [EncodedAnswer],
@@ -174,21 +195,23 @@ pub(crate) struct AttemptResults<'e> {
     pub(crate) answers: &'e [DeliveryAnswer],
     /// The message chunks to queue.
     pub(crate) messages: &'e [EncodedChunk<'e>],
-    /// The message chunks that the relay takes at once.
+    /// The message chunks that are handed over to the relay in memory. They are inserted with the relay's lease.
     pub(crate) handed: &'e [(&'e EncodedChunk<'e>, &'e WorkerLease)],
 }
 
 impl AttemptResults<'_> {
-    /// Writes everything, and returns the id of each handed chunk. That usually takes one round trip.
+    /// Writes everything, and returns the id of each chunk that is handed over. That usually takes one round trip.
     ///
     /// Fails if a lease was taken over, which rolls back the transaction.
     pub(crate) async fn write(self, conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<i64>> {
         const STEP: &str = "settle events";
-        let [kept, done] = EVENTS.chunks.keep(self.left, Some(self.until));
+        let [shrink_chunks, delete_chunks] =
+            EVENTS.chunks.shrink_or_delete(self.left, Some(self.until));
+        // The lease check below relies on the order of the first three writes.
         let mut changes = vec![
-            settlement_update(self.settlements.iter().copied(), self.kept, now_ms),
-            kept,
-            done,
+            save_states(self.settlements.iter().copied(), self.kept, now_ms),
+            shrink_chunks,
+            delete_chunks,
             attempts::record(self.attempts),
             positions::record(self.positions.into_iter()),
             answers::complete(self.answers),
@@ -196,42 +219,54 @@ impl AttemptResults<'_> {
             origins::save(self.origins, now_ms),
             row_keys::record(self.row_keys),
         ];
-        changes.extend(self.entities.map(|states| entities::save(states, now_ms)));
-        let (mut changed, mut ids) = (None, Vec::with_capacity(self.handed.len()));
+        if let Some(states) = self.entities {
+            changes.push(entities::save(states, now_ms));
+        }
+
+        // Each chunk that is handed over needs an insert of its own, which returns its id. The other writes share the round trip of
+        // the first such insert. If there is none, they run alone.
+        let mut counts = None;
+        let mut chunk_ids = Vec::with_capacity(self.handed.len());
         for (chunk, lease) in self.handed {
-            let before = if changed.is_none() { &changes[..] } else { &[] };
-            let (counts, id) = MESSAGES
+            let is_first = counts.is_none();
+            let before = if is_first { &changes[..] } else { &[] };
+            let (counts_of_before, id) = MESSAGES
                 .chunks
                 .queue_leased(conn, before, chunk, &lease.starting(now_ms))
                 .await
                 .step(STEP)?;
-            changed.get_or_insert(counts);
-            ids.push(id.ok_or(DbError::Gone).step(STEP)?);
+            if is_first {
+                counts = Some(counts_of_before);
+            }
+            chunk_ids.push(id.ok_or(DbError::Gone).step(STEP)?);
         }
-        let changed = match changed {
-            Some(changed) => changed,
+        let counts = match counts {
+            Some(counts) => counts,
             None => conn.change_all(&changes).await.step(STEP)?,
         };
-        let is_held = [
-            (changed[0], self.settlements.len()),
-            (changed[1] + changed[2], self.left.len()),
-        ];
-        let is_lost = is_held.iter().any(|(found, held)| *found != *held as u64);
-        if is_lost {
+
+        let holds_all_events = counts[0] == self.settlements.len() as u64;
+        let holds_all_chunks = counts[1] + counts[2] == self.left.len() as u64;
+        if !holds_all_events || !holds_all_chunks {
             let seq = self.attempts.first().map_or(0, |first| first.seq);
             return Err(Error::LostLease { seq });
         }
+
         save_details(conn, &self.settlements).await?;
-        Ok(ids)
+        Ok(chunk_ids)
     }
 }
 
-/// A wait of at least this many milliseconds ends on a whole second, so that events which came one by one are retried together.
-const ALIGN_WAITS_FROM: i64 = 10_000;
+/// A wait for a row that is at least this long is rounded down to end on a whole second. Events that arrived one by one are then
+/// retried together, instead of each needing a claim.
+///
+/// Example: two events would be due at 10:00:30.200 and 10:00:30.700. Both become due at 10:00:30.
+const ALIGN_WAITS_FROM_MS: i64 = 10_000;
 
 /// A failed attempt, and what becomes of its event.
 #[derive(Clone)]
 pub(crate) struct FailedAttempt {
+    /// The event's new state. Its due time is computed from `next_attempt_in_ms`.
     pub(crate) settlement: StatusUpdate,
     /// The retry delay, measured on the database's clock.
     pub(crate) next_attempt_in_ms: Option<i64>,
@@ -242,27 +277,31 @@ pub(crate) struct FailedAttempt {
     /// Whether later versions may wait for this one.
     pub(crate) has_followers: bool,
     pub(crate) row_keys: Vec<RowKeyEntry>,
-
     /// The outcome of the synchronous delivery, if there is one.
     pub(crate) answer: Option<DeliveryAnswer>,
 }
 
 impl FailedAttempt {
-    fn settlement_at(&self, now: i64) -> StatusUpdate {
-        let due_at = |delay: i64| {
-            let is_aligned =
-                delay >= ALIGN_WAITS_FROM && self.settlement.reason == Some(Reason::WaitingForRow);
-            let exact = now.saturating_add(delay);
-            if is_aligned {
-                exact - exact % 1000
+    /// Returns the event's new state, with a due time that is counted from `now_ms`.
+    fn status_update(&self, now_ms: i64) -> StatusUpdate {
+        let waits_for_row = self.settlement.reason == Some(Reason::WaitingForRow);
+        let due_at_ms = |delay_ms: i64| {
+            let exact_ms = now_ms.saturating_add(delay_ms);
+            if waits_for_row && delay_ms >= ALIGN_WAITS_FROM_MS {
+                exact_ms - exact_ms % 1000
             } else {
-                exact
+                exact_ms
             }
         };
         StatusUpdate {
-            next_attempt_at: self.next_attempt_in_ms.map(due_at),
+            next_attempt_at: self.next_attempt_in_ms.map(due_at_ms),
             ..self.settlement.clone()
         }
+    }
+
+    /// Returns the event's entry for the position index, if it has an entity.
+    fn position(&self) -> Option<PositionRow<'_>> {
+        Some((self.entity.as_ref()?, self.version, self.settlement.seq))
     }
 }
 
@@ -283,39 +322,40 @@ impl Transaction for RecordFailures {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
         let all = || self.failed.iter();
-        let settlements: Vec<_> = all().map(|failed| failed.settlement_at(now)).collect();
-        let ended = AttemptResults {
-            settlements: settlements.iter().collect(),
-            attempts: &Vec::from_iter(all().filter_map(|failed| failed.attempt.clone())),
+        let updates: Vec<_> = all().map(|failed| failed.status_update(now_ms)).collect();
+        let attempts: Vec<_> = all().filter_map(|failed| failed.attempt.clone()).collect();
+        let row_keys: Vec<_> = all().flat_map(|failed| &failed.row_keys).copied().collect();
+        let answers: Vec<_> = all().filter_map(|failed| failed.answer).collect();
+
+        let results = AttemptResults {
+            settlements: updates.iter().collect(),
+            attempts: &attempts,
             entities: None,
             origins: &[],
             // An event that failed before it reached the gate is not in the position index yet.
-            positions: all()
-                .filter_map(|failed| {
-                    Some((
-                        failed.entity.as_ref()?,
-                        failed.version,
-                        failed.settlement.seq,
-                    ))
-                })
-                .collect(),
-            row_keys: &Vec::from_iter(all().flat_map(|failed| &failed.row_keys).copied()),
+            positions: all().filter_map(FailedAttempt::position).collect(),
+            row_keys: &row_keys,
             left: &self.left,
-            until: now.saturating_add(self.lease_ms),
+            until: now_ms.saturating_add(self.lease_ms),
             kept: &[],
-            answers: &Vec::from_iter(all().filter_map(|failed| failed.answer)),
+            answers: &answers,
             messages: &[],
             handed: &[],
         };
-        ended.write(conn, now).await?;
+        results.write(conn, now_ms).await?;
+
+        // An event that is no longer retried does not block later versions.
+        //
+        // Example: version 3 waits for version 2, which becomes a dead letter. Version 3 is woken and applied.
         for failed in &self.failed {
             if let Some(entity) = &failed.entity
                 && failed.has_followers
                 && !failed.settlement.status.is_pending()
             {
-                wake_followers(conn, entity, failed.version, now).await?;
+                wake_followers(conn, entity, failed.version, now_ms).await?;
             }
         }
         Ok(())

@@ -9,6 +9,10 @@ use sekali_order::{EventSummary, RECENT_EVENTS};
 use super::entities::columns;
 use super::leases;
 
+/// Reads an entity's events through the position index.
+///
+/// A reset of the entity adds an attempt row with the reason `entity_reset` to the entity's last event. So `resets` marks the last
+/// event before each reset.
 const HISTORY: &str = "select i.seq, i.event_type, i.source_version, i.occurred_at, i.type_rank, i.event_id, i.received_at, \
     i.processing_status, i.bypass_equal, \
     (select count(*) from webhook_attempts a where a.inbox_seq = i.seq and a.reason = 'entity_reset') as resets \
@@ -20,25 +24,28 @@ pub async fn history(conn: &mut Conn<'_>, key: &EntityKey) -> Result<Vec<EventSu
     select(conn, "order by i.seq", &columns(key)).await
 }
 
-/// Reads an entity's recent events up to a version and a time, highest version and latest arrival first.
+/// Reads an entity's recent events, highest version and latest arrival first.
+///
+/// `bounds` has the highest version and the latest `occurred_at` (in nanoseconds) to include. `None` means no bound.
 pub(crate) async fn recent_events(
     conn: &mut Conn<'_>,
     key: &EntityKey,
     bounds: [Option<i64>; 2],
 ) -> Result<Vec<EventSummary>> {
-    let rest = format!(
+    let suffix = format!(
         "and p.source_version <= ? and coalesce(i.occurred_at, 0) <= ? order by p.source_version desc, p.seq desc limit {RECENT_EVENTS}"
     );
     let bounds = bounds.map(|bound| Value::Int(bound.unwrap_or(i64::MAX)));
-    select(conn, &rest, &[&columns(key)[..], &bounds].concat()).await
+    select(conn, &suffix, &[&columns(key)[..], &bounds].concat()).await
 }
 
+/// Runs [`HISTORY`] with a suffix of further conditions and an order.
 async fn select(
     conn: &mut Conn<'_>,
-    rest: &str,
+    suffix: &str,
     values: &[Value<'_>],
 ) -> Result<Vec<EventSummary>> {
-    let sql = format!("{HISTORY} {rest}");
+    let sql = format!("{HISTORY} {suffix}");
     let events = conn.query(&sql, values, |row| {
         Ok(EventSummary {
             seq: row.get("seq")?,
@@ -60,7 +67,7 @@ async fn select(
 
 /// Reads an event that [`history`] listed. Fails if it no longer exists.
 pub async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<ClaimedEvent> {
-    let found = leases::event(conn, seq).await?;
+    let found = leases::read_unleased(conn, seq).await?;
     found
         .map(|(_, event)| event)
         .ok_or_else(|| Error::NotFound {

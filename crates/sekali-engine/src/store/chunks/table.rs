@@ -5,15 +5,24 @@ use sekali_db::rows::{Delete, Insert, OnConflict, Select, Update};
 
 /// The statements for one chunk table.
 pub(in crate::store) struct ChunkTable {
-    pub(super) new: Insert,
-    pub(super) free: Select,
+    pub(super) insert: Insert,
+    /// Locks a source's oldest chunks whose lease is absent or expired.
+    pub(super) lock_free: Select,
+    /// Leases a chunk. It needs no condition on the old lease, because the claim has locked the row.
     pub(super) lease: Update,
+    /// Removes from a locked, free chunk the events that a split has moved to a new chunk.
     pub(super) shrink_free: Update,
-    pub(super) keep: Update,
-    pub(super) done: Delete,
+    /// Removes the finished events from a chunk, and extends or releases the lease. Requires the lease's token.
+    pub(super) shrink_leased: Update,
+    /// Deletes a chunk whose events are all finished. Requires the lease's token.
+    pub(super) delete_leased: Delete,
+    /// Extends a lease. Requires the lease's token.
     pub(super) renew: Update,
-    pub(super) remove: Delete,
+    /// Deletes a chunk that the claim has locked.
+    pub(super) delete_locked: Delete,
+    /// Ends all leases now. The tokens stay, and the next claim treats the chunks like those of a dead worker.
     pub(super) expire: &'static str,
+    /// Finds a source's lowest and highest chunk id.
     pub(super) bounds: Select,
 }
 
@@ -21,7 +30,7 @@ pub(in crate::store) struct ChunkTable {
 macro_rules! table {
     ($table:literal, $column:literal, $index:literal) => {
         ChunkTable {
-            new: Insert::new(
+            insert: Insert::new(
                 $table,
                 &[
                     ($column, Kind::Key),
@@ -36,7 +45,7 @@ macro_rules! table {
             )
             .returning(concat!("id, ", $column)),
             // Parameters: source or destination, lowest id, now, limit.
-            free: Select::new(
+            lock_free: Select::new(
                 "id, seqs, bytes, received_at, lease_until",
                 $table,
                 concat!(
@@ -58,7 +67,8 @@ macro_rules! table {
                 "id = {0}",
                 &[Kind::Int, Kind::Text, Kind::Int, Kind::Int],
             ),
-            keep: Update::new(
+            // Parameters: id, present token, seqs, number of events, new end of the lease, new token.
+            shrink_leased: Update::new(
                 $table,
                 "seqs = {2}, events = {3}, lease_until = {4}, lease_token = {5}",
                 "id = {0} and lease_token = {1}",
@@ -71,7 +81,7 @@ macro_rules! table {
                     Kind::Key,
                 ],
             ),
-            done: Delete::new(
+            delete_leased: Delete::new(
                 $table,
                 "id = {0} and lease_token = {1}",
                 &[Kind::Int, Kind::Key],
@@ -83,7 +93,7 @@ macro_rules! table {
                 "id = {0} and lease_token = {1}",
                 &[Kind::Int, Kind::Key, Kind::Int],
             ),
-            remove: Delete::new($table, "id = {0}", &[Kind::Int]).by_primary_key(),
+            delete_locked: Delete::new($table, "id = {0}", &[Kind::Int]).by_primary_key(),
             expire: concat!(
                 "update ",
                 $table,

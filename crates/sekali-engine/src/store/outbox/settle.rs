@@ -31,11 +31,13 @@ pub(crate) enum NextAttempt {
 #[derive(Clone, Debug)]
 pub(crate) struct SettledMessage {
     pub(crate) seq: i64,
+    /// The message's own lease token, or `None` if it is leased through its chunk.
     pub(crate) token: Option<String>,
     /// Set if later messages may be waiting for this one.
     pub(crate) order_key: Option<i64>,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
+    /// The text for `error_message`, which may quote the destination's answer.
     pub(crate) message: Option<String>,
     pub(crate) http_status: Option<u16>,
     /// When to try again, if the status is pending.
@@ -45,7 +47,7 @@ pub(crate) struct SettledMessage {
     /// The number of attempts that count toward the retry limit.
     pub(crate) attempts: i64,
     pub(crate) duration_us: i64,
-    /// When this was decided. It may be recorded a moment later.
+    /// When the relay decided on this state. The state may be recorded a moment later.
     pub(crate) decided_at: Instant,
     /// The fencing token, if a worker pulled the message. It is the id of the existing attempt row.
     pub(crate) fence: Option<i64>,
@@ -53,17 +55,22 @@ pub(crate) struct SettledMessage {
 
 impl SettledMessage {
     /// Returns the value for `next_attempt_at`. A dead letter is never due.
-    fn due_at(&self, now_ms: i64) -> Option<i64> {
-        match (self.status, self.again) {
-            (Status::DeadLetter, _) => Some(NEVER_MS),
-            (_, Some(NextAttempt::In(delay))) => Some(now_ms.saturating_add(delay)),
-            (_, Some(NextAttempt::At(at))) => Some(at.min(now_ms.saturating_add(LONGEST_WAIT_MS))),
-            (_, None) => None,
+    fn due_at_ms(&self, now_ms: i64) -> Option<i64> {
+        if self.status == Status::DeadLetter {
+            return Some(NEVER_MS);
         }
+        Some(match self.again? {
+            NextAttempt::In(delay_ms) => now_ms.saturating_add(delay_ms),
+            NextAttempt::At(at_ms) => at_ms.min(now_ms.saturating_add(LONGEST_WAIT_MS)),
+        })
     }
 }
 
-static SETTLE: Update = Update::new(
+/// Saves a message's new state and ends its lease, but only if the lease still holds.
+///
+/// `{1}` is the token of a message that is leased individually. A message in a chunk has no token. It must still be `received`
+/// without a due time, which is no longer true once another claim has broken up the chunk.
+static SAVE_STATE: Update = Update::new(
     "webhook_outbox",
     "processing_status = {2}, status_reason = {3}, error_message = {4}, http_status = {5}, processed_at = {6}, \
      next_attempt_at = {7}, attempts = {8}, lease_until = null, lease_token = null",
@@ -98,7 +105,7 @@ pub(crate) static ATTEMPTS: Insert = Insert::new(
     OnConflict::Fail,
 );
 
-/// Completes an existing attempt row.
+/// Completes the attempt row that was inserted when a worker pulled the message.
 static FINISH_ATTEMPT: Update = Update::new(
     "webhook_outbox_attempts",
     "duration_us = {1}, status = {2}, reason = {3}, http_status = {4}, message = {5}",
@@ -116,6 +123,8 @@ static FINISH_ATTEMPT: Update = Update::new(
 /// The number of successors that a finished message wakes. Each of them wakes more when it finishes.
 const WAKE_LIMIT: i64 = 64;
 
+/// Finds the next messages with the same order key.
+///
 /// Parameters: order key, message `seq`, limit.
 static SUCCESSORS: Select = Select::new(
     "seq",
@@ -125,6 +134,7 @@ static SUCCESSORS: Select = Select::new(
 )
 .reading("seq", 2, "webhook_outbox_order");
 
+/// Makes a waiting message due earlier, at `{1}`. It never delays a message, and leaves a failed one to its backoff.
 static WAKE: Update = Update::new(
     "webhook_outbox",
     "next_attempt_at = {1}",
@@ -133,20 +143,21 @@ static WAKE: Update = Update::new(
 );
 
 /// Wakes the successors of finished messages, which are given as `(order key, seq)`.
-pub async fn wake(conn: &mut Conn<'_>, done: &[(i64, i64)], now_ms: i64) -> Result<()> {
+pub async fn wake(conn: &mut Conn<'_>, finished: &[(i64, i64)], now_ms: i64) -> Result<()> {
     const STEP: &str = "wake messages";
-    let mut rows = ValueRows::with_capacity(3, done.len());
-    for (key, seq) in done {
-        rows.push([(*key).into(), (*seq).into(), WAKE_LIMIT.into()]);
+    let mut rows = ValueRows::with_capacity(3, finished.len());
+    for (order_key, seq) in finished {
+        rows.push([(*order_key).into(), (*seq).into(), WAKE_LIMIT.into()]);
     }
-    let next: BTreeSet<i64> = conn
+    let successors: BTreeSet<i64> = conn
         .select_all(&SUCCESSORS, &rows, |_, row| row.get("seq"))
         .await
         .step(STEP)?
         .into_iter()
         .collect();
-    let mut rows = ValueRows::with_capacity(2, next.len());
-    for seq in next {
+
+    let mut rows = ValueRows::with_capacity(2, successors.len());
+    for seq in successors {
         rows.push([seq.into(), now_ms.into()]);
     }
     conn.change(BulkWrite::update(&WAKE, rows))
@@ -155,42 +166,55 @@ pub async fn wake(conn: &mut Conn<'_>, done: &[(i64, i64)], now_ms: i64) -> Resu
         .map(drop)
 }
 
-/// Checks the predecessors of newly scheduled messages again. A predecessor that finishes while its follower is still
-/// leased cannot wake it, and the follower would sleep for a minute.
+/// Checks again the predecessors of the messages that have just begun to wait, and shortens the waits that may be needless.
+///
+/// A predecessor that finishes while its successor is still leased cannot wake it, and the successor would sleep for a minute.
+/// So a message keeps its long wait only if its predecessor is certain to block it for now. The others are due in a second.
+///
+/// Example: the relay claims message 2, and sees that message 1 is being sent. Message 1 is accepted before the wait of 2 is
+/// saved, so it wakes nothing. This check finds 1 processed, and 2 is tried after a second.
 async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: i64) -> Result<()> {
     const SOON_MS: i64 = 1000;
     const RECENT_MS: i64 = 5000;
+
     let waiting: Vec<(i64, i64)> = settled
         .iter()
         .filter(|message| message.reason == Some(Reason::WaitingForMessage))
         .filter_map(|message| Some((message.order_key?, message.seq)))
         .collect();
+    // The last two parameters ask for one predecessor, which may be a dead letter.
     let mut rows = ValueRows::with_capacity(4, waiting.len());
-    for (key, seq) in &waiting {
-        rows.push([(*key).into(), (*seq).into(), 1.into(), 1.into()]);
+    for (order_key, seq) in &waiting {
+        rows.push([(*order_key).into(), (*seq).into(), 1.into(), 1.into()]);
     }
-    let sleeping = conn.select_all(&PREDECESSOR, &rows, |index, row| {
-        let sleeps = match row.get("processing_status")? {
+
+    let blocked = conn.select_all(&PREDECESSOR, &rows, |index, row| {
+        let is_blocked = match row.get("processing_status")? {
+            // The predecessor is not due yet, and wakes its successors when it finishes.
             Some(Status::Received | Status::Failed) => row
                 .get::<Option<i64>>("next_attempt_at")?
-                .is_some_and(|due_at| due_at > now_ms),
-            // An older dead letter was known when its follower was scheduled, so it blocks.
+                .is_some_and(|due_at_ms| due_at_ms > now_ms),
+            // The relay knew of an older dead letter when it decided that the successor must wait, so that dead letter blocks.
             Some(Status::DeadLetter) => row
                 .get::<Option<i64>>("processed_at")?
-                .is_some_and(|ended_at| ended_at < now_ms - RECENT_MS),
+                .is_some_and(|ended_at_ms| ended_at_ms < now_ms - RECENT_MS),
             _ => false,
         };
-        Ok(sleeps.then_some(waiting[index].1))
+        let (_, seq) = waiting[index];
+        Ok(if is_blocked { Some(seq) } else { None })
     });
-    let may_sleep: BTreeSet<i64> = sleeping
+    let blocked: BTreeSet<i64> = blocked
         .await
         .step(SettleMessages::STEP)?
         .into_iter()
         .flatten()
         .collect();
+
     let mut sooner = ValueRows::with_capacity(2, 0);
-    for (_, seq) in waiting.iter().filter(|(_, seq)| !may_sleep.contains(seq)) {
-        sooner.push([(*seq).into(), (now_ms + SOON_MS).into()]);
+    for (_, seq) in &waiting {
+        if !blocked.contains(seq) {
+            sooner.push([(*seq).into(), (now_ms + SOON_MS).into()]);
+        }
     }
     conn.change(BulkWrite::update(&WAKE, sooner))
         .await
@@ -202,7 +226,7 @@ async fn shorten_waits(conn: &mut Conn<'_>, settled: &[SettledMessage], now_ms: 
 #[derive(Clone)]
 pub(crate) struct SettleMessages {
     pub(crate) settled: Arc<[SettledMessage]>,
-    /// The remainders of their chunks.
+    /// The remainders of the messages' chunks. Their leases are extended by `lease_ms` from now.
     pub(crate) left: Vec<ChunkRemainder>,
     pub(crate) lease_ms: i64,
 }
@@ -210,18 +234,22 @@ pub(crate) struct SettleMessages {
 impl SettleMessages {
     /// Runs the transaction, and returns whether all leases were still held.
     ///
-    /// If an event was erased during its send, the answer may quote what is gone. Attempts are append-only, so the transaction
-    /// then rolls back, and is repeated without those texts.
+    /// If an event was erased while its message was being sent, the destination's answer may quote the erased data. Attempt rows
+    /// are append-only, so such a text must never be written. The transaction then rolls back with [`Error::LostLease`], and is
+    /// repeated without the texts of those messages.
     pub(crate) async fn save(mut self, store: &Store) -> Result<bool> {
         loop {
             let seq = match store.write(self.clone()).await {
                 Err(Error::LostLease { seq }) => seq,
                 written => return written,
             };
+
             let mut erased = store.read(ErasedWithText(self.settled.clone())).await?;
             erased.insert(seq);
             for settled in Arc::make_mut(&mut self.settled) {
-                settled.message.take_if(|_| erased.contains(&settled.seq));
+                if erased.contains(&settled.seq) {
+                    settled.message = None;
+                }
             }
         }
     }
@@ -262,76 +290,114 @@ impl Transaction for SettleMessages {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let mut rows = ValueRows::with_capacity(9, self.settled.len());
-        let mut attempts = ValueRows::with_capacity(8, self.settled.len());
-        let mut ended = ValueRows::with_capacity(6, 0);
-        let mut finished = Vec::new();
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let mut rows = ResultRows::with_capacity(self.settled.len());
         for settled in &*self.settled {
-            let (status, reason) = (Value::Text(settled.status.code()), settled.reason);
-            let reason = Value::from(reason.map(Reason::code));
-            let is_done = !settled.status.is_pending();
+            // The attempt ended a moment before this transaction. A test's manual clock has not moved since.
             let waited_ms = i64::try_from(settled.decided_at.elapsed().as_millis()).unwrap_or(0);
-            // A test's clock stands still.
-            let ended_at = conn.manual_time().unwrap_or(now - waited_ms);
-            let http_status = Value::from(settled.http_status.map(i64::from));
-            let message = Value::from(settled.message.as_deref());
-            rows.push([
-                settled.seq.into(),
-                settled.token.as_deref().into(),
+            let ended_at_ms = conn.manual_time().unwrap_or(now_ms - waited_ms);
+            rows.push(settled, ended_at_ms, now_ms);
+        }
+
+        let until_ms = now_ms.saturating_add(self.lease_ms);
+        let [shrink_chunks, delete_chunks] =
+            MESSAGES.chunks.shrink_or_delete(&self.left, Some(until_ms));
+        let changes = [
+            BulkWrite::update(&SAVE_STATE, rows.states),
+            shrink_chunks,
+            delete_chunks,
+            BulkWrite::insert(&ATTEMPTS, rows.new_attempts),
+            BulkWrite::update(&FINISH_ATTEMPT, rows.pulled_attempts),
+        ];
+        let counts = conn.change_all(&changes).await.step(Self::STEP)?;
+        let holds_all_messages = counts[0] == self.settled.len() as u64;
+        let holds_all_chunks = counts[1] + counts[2] == self.left.len() as u64;
+
+        // An erasure ends the message's lease. So there is no need to look for erasures if all leases held.
+        if !holds_all_messages {
+            let erased = ErasedWithText(self.settled.clone()).run(conn).await?;
+            if let Some(&seq) = erased.first() {
+                return Err(Error::LostLease { seq });
+            }
+        }
+
+        // This must follow the writes above, which may have scheduled the messages to wake.
+        wake(conn, &rows.finished, now_ms).await?;
+        shorten_waits(conn, &self.settled, now_ms).await?;
+        Ok(holds_all_messages && holds_all_chunks)
+    }
+}
+
+/// The rows that [`SettleMessages`] writes.
+struct ResultRows<'m> {
+    /// For [`SAVE_STATE`].
+    states: ValueRows<'m>,
+    /// For [`ATTEMPTS`].
+    new_attempts: ValueRows<'m>,
+    /// For [`FINISH_ATTEMPT`].
+    pulled_attempts: ValueRows<'m>,
+    /// The `(order key, seq)` of each finished message that may have successors.
+    finished: Vec<(i64, i64)>,
+}
+
+impl<'m> ResultRows<'m> {
+    fn with_capacity(messages: usize) -> Self {
+        Self {
+            states: ValueRows::with_capacity(9, messages),
+            new_attempts: ValueRows::with_capacity(8, messages),
+            pulled_attempts: ValueRows::with_capacity(6, 0),
+            finished: Vec::new(),
+        }
+    }
+
+    /// Adds a message's new state and, if an attempt was made, that attempt.
+    fn push(&mut self, settled: &'m SettledMessage, ended_at_ms: i64, now_ms: i64) {
+        let status = Value::Text(settled.status.code());
+        let reason = Value::from(settled.reason.map(Reason::code));
+        let http_status = Value::from(settled.http_status.map(i64::from));
+        let message = Value::from(settled.message.as_deref());
+        let is_finished = !settled.status.is_pending();
+        let processed_at_ms = if is_finished { Some(ended_at_ms) } else { None };
+
+        self.states.push([
+            settled.seq.into(),
+            settled.token.as_deref().into(),
+            status,
+            reason,
+            message,
+            http_status,
+            processed_at_ms.into(),
+            settled.due_at_ms(now_ms).into(),
+            settled.attempts.into(),
+        ]);
+
+        let duration_us = Value::from(settled.duration_us);
+        if let Some(fence) = settled.fence {
+            self.pulled_attempts.push([
+                fence.into(),
+                duration_us,
                 status,
                 reason,
-                message,
                 http_status,
-                is_done.then_some(ended_at).into(),
-                settled.due_at(now).into(),
-                settled.attempts.into(),
+                message,
             ]);
-            let took = Value::from(settled.duration_us);
-            if let Some(fence) = settled.fence {
-                ended.push([fence.into(), took, status, reason, http_status, message]);
-            } else if let Some(attempt) = settled.attempt {
-                let started_at = ended_at.saturating_sub(settled.duration_us / 1000);
-                attempts.push([
-                    settled.seq.into(),
-                    attempt.into(),
-                    started_at.into(),
-                    took,
-                    status,
-                    reason,
-                    http_status,
-                    message,
-                ]);
-            }
-            if let (Some(key), true) = (settled.order_key, is_done) {
-                finished.push((key, settled.seq));
-            }
+        } else if let Some(attempt) = settled.attempt {
+            let started_at_ms = ended_at_ms.saturating_sub(settled.duration_us / 1000);
+            self.new_attempts.push([
+                settled.seq.into(),
+                attempt.into(),
+                started_at_ms.into(),
+                duration_us,
+                status,
+                reason,
+                http_status,
+                message,
+            ]);
         }
-        let [kept, done] = MESSAGES
-            .chunks
-            .keep(&self.left, Some(now.saturating_add(self.lease_ms)));
-        let changes = [
-            BulkWrite::update(&SETTLE, rows),
-            kept,
-            done,
-            BulkWrite::insert(&ATTEMPTS, attempts),
-            BulkWrite::update(&FINISH_ATTEMPT, ended),
-        ];
-        let changed = conn.change_all(&changes).await.step(Self::STEP)?;
-        // An erasure takes the lease, so the usual path need not look for one.
-        if changed[0] != self.settled.len() as u64
-            && let Some(&seq) = ErasedWithText(self.settled.clone())
-                .run(conn)
-                .await?
-                .first()
-        {
-            return Err(Error::LostLease { seq });
+
+        if is_finished && let Some(order_key) = settled.order_key {
+            self.finished.push((order_key, settled.seq));
         }
-        // Runs after the writes above, which may have scheduled the messages to wake.
-        wake(conn, &finished, now).await?;
-        shorten_waits(conn, &self.settled, now).await?;
-        let held = [self.settled.len() as u64, self.left.len() as u64];
-        Ok([changed[0], changed[1] + changed[2]] == held)
     }
 }
 
@@ -354,12 +420,14 @@ mod tests {
             let mut settings = StoreSettings::serving(Database::Sqlite(file.clone()));
             settings.clock = Clock::manual(0);
             let store = Store::open(settings).await.unwrap();
+
             let sql = format!(
                 "insert into webhook_outbox (nonce, destination, inbox_seq, effect, order_key, bytes, created_at, \
                  processing_status, next_attempt_at) \
                  values ('a', 'd', 1, 'e', 7, 0, 0, {predecessor}), ('b', 'd', 2, 'e', 7, 0, 0, 'received', null)"
             );
             store.write(Setup { sql }).await.unwrap();
+
             let follower = SettledMessage {
                 seq: 2,
                 token: None,
@@ -383,6 +451,7 @@ mod tests {
                 })
                 .await
                 .unwrap();
+
             let sql = "select next_attempt_at from webhook_outbox where seq = 2";
             let found = rusqlite::Connection::open(file)
                 .unwrap()

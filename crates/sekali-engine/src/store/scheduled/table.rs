@@ -5,12 +5,19 @@ use sekali_db::rows::{Select, Update};
 
 /// The statements for the scheduled rows of one table.
 pub(in crate::store) struct ScheduledTable {
-    pub(super) due: Select,
-    pub(super) first: Select,
-    pub(super) take: Update,
-    pub(super) schedule: Update,
+    /// Locks a source's earliest due rows. A due row that is `processing` has an expired lease.
+    pub(super) lock_due: Select,
+    /// Reads the due time of a source's earliest due row, without locking it.
+    pub(super) first_due: Select,
+    /// Leases a row and counts an attempt. It needs no condition on the old state, because the transaction has locked the row.
+    pub(super) lease_locked: Update,
+    /// Leases a row and counts an attempt, if the row is still queued through its chunk: `received` and without a due time.
+    pub(super) lease_from_chunk: Update,
+    /// Ends a lease and takes back its attempt. Requires the lease's token.
     pub(super) release: Update,
+    /// Extends a lease. Requires the lease's token.
     pub(super) renew: Update,
+    /// Makes all leased rows due now, so that the next claims take them over.
     pub(super) expire: &'static str,
 }
 
@@ -20,7 +27,7 @@ macro_rules! table {
     ($table:literal, $column:literal, $index:literal, $bytes:literal) => {
         ScheduledTable {
             // Parameters: source or destination, now, limit, earliest due time.
-            due: Select::new(
+            lock_due: Select::new(
                 concat!("seq, processing_status, ", $bytes, " as bytes, next_attempt_at"),
                 $table,
                 concat!(
@@ -32,7 +39,7 @@ macro_rules! table {
             )
             .taking("next_attempt_at, seq", 2, $index),
             // Parameters: source or destination, now, earliest due time, limit (1).
-            first: Select::new(
+            first_due: Select::new(
                 "next_attempt_at",
                 $table,
                 concat!(
@@ -43,14 +50,14 @@ macro_rules! table {
                 &[Kind::Key, Kind::Int, Kind::Int, Kind::Int],
             )
             .reading("next_attempt_at, seq", 3, $index),
-            take: Update::new(
+            lease_locked: Update::new(
                 $table,
                 "processing_status = 'processing', attempts = attempts + 1, lease_until = {1}, next_attempt_at = {1}, \
                  lease_token = {2}",
                 "seq = {0}",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
-            schedule: Update::new(
+            lease_from_chunk: Update::new(
                 $table,
                 "processing_status = 'processing', attempts = attempts + 1, lease_until = {1}, next_attempt_at = {1}, \
                  lease_token = {2}",
@@ -70,7 +77,7 @@ macro_rules! table {
                 "seq = {0} and lease_token = {2} and processing_status = 'processing'",
                 &[Kind::Int, Kind::Int, Kind::Key],
             ),
-            // Only a row in processing has a lease.
+            // Only a row that is `processing` has a lease.
             expire: concat!(
                 "update ",
                 $table,
