@@ -20,7 +20,11 @@ pub struct Redrive {
     pub note: Option<String>,
 }
 
-/// A replay clears the stored answer, so that the application is called again.
+/// Schedules an event with a fresh count of attempts, if its status is unchanged and its payload still exists.
+///
+/// A replay clears the stored answer, so that the application is called again. A redrive keeps it.
+///
+/// Parameters: reason, due time, whether this is a replay, `seq`, expected status.
 const REQUEUE: &str = "update webhook_inbox set processing_status = 'received', status_reason = ?, attempts = 0, \
     next_attempt_at = ?, lease_until = null, lease_token = null, error_message = null, processed_at = null, \
     response = case when ? = 0 then response end \
@@ -31,7 +35,7 @@ const STATE: &str =
 
 /// An event's state before an operator action.
 pub struct StoredState {
-    /// Its status, or `None` if a later release wrote one that is unknown here.
+    /// The event's status, or `None` if a later release wrote one that this release does not know.
     pub status: Option<Status>,
     /// The sender's id of the event.
     pub event_id: String,
@@ -46,16 +50,21 @@ impl Transaction for Redrive {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<usize> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let (mut requeued, mut refused) = (0, None);
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+
+        let mut requeued = 0;
+        let mut first_conflict = None;
         for seq in &self.seqs {
-            match self.requeue(conn, *seq, now).await {
+            match self.requeue(conn, *seq, now_ms).await {
                 Ok(()) => requeued += 1,
-                Err(error @ Error::Conflict { .. }) => refused = refused.or(Some(error)),
+                Err(error @ Error::Conflict { .. }) => {
+                    first_conflict.get_or_insert(error);
+                }
                 Err(error) => return Err(error),
             }
         }
-        match refused {
+
+        match first_conflict {
             Some(error) if requeued == 0 => Err(error),
             _ => Ok(requeued),
         }
@@ -63,9 +72,11 @@ impl Transaction for Redrive {
 }
 
 impl Redrive {
-    async fn requeue(&self, conn: &mut Conn<'_>, seq: i64, now: i64) -> Result<()> {
-        let found = read_state(conn, seq).await?;
-        let status = self.check_eligible(&found)?;
+    /// Queues one event and records that in its history. Fails with [`Error::Conflict`] if the event is not eligible.
+    async fn requeue(&self, conn: &mut Conn<'_>, seq: i64, now_ms: i64) -> Result<()> {
+        let state = read_state(conn, seq).await?;
+        let status = self.check_eligible(&state)?;
+
         let reason = if self.force {
             Reason::Replayed
         } else {
@@ -73,43 +84,46 @@ impl Redrive {
         };
         let values = [
             Value::Text(reason.code()),
-            now.into(),
+            now_ms.into(),
             i64::from(self.force).into(),
             seq.into(),
             Value::Text(status.code()),
         ];
         if conn.execute(REQUEUE, &values).await.step(Self::STEP)? != 1 {
-            let problem = format!("the payload of {} is gone", found.event_id);
+            let problem = format!("the payload of {} is gone", state.event_id);
             return Err(Error::Conflict { problem });
         }
+
         let attempt = Attempt {
             message: self.note.as_deref().map(storable),
-            ..operator_attempt(seq, now, Status::Received, reason)
+            ..operator_attempt(seq, now_ms, Status::Received, reason)
         };
         insert_attempts(conn, &[attempt]).await
     }
 
     /// Returns the event's current status if it can be redriven, or an error that says why not.
-    fn check_eligible(&self, found: &StoredState) -> Result<Status> {
-        let (id, why) = (&found.event_id, found.reason.map_or("", Reason::sentence));
-        let problem = match found.status {
-            // Only an operator's own discard has that reason.
-            Some(Status::Discarded) if found.reason != Some(Reason::DiscardedByOperator) => {
+    fn check_eligible(&self, state: &StoredState) -> Result<Status> {
+        let id = &state.event_id;
+        let why = state.reason.map_or("", Reason::sentence);
+
+        let problem = match state.status {
+            // Only an operator's discard has that reason. Any other discarded event is a reconciled one that gave way to its webhook.
+            Some(Status::Discarded) if state.reason != Some(Reason::DiscardedByOperator) => {
                 format!("{id} was replaced by its webhook")
             }
-            Some(Status::Discarded) if found.attempts == 0 => {
+            Some(Status::Discarded) if state.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived and has been discarded, so it can never be applied"
                 )
             }
-            // It became a dead letter at admission, so it must be read again first.
-            Some(Status::DeadLetter) if found.attempts == 0 => {
+            // The event became a dead letter at admission, so its fields must be read from the body again first.
+            Some(Status::DeadLetter) if state.attempts == 0 => {
                 format!(
                     "{id} was unusable when it arrived: {why} Correct the source, then redrive it by its id or with --unusable"
                 )
             }
             Some(status @ (Status::DeadLetter | Status::Failed)) => return Ok(status),
-            Some(Status::Processed) if found.reason == Some(Reason::MessageRefused) => {
+            Some(Status::Processed) if state.reason == Some(Reason::MessageRefused) => {
                 return Ok(Status::Processed);
             }
             Some(Status::Received | Status::Processing) => {
@@ -123,7 +137,7 @@ impl Redrive {
     }
 }
 
-/// Returns the events that a [`Redrive`] would take, oldest first.
+/// Finds the events that a [`Redrive`] would queue, oldest first.
 #[derive(Clone, Debug)]
 pub struct FindRedrivable(Redrive);
 
@@ -138,6 +152,7 @@ impl FindRedrivable {
     }
 }
 
+/// Reads an event's state. The join leaves out events whose payload is gone.
 static WITH_PAYLOAD: Select = Select::new(
     "i.processing_status, i.event_id, i.attempts, i.status_reason",
     "webhook_inbox i join webhook_payloads p on p.seq = i.seq",
@@ -154,12 +169,15 @@ impl Transaction for FindRedrivable {
         if redrive.seqs.is_empty() {
             return Ok(Vec::new());
         }
+
         let rows: ValueRows<'_> = redrive.seqs.iter().copied().collect();
         let found = conn.select_all(&WITH_PAYLOAD, &rows, |index, row| {
-            Ok(redrive
-                .check_eligible(&stored_state(row)?)
-                .is_ok()
-                .then(|| redrive.seqs[index]))
+            let is_eligible = redrive.check_eligible(&stored_state(row)?).is_ok();
+            Ok(if is_eligible {
+                Some(redrive.seqs[index])
+            } else {
+                None
+            })
         });
         let mut seqs: Vec<i64> = found
             .await
@@ -172,9 +190,9 @@ impl Transaction for FindRedrivable {
     }
 }
 
-/// Returns these events without the overtaken ones, which would overwrite a later event's values.
+/// Returns these events without the [overtaken](IS_OVERTAKEN) ones, which would overwrite a later event's values.
 ///
-/// Every action that selects by filter leaves them out, except a forced replay.
+/// Every action that selects events by a filter leaves them out, except a forced replay.
 #[derive(Clone, Debug)]
 pub struct WithoutOvertaken(pub Vec<i64>);
 
@@ -187,6 +205,7 @@ impl Transaction for WithoutOvertaken {
         if seqs.is_empty() {
             return Ok(seqs);
         }
+
         let values: Vec<Value<'_>> = seqs.iter().copied().map(Value::Int).collect();
         let placeholders = vec!["?"; values.len()].join(", ");
         let sql = format!(
@@ -220,13 +239,13 @@ pub async fn read_state(conn: &mut Conn<'_>, seq: i64) -> Result<StoredState> {
 }
 
 /// Creates the attempt row that records an operator action.
-pub fn operator_attempt(seq: i64, now: i64, status: Status, reason: Reason) -> Attempt {
+pub fn operator_attempt(seq: i64, now_ms: i64, status: Status, reason: Reason) -> Attempt {
     let message = Some(reason.sentence().to_owned());
     let decisions = "[]".to_owned();
     Attempt {
         seq,
         attempt: 0,
-        started_at: now,
+        started_at: now_ms,
         duration_us: 0,
         status,
         reason: Some(reason),

@@ -70,12 +70,14 @@ impl ReplayRow {
         }))
     }
 
+    /// Returns whether the stored filter could not be parsed.
     pub(crate) fn has_unreadable_filter(&self) -> bool {
         self.filter == unreadable_filter()
     }
 
-    /// Returns the note for each replayed event's history: who started the replay and why. The outcome is found by its
-    /// first words.
+    /// Returns the note for each replayed event's history: who started the replay and why.
+    ///
+    /// The report of a replay's outcome finds the events by the prefix `replay {id} by`, so that prefix must not change.
     pub(crate) fn note(&self) -> String {
         let Self {
             id,
@@ -105,12 +107,15 @@ impl Transaction for ListReplays {
     const STEP: &'static str = "list replays";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<ReplayRow>> {
-        let (which, mut values) = match self.status {
-            Some(status) => (" where status = ?", vec![Value::Text(status.code())]),
-            None => ("", Vec::new()),
-        };
+        let mut condition = "";
+        let mut values = Vec::new();
+        if let Some(status) = self.status {
+            condition = " where status = ?";
+            values.push(Value::Text(status.code()));
+        }
         values.push(self.limit.into());
-        let sql = format!("{SELECT_REPLAYS}{which} order by started_at desc, id limit ?");
+
+        let sql = format!("{SELECT_REPLAYS}{condition} order by started_at desc, id limit ?");
         conn.query(&sql, &values, ReplayRow::read)
             .await
             .step(Self::STEP)
@@ -145,8 +150,8 @@ impl Transaction for ChangeReplay {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         conn.wake_nodes().await?;
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let (id, to) = (Value::Text(&self.id), self.to);
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let id = Value::Text(&self.id);
         let current = conn
             .query_value::<String>(STATUS, &[id])
             .await
@@ -155,32 +160,39 @@ impl Transaction for ChangeReplay {
                 what: "replay",
                 name: self.id.clone(),
             })?;
-        let is_possible = match to {
-            ReplayStatus::Running => current == ReplayStatus::Paused.code(),
-            ReplayStatus::Paused => current == ReplayStatus::Running.code(),
-            _ => [ReplayStatus::Running, ReplayStatus::Paused]
-                .map(ReplayStatus::code)
-                .contains(&&*current),
+        let conflict = || Error::Conflict {
+            problem: format!("the replay {} is {current}", self.id),
         };
-        let ended_at = (to == ReplayStatus::Cancelled).then_some(now);
+
+        let is_running = current == ReplayStatus::Running.code();
+        let is_paused = current == ReplayStatus::Paused.code();
+        let is_possible = match self.to {
+            ReplayStatus::Running => is_paused,
+            ReplayStatus::Paused => is_running,
+            _ => is_running || is_paused,
+        };
+        if !is_possible {
+            return Err(conflict());
+        }
+
+        // The update expects the status that was just read, so it changes nothing if the replay has ended meanwhile.
+        let ended_at_ms = if self.to == ReplayStatus::Cancelled {
+            Some(now_ms)
+        } else {
+            None
+        };
         let values = [
-            Value::Text(to.code()),
-            now.into(),
-            ended_at.into(),
+            Value::Text(self.to.code()),
+            now_ms.into(),
+            ended_at_ms.into(),
             id,
             Value::Text(&current),
         ];
-        let changed = if is_possible {
-            conn.execute(CHANGE, &values).await.step(Self::STEP)?
-        } else {
-            0
-        };
-        match changed {
-            1 => Ok(()),
-            _ => Err(Error::Conflict {
-                problem: format!("the replay {} is {current}", self.id),
-            }),
+        let changed = conn.execute(CHANGE, &values).await.step(Self::STEP)?;
+        if changed != 1 {
+            return Err(conflict());
         }
+        Ok(())
     }
 }
 
@@ -188,8 +200,11 @@ impl Transaction for ChangeReplay {
 #[derive(Clone, Debug)]
 pub(crate) struct ReplayProgress {
     pub(crate) id: String,
+    /// The replay's `next_seq` before the batch.
     pub(crate) from: i64,
+    /// The replay's `next_seq` after the batch.
     pub(crate) to: i64,
+    /// Whether this is the last batch.
     pub(crate) is_end: bool,
     /// The pause before the next batch.
     pub(crate) pause_ms: i64,
@@ -200,27 +215,35 @@ const ADVANCE: &str = "update webhook_replays set next_seq = ?, due_at = ?, stat
 
 /// Advances a replay's cursor. Returns `false` if another node did so first, or the replay is not running or not due.
 /// The caller must then skip the batch.
+///
+/// Example: two nodes read a batch that starts at 100. The first moves the cursor to 150. The update of the second expects 100 and
+/// changes nothing, so the batch is replayed once.
 pub(crate) async fn advance_replay(
     conn: &mut Conn<'_>,
-    moved: &ReplayProgress,
+    progress: &ReplayProgress,
     now_ms: i64,
 ) -> Result<bool> {
-    let status = if moved.is_end {
+    let status = if progress.is_end {
         ReplayStatus::Done
     } else {
         ReplayStatus::Running
     };
+    let ended_at_ms = if progress.is_end { Some(now_ms) } else { None };
+
     let values = [
-        moved.to.into(),
-        now_ms.saturating_add(moved.pause_ms).into(),
+        progress.to.into(),
+        now_ms.saturating_add(progress.pause_ms).into(),
         Value::Text(status.code()),
-        moved.is_end.then_some(now_ms).into(),
-        Value::Text(&moved.id),
-        moved.from.into(),
+        ended_at_ms.into(),
+        Value::Text(&progress.id),
+        progress.from.into(),
         now_ms.into(),
     ];
-    let done = conn.execute(ADVANCE, &values).await;
-    Ok(done.step("advance a replay")? == 1)
+    let changed = conn
+        .execute(ADVANCE, &values)
+        .await
+        .step("advance a replay")?;
+    Ok(changed == 1)
 }
 
 const COUNT: &str = "update webhook_replays set replayed = replayed + ?, passed_over = passed_over + ? where id = ?";
@@ -255,6 +278,7 @@ pub(crate) async fn deliver_again(
     conn.change_all(&[outbox::queue(&written.chunks)])
         .await
         .step("queue messages")?;
+
     let attempts: Vec<Attempt> = statuses
         .iter()
         .map(|(seq, status)| Attempt {

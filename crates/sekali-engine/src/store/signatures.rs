@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use sekali_db::error::{Result, StepContext as _};
-use sekali_db::{Conn, Transaction};
+use sekali_db::error::{DbError, Result, StepContext as _};
+use sekali_db::{Conn, NamedRow, Transaction};
 use sekali_model::reason::{Outcome, Reason};
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
 use crate::store::claim::WORKER_TIMEOUT;
 
-/// The size and maximum age of the sample of deliveries per source.
-const SAMPLE: usize = 20;
+/// How many of a source's latest deliveries are examined.
+const SAMPLE_SIZE: usize = 20;
+/// Older deliveries are ignored.
 const MAX_AGE_MS: i64 = 24 * 3_600_000;
-/// Fewer rejected deliveries may be a test or a scanner.
+/// How many deliveries must be rejected before a source is reported for that. Fewer may come from a test or a scanner.
 const MIN_REJECTED: usize = 5;
 
 const NEWEST: &str = "select outcome, reason, inbox_seq, payload_hash, received_at, signature_valid, source from webhook_deliveries \
@@ -52,7 +53,7 @@ impl fmt::Display for WrongSignatures {
     }
 }
 
-/// A source whose last delivery, and at least half of its recent deliveries, were rejected for another reason than their signature.
+/// A source whose last delivery, and at least half of its recent deliveries, were rejected for a reason other than the signature.
 #[derive(Clone, Debug)]
 pub struct RejectedDeliveries {
     /// The source's stable id.
@@ -63,16 +64,16 @@ pub struct RejectedDeliveries {
     pub deliveries: usize,
     /// Why the last one was rejected.
     pub reason: Reason,
-    /// When it arrived, in milliseconds UTC.
+    /// When the last one arrived, in milliseconds UTC.
     pub latest_at: i64,
 }
 
 /// The sources whose deliveries keep being refused.
 #[derive(Clone, Debug, Default)]
 pub struct RefusedSources {
-    /// Those whose secret is probably wrong.
+    /// The sources whose secret is probably wrong.
     pub wrong_signatures: Vec<WrongSignatures>,
-    /// The others.
+    /// The sources whose deliveries are rejected for other reasons.
     pub rejected: Vec<RejectedDeliveries>,
 }
 
@@ -97,15 +98,52 @@ impl Transaction for ReadWrongSignatures {
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRefusedSources;
 
-/// What the rules need to know about a delivery.
+/// What the rules of this module need to know about a delivery.
 struct DeliverySample {
-    at: i64,
+    received_at_ms: i64,
     reason: Option<Reason>,
     has_wrong_signature: bool,
     has_valid_signature: bool,
-    /// Whether it was refused for good, for another reason than its signature.
+    /// Whether the delivery was refused for good, for a reason other than its signature.
     is_rejected: bool,
+    /// Whether the delivery belongs to an event in the inbox.
     is_stored: bool,
+    /// Whether the request was only a check of the endpoint.
+    is_probe: bool,
+}
+
+impl DeliverySample {
+    /// Decodes a row of [`NEWEST`]. `probe_hashes` are the hashes of the bodies that checks of the endpoint send.
+    fn read(row: &NamedRow<'_>, probe_hashes: &[Option<Vec<u8>>]) -> Result<Self, DbError> {
+        let outcome: Option<Outcome> = row.get("outcome")?;
+        let reason: Option<Reason> = row.get("reason")?;
+        let is_stored = row.get::<Option<i64>>("inbox_seq")?.is_some();
+
+        let is_probe = match reason {
+            Some(Reason::ContentEncoding) => true,
+            Some(Reason::SignatureMissing) => probe_hashes.contains(&row.get("payload_hash")?),
+            _ => false,
+        };
+        let is_bad_request = matches!(
+            outcome,
+            Some(Outcome::Timestamp | Outcome::Malformed | Outcome::TooLarge)
+        );
+        let is_denied = matches!(
+            reason,
+            Some(Reason::AddressNotAllowed | Reason::KeyUnavailable)
+        );
+
+        Ok(Self {
+            received_at_ms: row.get("received_at")?,
+            reason,
+            has_wrong_signature: reason
+                .is_some_and(|reason| reason.code().starts_with("signature_")),
+            has_valid_signature: row.get::<Option<i64>>("signature_valid")? == Some(1),
+            is_rejected: !is_stored && (is_bad_request || is_denied),
+            is_stored,
+            is_probe,
+        })
+    }
 }
 
 impl Transaction for ReadRefusedSources {
@@ -117,64 +155,33 @@ impl Transaction for ReadRefusedSources {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<RefusedSources> {
-        let since = conn.now_ms().await.step(Self::STEP)? - MAX_AGE_MS;
-        // `doctor` and uptime checks send these bodies without a signature.
-        let probes = ["", "{}"].map(|body| Some(Sha256::digest(body).to_vec()));
-        let newest = conn.query(NEWEST, &[], |row| {
-            let (outcome, reason) = (
-                row.get::<Option<Outcome>>("outcome")?,
-                row.get::<Option<Reason>>("reason")?,
-            );
-            let is_stored = row.get::<Option<i64>>("inbox_seq")?.is_some();
-            let is_probe = reason == Some(Reason::ContentEncoding)
-                || (reason == Some(Reason::SignatureMissing)
-                    && probes.contains(&row.get("payload_hash")?));
-            let delivery = DeliverySample {
-                at: row.get("received_at")?,
-                reason,
-                has_wrong_signature: reason
-                    .is_some_and(|reason| reason.code().starts_with("signature_")),
-                has_valid_signature: row.get::<Option<i64>>("signature_valid")? == Some(1),
-                is_rejected: !is_stored
-                    && (matches!(
-                        outcome,
-                        Some(Outcome::Timestamp | Outcome::Malformed | Outcome::TooLarge)
-                    ) || matches!(
-                        reason,
-                        Some(Reason::AddressNotAllowed | Reason::KeyUnavailable)
-                    )),
-                is_stored,
-            };
-            Ok((delivery.at >= since && !is_probe).then_some((row.get("source")?, delivery)))
-        });
-        let mut sources = BTreeMap::<String, Vec<DeliverySample>>::new();
-        for (source, delivery) in newest.await.step(Self::STEP)?.into_iter().flatten() {
-            sources.entry(source).or_default().push(delivery);
-        }
         let mut refused = RefusedSources::default();
-        for (source, latest) in sources {
-            let signed = latest
+        for (source, latest) in read_latest_deliveries(conn).await? {
+            let checked = latest
                 .iter()
-                .filter(|one| one.has_wrong_signature || one.has_valid_signature);
-            if let Some((last, wrong, deliveries)) = mostly(signed, |one| one.has_wrong_signature) {
+                .filter(|delivery| delivery.has_wrong_signature || delivery.has_valid_signature);
+            if let Some(sample) = mostly_bad(checked, |delivery| delivery.has_wrong_signature) {
                 refused.wrong_signatures.push(WrongSignatures {
                     source: source.clone(),
-                    wrong,
-                    deliveries,
-                    latest_at: last.at,
+                    wrong: sample.bad_count,
+                    deliveries: sample.len,
+                    latest_at: sample.newest.received_at_ms,
                 });
             }
-            let judged = latest.iter().filter(|one| one.is_rejected || one.is_stored);
-            if let Some((last, rejected @ MIN_REJECTED.., deliveries)) =
-                mostly(judged, |one| one.is_rejected)
-                && let Some(reason) = last.reason
+
+            let stored_or_rejected = latest
+                .iter()
+                .filter(|delivery| delivery.is_rejected || delivery.is_stored);
+            if let Some(sample) = mostly_bad(stored_or_rejected, |delivery| delivery.is_rejected)
+                && sample.bad_count >= MIN_REJECTED
+                && let Some(reason) = sample.newest.reason
             {
                 refused.rejected.push(RejectedDeliveries {
                     source,
-                    rejected,
-                    deliveries,
+                    rejected: sample.bad_count,
+                    deliveries: sample.len,
                     reason,
-                    latest_at: last.at,
+                    latest_at: sample.newest.received_at_ms,
                 });
             }
         }
@@ -182,15 +189,56 @@ impl Transaction for ReadRefusedSources {
     }
 }
 
-/// If the last delivery and half of the sample are bad, returns the last one, the number of bad ones and the sample's size.
-fn mostly<'d>(
-    latest: impl Iterator<Item = &'d DeliverySample>,
+/// Reads the recent deliveries of each source, newest first. Checks of the endpoint are left out.
+async fn read_latest_deliveries(
+    conn: &mut Conn<'_>,
+) -> Result<BTreeMap<String, Vec<DeliverySample>>> {
+    const STEP: &str = ReadRefusedSources::STEP;
+    let since_ms = conn.now_ms().await.step(STEP)? - MAX_AGE_MS;
+    // `doctor` and uptime checks send these bodies without a signature.
+    let probe_hashes = ["", "{}"].map(|body| Some(Sha256::digest(body).to_vec()));
+
+    let newest = conn.query(NEWEST, &[], |row| {
+        let delivery = DeliverySample::read(row, &probe_hashes)?;
+        let source: String = row.get("source")?;
+        let is_relevant = delivery.received_at_ms >= since_ms && !delivery.is_probe;
+        Ok(if is_relevant {
+            Some((source, delivery))
+        } else {
+            None
+        })
+    });
+
+    let mut by_source = BTreeMap::<String, Vec<DeliverySample>>::new();
+    for (source, delivery) in newest.await.step(STEP)?.into_iter().flatten() {
+        by_source.entry(source).or_default().push(delivery);
+    }
+    Ok(by_source)
+}
+
+/// A sample of a source's latest deliveries, of which the newest and at least half are bad.
+struct BadSample<'d> {
+    newest: &'d DeliverySample,
+    bad_count: usize,
+    len: usize,
+}
+
+/// Examines the first [`SAMPLE_SIZE`] deliveries. Returns `None` unless the newest and at least half of them are bad.
+fn mostly_bad<'d>(
+    newest_first: impl Iterator<Item = &'d DeliverySample>,
     is_bad: fn(&DeliverySample) -> bool,
-) -> Option<(&'d DeliverySample, usize, usize)> {
-    let sample: Vec<_> = latest.take(SAMPLE).collect();
-    let (last, bad) = (
-        *sample.first()?,
-        sample.iter().filter(|one| is_bad(one)).count(),
-    );
-    (is_bad(last) && bad * 2 >= sample.len()).then_some((last, bad, sample.len()))
+) -> Option<BadSample<'d>> {
+    let sample: Vec<_> = newest_first.take(SAMPLE_SIZE).collect();
+    let newest = *sample.first()?;
+    let bad_count = sample.iter().filter(|delivery| is_bad(delivery)).count();
+
+    if is_bad(newest) && bad_count * 2 >= sample.len() {
+        Some(BadSample {
+            newest,
+            bad_count,
+            len: sample.len(),
+        })
+    } else {
+        None
+    }
 }

@@ -1,8 +1,9 @@
 //! Stalls: sources whose events are due while none is applied.
 //!
 //! Stalls are detected from the database alone, so `doctor` and all nodes agree. Workers store their error in the
-//! `error_message` of the source's oldest due event. The next attempt at that event overwrites it. A source with
-//! [held](super::held) events is stalled too, although its other events go on.
+//! `error_message` of the source's oldest due event, and the next attempt at that event overwrites it.
+//!
+//! A source with [held](super::held) events counts as stalled too, although its other events are still applied.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -51,6 +52,7 @@ impl fmt::Display for Stall {
             waits_for_lock,
             waits_for_provider,
         } = self;
+
         let are = if *events == 1 {
             "event is"
         } else {
@@ -64,6 +66,7 @@ impl fmt::Display for Stall {
         } else {
             "due and none is being applied"
         };
+
         write!(f, "source {source}: {events} {are} {state}: {cause}")
     }
 }
@@ -77,7 +80,7 @@ pub async fn read_stalls(store: &Store) -> Result<Vec<Stall>> {
 
 /// Returns whether no attempt has ended lately, on any node.
 pub(crate) async fn is_idle(store: &Store) -> bool {
-    // The attempts table may itself be the cause of the stall.
+    // A failed read counts as idle, because the attempts table may itself be the cause of the stall.
     store.read(ReadIdle).await.unwrap_or(true)
 }
 
@@ -87,22 +90,24 @@ pub(crate) struct DueEvents {
     pub(crate) source: String,
     /// The `seq` of the oldest event.
     pub(crate) oldest: i64,
+    /// Why the oldest event is not applied, if a worker has recorded that.
     pub(crate) error: Option<String>,
     count: i64,
+    /// The longest time for which one of the events has been due. For held events, this is counted from their arrival.
     due_for_ms: i64,
-    /// Whether these are only its held events.
+    /// Whether these are only the source's held events.
     pub(crate) is_held: bool,
-    /// Whether the oldest of those waits for a lock.
-    is_locked_out: bool,
-    /// Whether the oldest is a notice that waits for the provider.
+    /// Whether the oldest held event waits for a lock.
+    waits_for_lock: bool,
+    /// Whether the oldest event is a notice that waits for the provider.
     waits_for_provider: bool,
 }
 
 impl DueEvents {
-    /// Takes the cause from the message of its oldest event.
-    fn blame(&mut self, message: StallMessage<'_>) {
+    /// Records why the oldest event is not applied.
+    fn set_cause(&mut self, message: StallMessage<'_>) {
         self.error = Some(message.cause());
-        self.is_locked_out = matches!(message, StallMessage::Lock(_));
+        self.waits_for_lock = matches!(message, StallMessage::Lock(_));
         self.waits_for_provider = matches!(message, StallMessage::Provider(_));
     }
 
@@ -110,13 +115,17 @@ impl DueEvents {
     pub(crate) fn stall(&self, is_idle: bool) -> Option<Stall> {
         let is_stalled =
             self.error.is_some() || (is_idle && self.due_for_ms >= timings::STALLED_AFTER.ms());
-        is_stalled.then(|| Stall {
+        if !is_stalled {
+            return None;
+        }
+
+        Some(Stall {
             waits_for_provider: self.waits_for_provider,
             source: self.source.clone(),
             events: self.count,
             error: self.error.clone(),
-            waits_for_table: self.is_held && !self.is_locked_out && !self.waits_for_provider,
-            waits_for_lock: self.is_locked_out,
+            waits_for_table: self.is_held && !self.waits_for_lock && !self.waits_for_provider,
+            waits_for_lock: self.waits_for_lock,
         })
     }
 }
@@ -124,16 +133,20 @@ impl DueEvents {
 /// Reads the due events of every source that has any.
 pub(crate) struct ReadDue;
 
+/// Counts each source's events in chunks, and reads the source's oldest chunk. `{int}` is replaced by the dialect's integer type.
 const QUEUED: &str = "select p.source, q.due, p.received_at, p.seqs \
     from (select min(id) as id, cast(sum(events) as {int}) as due from webhook_parcels group by source) q \
     join webhook_parcels p on p.id = q.id";
 
+/// Counts each source's scheduled events that are due or leased. Parameters: [`NEVER_MS`], now.
 const SCHEDULED: &str = "select source, count(*) as due, min(next_attempt_at) as first_due_at, min(seq) as oldest_seq \
     from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing') \
     and (next_attempt_at <= ? or processing_status = 'processing') group by source";
 
-/// An event that waits for a row's lock is tried often, and still counts meanwhile.
+/// Counts each source's held events. Parameters: [`NEVER_MS`], the pattern of a message about a lock.
+///
+/// An event that waits for a row's lock is tried often. It is `processing` during each try, and must still be counted then.
 const HELD: &str = "select source, count(*) as held, min(seq) as oldest_seq, min(received_at) as since from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and status_reason = 'effect_failed' \
     and (processing_status = 'received' or (processing_status = 'processing' and error_message like ?)) group by source";
@@ -149,91 +162,108 @@ impl Transaction for ReadDue {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<DueEvents>> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let queued: Vec<(String, i64, i64, i64)> = conn
-            .query(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
-                let oldest = parse_seqs(&row.get::<String>("seqs")?)
-                    .into_iter()
-                    .min()
-                    .unwrap_or(i64::MAX);
-                Ok((
-                    row.get("source")?,
-                    row.get("due")?,
-                    row.get("received_at")?,
-                    oldest,
-                ))
-            })
-            .await
-            .step(Self::STEP)?;
-        let scheduled = conn
-            .query(SCHEDULED, &[NEVER_MS.into(), now.into()], |row| {
-                Ok((
-                    row.get("source")?,
-                    row.get("due")?,
-                    row.get("first_due_at")?,
-                    row.get("oldest_seq")?,
-                ))
-            })
-            .await
-            .step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let mut sources = read_due(conn, now_ms).await?;
 
-        let mut sources = BTreeMap::new();
-        for (source, count, due_at, oldest) in queued.into_iter().chain(scheduled) {
-            let due = sources.entry(source.clone()).or_insert(DueEvents {
-                source,
-                oldest,
-                error: None,
-                count: 0,
-                due_for_ms: 0,
-                is_held: false,
-                is_locked_out: false,
-                waits_for_provider: false,
-            });
-            due.count += count;
-            due.oldest = due.oldest.min(oldest);
-            due.due_for_ms = due.due_for_ms.max(now.saturating_sub(due_at));
-        }
         for due in sources.values_mut() {
-            // An event that was held keeps its message until its next attempt, although the lock may be gone.
             let stored = read_message(conn, due.oldest).await?;
             match StallMessage::parse(&stored) {
+                // An event that was held keeps its message until its next attempt, although the lock may be gone.
                 Some(StallMessage::Lock(_)) | None => {}
-                Some(message) => due.blame(message),
+                Some(message) => due.set_cause(message),
             }
         }
 
-        let locked_out = StallMessage::Lock("%").to_string();
-        let held = conn
-            .query(
-                HELD,
-                &[NEVER_MS.into(), locked_out.as_str().into()],
-                |row| {
-                    Ok(DueEvents {
-                        source: row.get("source")?,
-                        oldest: row.get("oldest_seq")?,
-                        error: None,
-                        count: row.get("held")?,
-                        due_for_ms: now.saturating_sub(row.get("since")?),
-                        is_held: true,
-                        is_locked_out: false,
-                        waits_for_provider: false,
-                    })
-                },
-            )
-            .await
-            .step(Self::STEP)?;
-        for mut held in held {
-            if let Some(message) = StallMessage::parse(&read_message(conn, held.oldest).await?) {
-                held.blame(message);
-            }
-            // A short lock is part of many migrations.
-            let is_long = held.due_for_ms >= timings::STUCK_AFTER.ms();
-            if held.error.is_some() && (is_long || !held.is_locked_out) {
+        // If a source has held events with a known cause, they are reported in place of its due events.
+        for mut held in read_held(conn, now_ms).await? {
+            let stored = read_message(conn, held.oldest).await?;
+            let Some(message) = StallMessage::parse(&stored) else {
+                continue;
+            };
+            held.set_cause(message);
+
+            // A short lock is not a stall, because it is part of many migrations.
+            let is_short_lock = held.waits_for_lock && held.due_for_ms < timings::STUCK_AFTER.ms();
+            if !is_short_lock {
                 sources.insert(held.source.clone(), held);
             }
         }
         Ok(sources.into_values().collect())
     }
+}
+
+/// One source's due events in one part of the queue: either in chunks or scheduled.
+struct DueCount {
+    source: String,
+    events: i64,
+    first_due_at_ms: i64,
+    oldest_seq: i64,
+}
+
+/// Sums up each source's events that are due or leased, both in chunks and scheduled. The cause is not read.
+async fn read_due(conn: &mut Conn<'_>, now_ms: i64) -> Result<BTreeMap<String, DueEvents>> {
+    let in_chunks = conn
+        .query(&QUEUED.replace("{int}", conn.integer()), &[], |row| {
+            let seqs = parse_seqs(&row.get::<String>("seqs")?);
+            Ok(DueCount {
+                source: row.get("source")?,
+                events: row.get("due")?,
+                first_due_at_ms: row.get("received_at")?,
+                oldest_seq: seqs.into_iter().min().unwrap_or(i64::MAX),
+            })
+        })
+        .await
+        .step(ReadDue::STEP)?;
+    let scheduled = conn
+        .query(SCHEDULED, &[NEVER_MS.into(), now_ms.into()], |row| {
+            Ok(DueCount {
+                source: row.get("source")?,
+                events: row.get("due")?,
+                first_due_at_ms: row.get("first_due_at")?,
+                oldest_seq: row.get("oldest_seq")?,
+            })
+        })
+        .await
+        .step(ReadDue::STEP)?;
+
+    let mut sources = BTreeMap::new();
+    for part in in_chunks.into_iter().chain(scheduled) {
+        let due = sources.entry(part.source.clone()).or_insert(DueEvents {
+            source: part.source,
+            oldest: part.oldest_seq,
+            error: None,
+            count: 0,
+            due_for_ms: 0,
+            is_held: false,
+            waits_for_lock: false,
+            waits_for_provider: false,
+        });
+        due.count += part.events;
+        due.oldest = due.oldest.min(part.oldest_seq);
+        due.due_for_ms = due
+            .due_for_ms
+            .max(now_ms.saturating_sub(part.first_due_at_ms));
+    }
+    Ok(sources)
+}
+
+/// Sums up each source's held events. The cause is not read.
+async fn read_held(conn: &mut Conn<'_>, now_ms: i64) -> Result<Vec<DueEvents>> {
+    let lock_pattern = StallMessage::Lock("%").to_string();
+    let values = [NEVER_MS.into(), lock_pattern.as_str().into()];
+    let held = conn.query(HELD, &values, |row| {
+        Ok(DueEvents {
+            source: row.get("source")?,
+            oldest: row.get("oldest_seq")?,
+            error: None,
+            count: row.get("held")?,
+            due_for_ms: now_ms.saturating_sub(row.get("since")?),
+            is_held: true,
+            waits_for_lock: false,
+            waits_for_provider: false,
+        })
+    });
+    held.await.step(ReadDue::STEP)
 }
 
 /// Reads an event's `error_message`. It is empty if there is none.
@@ -245,6 +275,7 @@ async fn read_message(conn: &mut Conn<'_>, seq: i64) -> Result<String> {
     Ok(message.flatten().unwrap_or_default())
 }
 
+/// Reads whether no attempt has ended within [`timings::STALLED_AFTER`].
 struct ReadIdle;
 
 impl Transaction for ReadIdle {
@@ -258,14 +289,14 @@ impl Transaction for ReadIdle {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<bool> {
         const LAST: &str =
             "select started_at, duration_us from webhook_attempts order by id desc limit 1";
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let ended_at = conn
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let ended_at_ms = conn
             .query_one(LAST, &[], |row| {
                 Ok(row.get::<i64>("started_at")? + row.get::<i64>("duration_us")? / 1000)
             })
             .await
             .step(Self::STEP)?;
-        Ok(ended_at.is_none_or(|at| now - at >= timings::STALLED_AFTER.ms()))
+        Ok(ended_at_ms.is_none_or(|at_ms| now_ms - at_ms >= timings::STALLED_AFTER.ms()))
     }
 }
 

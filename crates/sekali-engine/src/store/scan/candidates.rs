@@ -36,30 +36,40 @@ pub async fn find(
     below: i64,
 ) -> Result<Option<Candidates>> {
     let source = filter.source.as_deref();
-    // Try the cheapest complete lookup first.
-    let mut found = None;
-    if let Some(entity_id) = &filter.entity_id {
-        found = fetch_if_few(conn, OF_ENTITY, &[Value::Text(entity_id)]).await?;
+    let complete = |seqs| Ok(Some(Candidates::in_range(seqs, 0, below)));
+
+    // These lookups find all candidates, or give up if there are too many. The cheapest comes first.
+    if let Some(entity_id) = &filter.entity_id
+        && let Some(seqs) = fetch_if_few(conn, OF_ENTITY, &[Value::Text(entity_id)]).await?
+    {
+        return complete(seqs);
     }
-    if let (None, Some(status)) = (&found, filter.status) {
-        found = pending(conn, status, source).await?;
+    if let Some(status) = filter.status
+        && let Some(seqs) = pending(conn, status, source).await?
+    {
+        return complete(seqs);
     }
-    if found.is_none() {
-        found = by_id(conn, filter).await?;
+    if let Some(seqs) = by_id_prefix(conn, filter).await? {
+        return complete(seqs);
     }
-    if found.is_none() && filter.status == Some(Status::DeadLetter) {
-        return dead(conn, source, below).await.map(Some);
+
+    // Dead letters are indexed by `seq`, so the newest can be listed however many there are.
+    if filter.status == Some(Status::DeadLetter) {
+        return dead_letters(conn, source, below).await.map(Some);
     }
-    if found.is_none() && filter.reason.is_some_and(Reason::is_only_for_unfinished) {
+    if filter.reason.is_some_and(Reason::is_only_for_unfinished) {
         return unfinished(conn, source, below).await;
     }
-    if let (None, Some(source)) = (&found, source) {
-        found = fetch_if_few(conn, OF_SOURCE, &[Value::Text(source)]).await?;
+
+    if let Some(source) = source
+        && let Some(seqs) = fetch_if_few(conn, OF_SOURCE, &[Value::Text(source)]).await?
+    {
+        return complete(seqs);
     }
-    Ok(found.map(|seqs| Candidates::in_range(seqs, 0, below)))
+    Ok(None)
 }
 
-/// Finds the newest events below a `seq` that name a row by a key. That includes the events of an entity with that id.
+/// Finds the newest events below a `seq` that name a user's row by this key. That includes the events of an entity with that id.
 pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Candidates> {
     const OF_KEY: &str =
         "select seq from webhook_row_keys where key_hash = ? and seq < ? order by seq desc";
@@ -68,6 +78,9 @@ pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Ca
     if conn.may("select", row_keys::TABLE).await.step(STEP)? {
         lists.push(fetch_limited(conn, OF_KEY, &[row_keys::hash(key).into(), below.into()]).await?);
     }
+
+    // A list that hit its limit is complete only down to its last entry. So the merged list is cut at the highest
+    // such entry.
     let cuts = lists
         .iter()
         .filter_map(|seqs| seqs.get(MAX_CANDIDATES).copied());
@@ -75,39 +88,49 @@ pub async fn by_row_key(conn: &mut Conn<'_>, key: &str, below: i64) -> Result<Ca
     Ok(Candidates::in_range(lists.concat(), lowest, below))
 }
 
-/// Finds the events of a small tenant below a `seq`. Returns `None` if it has many.
+/// Finds a tenant's events below a `seq`. Returns `None` if the tenant has more than [`MAX_CANDIDATES`] events.
 pub async fn of_tenant(
     conn: &mut Conn<'_>,
     source: Option<&str>,
     tenant: &str,
     below: i64,
 ) -> Result<Option<Candidates>> {
-    const NEXT_SOURCE: &str =
-        "select source from webhook_inbox where source > ? order by source limit 1";
     const OF_TENANT: &str =
         "select seq from webhook_inbox where source = ? and scope = ? order by event_id";
-    let mut sources = Vec::from_iter(source.map(str::to_owned));
-    while source.is_none()
-        && let Some(next) = conn
-            .query_value(
-                NEXT_SOURCE,
-                &[sources.last().map_or("", String::as_str).into()],
-            )
-            .await
-            .step(STEP)?
-    {
-        sources.push(next);
-    }
+
+    // The index starts with the source, so each source needs a query of its own.
+    let sources = match source {
+        Some(source) => vec![source.to_owned()],
+        None => all_sources(conn).await?,
+    };
+
     let mut seqs = Vec::new();
     for source in &sources {
-        seqs.extend(
-            fetch_limited(conn, OF_TENANT, &[Value::Text(source), Value::Text(tenant)]).await?,
-        );
+        let values = [Value::Text(source), Value::Text(tenant)];
+        seqs.extend(fetch_limited(conn, OF_TENANT, &values).await?);
         if seqs.len() > MAX_CANDIDATES {
             return Ok(None);
         }
     }
     Ok(Some(Candidates::in_range(seqs, 0, below)))
+}
+
+/// Lists the sources in the inbox, with one index lookup for each.
+async fn all_sources(conn: &mut Conn<'_>) -> Result<Vec<String>> {
+    const NEXT_SOURCE: &str =
+        "select source from webhook_inbox where source > ? order by source limit 1";
+    let mut sources = Vec::new();
+    loop {
+        let previous = sources.last().map_or("", String::as_str);
+        let next = conn
+            .query_value(NEXT_SOURCE, &[previous.into()])
+            .await
+            .step(STEP)?;
+        match next {
+            Some(source) => sources.push(source),
+            None => return Ok(sources),
+        }
+    }
 }
 
 impl Candidates {
@@ -121,7 +144,8 @@ impl Candidates {
     }
 }
 
-async fn by_id(conn: &mut Conn<'_>, filter: &EventFilter) -> Result<Option<Vec<i64>>> {
+/// Finds the events that match the filter's `id_prefix`. Returns `None` if it has none, or if there are too many.
+async fn by_id_prefix(conn: &mut Conn<'_>, filter: &EventFilter) -> Result<Option<Vec<i64>>> {
     let Some(prefix) = filter.id_prefix.as_deref() else {
         return Ok(None);
     };
@@ -133,9 +157,10 @@ async fn by_id(conn: &mut Conn<'_>, filter: &EventFilter) -> Result<Option<Vec<i
     ids::find(conn, &ids, MAX_CANDIDATES).await
 }
 
-async fn dead(conn: &mut Conn<'_>, source: Option<&str>, below: i64) -> Result<Candidates> {
+/// Finds the newest dead letters below a `seq`.
+async fn dead_letters(conn: &mut Conn<'_>, source: Option<&str>, below: i64) -> Result<Candidates> {
     let mut values = vec![NEVER_MS.into(), below.into()];
-    let sql = of_source(DEAD, source, &mut values) + " order by seq desc";
+    let sql = restrict_to_source(DEAD, source, &mut values) + " order by seq desc";
     let seqs = fetch_limited(conn, &sql, &values).await?;
     let is_cut = seqs.len() > MAX_CANDIDATES;
     Ok(Candidates { seqs, is_cut })
@@ -150,13 +175,18 @@ async fn unfinished(
     let Some(mut seqs) = scheduled(conn, source).await? else {
         return Ok(None);
     };
-    let dead = dead(conn, source, below).await?;
-    let lowest = dead.seqs.last().copied().filter(|_| dead.is_cut);
+    let dead = dead_letters(conn, source, below).await?;
+
+    // If the list of dead letters was cut, the result is complete only down to the last of them.
+    let lowest = match dead.seqs.last() {
+        Some(last) if dead.is_cut => *last,
+        _ => 0,
+    };
     seqs.extend(dead.seqs);
-    Ok(Some(Candidates::in_range(seqs, lowest.unwrap_or(0), below)))
+    Ok(Some(Candidates::in_range(seqs, lowest, below)))
 }
 
-/// Finds pending events, both scheduled and in chunks.
+/// Finds pending events, both scheduled and in chunks. Returns `None` if the status is not pending, or if there are too many.
 async fn pending(
     conn: &mut Conn<'_>,
     status: Status,
@@ -171,17 +201,22 @@ async fn pending(
     if status == Status::Received {
         seqs.extend(chunks::newest(conn, source, MAX_CANDIDATES + 1).await?);
     }
-    Ok((seqs.len() <= MAX_CANDIDATES).then_some(seqs))
+    Ok(if_few(seqs))
 }
 
 /// Finds scheduled events, excluding dead letters.
 async fn scheduled(conn: &mut Conn<'_>, source: Option<&str>) -> Result<Option<Vec<i64>>> {
     let mut values = vec![NEVER_MS.into()];
-    let sql = of_source(SCHEDULED, source, &mut values);
+    let sql = restrict_to_source(SCHEDULED, source, &mut values);
     fetch_if_few(conn, &sql, &values).await
 }
 
-fn of_source<'s>(sql: &str, source: Option<&'s str>, values: &mut Vec<Value<'s>>) -> String {
+/// Appends the condition on the source to a query, and the source to its values.
+fn restrict_to_source<'s>(
+    sql: &str,
+    source: Option<&'s str>,
+    values: &mut Vec<Value<'s>>,
+) -> String {
     match source {
         Some(source) => {
             values.push(source.into());
@@ -197,8 +232,16 @@ async fn fetch_if_few(
     sql: &str,
     values: &[Value<'_>],
 ) -> Result<Option<Vec<i64>>> {
-    let seqs = fetch_limited(conn, sql, values).await?;
-    Ok((seqs.len() <= MAX_CANDIDATES).then_some(seqs))
+    Ok(if_few(fetch_limited(conn, sql, values).await?))
+}
+
+/// Returns `None` if there are more than [`MAX_CANDIDATES`].
+fn if_few(seqs: Vec<i64>) -> Option<Vec<i64>> {
+    if seqs.len() <= MAX_CANDIDATES {
+        Some(seqs)
+    } else {
+        None
+    }
 }
 
 /// Returns up to [`MAX_CANDIDATES`] + 1 results, so that the caller can detect overflow.

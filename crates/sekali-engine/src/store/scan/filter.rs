@@ -59,52 +59,66 @@ impl EventFilter {
     /// most of it. Wrapping the column in `coalesce` prevents that.
     #[doc(hidden)]
     pub fn condition<'f>(&'f self, last_id: Option<&'f str>) -> WhereClause<'f> {
-        let text = |value: &'f Option<String>| value.as_deref().map(Value::Text);
-        // Not `like`: the databases disagree on its case, and `_` is common in types.
-        let pattern = self
-            .event_type
-            .as_deref()
-            .and_then(|pattern| pattern.split_once('*'));
-        let (start, end) = pattern
-            .map(|(start, end)| (Value::Text(start), Value::Text(end)))
-            .unzip();
-        let parts = [
-            ("coalesce(source, '') = ?", text(&self.source)),
-            (
-                "event_type = ?",
-                text(&self.event_type).filter(|_| pattern.is_none()),
-            ),
-            ("substr(event_type, 1, length(?)) = ?", start),
-            (
-                "substr(event_type, length(event_type) - length(?) + 1) = ?",
-                end,
-            ),
-            (
-                "length(event_type) >= length(?) - 1",
-                text(&self.event_type).filter(|_| pattern.is_some()),
-            ),
-            ("entity_id = ?", text(&self.entity_id)),
-            ("coalesce(event_id, '') >= ?", text(&self.id_prefix)),
-            ("coalesce(event_id, '') <= ?", last_id.map(Value::Text)),
-            (
-                "processing_status = ?",
-                self.status.map(|status| Value::Text(status.code())),
-            ),
-            (
-                "status_reason = ?",
-                self.reason.map(|reason| Value::Text(reason.code())),
-            ),
-            ("received_at >= ?", self.since_ms.map(Value::Int)),
-            ("received_at < ?", self.until_ms.map(Value::Int)),
-        ];
-        let (mut sql, mut values) = (String::new(), Vec::new());
-        for (part, value) in parts {
-            if let Some(value) = value {
-                sql.push_str(" and ");
-                sql.push_str(part);
-                values.extend(part.matches('?').map(|_| value));
-            }
+        let mut clause = WhereClause {
+            sql: String::new(),
+            values: Vec::new(),
+        };
+        if let Some(source) = &self.source {
+            clause.and("coalesce(source, '') = ?", Value::Text(source));
         }
-        WhereClause { sql, values }
+
+        if let Some(pattern) = &self.event_type {
+            clause.and_type_matches(pattern);
+        }
+        if let Some(entity_id) = &self.entity_id {
+            clause.and("entity_id = ?", Value::Text(entity_id));
+        }
+        if let Some(prefix) = &self.id_prefix {
+            clause.and("coalesce(event_id, '') >= ?", Value::Text(prefix));
+        }
+        if let Some(last_id) = last_id {
+            clause.and("coalesce(event_id, '') <= ?", Value::Text(last_id));
+        }
+
+        if let Some(status) = self.status {
+            clause.and("processing_status = ?", Value::Text(status.code()));
+        }
+        if let Some(reason) = self.reason {
+            clause.and("status_reason = ?", Value::Text(reason.code()));
+        }
+
+        if let Some(since_ms) = self.since_ms {
+            clause.and("received_at >= ?", Value::Int(since_ms));
+        }
+        if let Some(until_ms) = self.until_ms {
+            clause.and("received_at < ?", Value::Int(until_ms));
+        }
+        clause
+    }
+}
+
+impl<'f> WhereClause<'f> {
+    /// Adds a condition. Each of its placeholders gets `value`.
+    fn and(&mut self, condition: &str, value: Value<'f>) {
+        self.sql.push_str(" and ");
+        self.sql.push_str(condition);
+        self.values.extend(condition.matches('?').map(|_| value));
+    }
+
+    /// Adds the conditions for an event type, in which one `*` matches any text.
+    ///
+    /// This avoids `like`, because the databases disagree on whether it ignores case, and its wildcard `_` is common in types.
+    fn and_type_matches(&mut self, pattern: &'f str) {
+        let Some((start, end)) = pattern.split_once('*') else {
+            self.and("event_type = ?", Value::Text(pattern));
+            return;
+        };
+        self.and("substr(event_type, 1, length(?)) = ?", Value::Text(start));
+        self.and(
+            "substr(event_type, length(event_type) - length(?) + 1) = ?",
+            Value::Text(end),
+        );
+        // The start and the end must not overlap: `ab*ba` does not match `aba`.
+        self.and("length(event_type) >= length(?) - 1", Value::Text(pattern));
     }
 }
