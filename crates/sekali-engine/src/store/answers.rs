@@ -11,6 +11,7 @@ use sekali_model::reason::{Reason, Status};
 
 use super::claim::WORKER_TIMEOUT;
 
+/// Gives an accepted delivery its final outcome. The event's `seq` and the arrival time identify the delivery's row.
 static DELIVERY: Update = Update::new(
     "webhook_deliveries",
     "outcome = {2}, reason = {3}, http_status = {4}",
@@ -22,7 +23,9 @@ static DELIVERY: Update = Update::new(
 /// The outcome of a synchronous delivery.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct DeliveryAnswer {
+    /// The sequence number of the delivery's event.
     pub(crate) seq: i64,
+    /// When the delivery arrived, in milliseconds UTC.
     pub(crate) received_at: i64,
     pub(crate) status: Status,
     pub(crate) reason: Option<Reason>,
@@ -44,11 +47,14 @@ pub(super) fn complete(answers: &[DeliveryAnswer]) -> BulkWrite<'static> {
     BulkWrite::update(&DELIVERY, rows)
 }
 
-/// Reads the column `response` for a sender. A damaged answer is logged, and the sender gets Sekali's own.
+/// Reads the stored answer from the column `response`, in order to send it to the sender.
+///
+/// A damaged answer is logged and returned as `None`, so the sender gets Sekali's default answer.
 pub(super) fn read_answer(row: &NamedRow<'_>, seq: i64) -> Result<Option<StoredAnswer>, DbError> {
     let Some(bytes) = row.get::<Option<Vec<u8>>>("response")? else {
         return Ok(None);
     };
+
     let answer = StoredAnswer::from_bytes(&bytes);
     if answer.is_none() && is_damaged(&bytes) {
         tracing::error!(
@@ -61,7 +67,9 @@ pub(super) fn read_answer(row: &NamedRow<'_>, seq: i64) -> Result<Option<StoredA
     Ok(answer)
 }
 
-/// Returns whether the bytes are in neither of the forms of a stored answer.
+/// Returns whether the bytes of the column `response` cannot be decoded.
+///
+/// There are two valid forms: a final answer, and a refusal that was stored before the event's effects ran.
 pub(super) fn is_damaged(bytes: &[u8]) -> bool {
     StoredAnswer::from_bytes(bytes).is_none() && StoredAnswer::from_early_bytes(bytes).is_none()
 }
@@ -98,7 +106,7 @@ impl Transaction for ReadAnswers {
     }
 }
 
-static KEEP: Update = Update::new(
+static STORE_ANSWER: Update = Update::new(
     "webhook_inbox",
     "response = {1}",
     "seq = {0} and processing_status in ('received', 'processing', 'failed')",
@@ -128,7 +136,7 @@ impl Transaction for StoreAnswers {
         for (seq, answer) in &self.answers {
             rows.push([(*seq).into(), Value::Bytes(answer)]);
         }
-        conn.change(BulkWrite::update(&KEEP, rows))
+        conn.change(BulkWrite::update(&STORE_ANSWER, rows))
             .await
             .step(Self::STEP)
             .map(drop)

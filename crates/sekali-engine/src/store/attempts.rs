@@ -15,11 +15,11 @@ pub struct Attempt {
     pub(crate) seq: i64,
     /// The attempt number, starting at 1. Operator actions have 0.
     pub(crate) attempt: i64,
-    /// When it started, in milliseconds UTC.
+    /// When the attempt started, in milliseconds UTC.
     pub(crate) started_at: i64,
-    /// How long it took, in microseconds.
+    /// How long the attempt took, in microseconds.
     pub(crate) duration_us: i64,
-    /// The event's status afterwards.
+    /// The event's status after the attempt.
     pub(crate) status: Status,
     /// The reason for that status.
     pub(crate) reason: Option<Reason>,
@@ -45,7 +45,7 @@ static ATTEMPTS: Insert = Insert::new(
 );
 
 impl Attempt {
-    /// Replaces its explanation with an operator's note.
+    /// Replaces the attempt's explanation with an operator's note.
     #[must_use]
     pub fn with_note(self, note: &str) -> Self {
         Self {
@@ -81,7 +81,9 @@ pub(super) fn record(attempts: &[Attempt]) -> BulkWrite<'_> {
     BulkWrite::insert(&ATTEMPTS, rows)
 }
 
-/// Decodes what an attempt did. A damaged record is logged and counts as empty, because no command can restore it.
+/// Decodes the column `decisions`, which says what each effect did in an attempt.
+///
+/// A damaged record is logged and counts as empty. Failing would not help, because no command can restore the record.
 pub(super) fn decode_decisions<T: DeserializeOwned>(seq: i64, json: &str) -> Vec<T> {
     serde_json::from_str(json).unwrap_or_else(|_| {
         tracing::error!(
@@ -96,13 +98,16 @@ pub(super) fn decode_decisions<T: DeserializeOwned>(seq: i64, json: &str) -> Vec
 
 /// Reads an event's attempts and replays, oldest first.
 pub async fn read_attempts(conn: &mut Conn<'_>, seq: i64) -> Result<Vec<PastAttempt>> {
+    // Rows with `attempt = 0` record an operator's actions. Of those, only replays are read.
     const ALL: &str = "select started_at, attempt, status, reason, decisions from webhook_attempts \
         where inbox_seq = ? and (attempt > 0 or reason = 'replayed') order by id";
+
     #[derive(Deserialize)]
     struct RecordedDecision {
         #[serde(default)]
         stale: bool,
     }
+
     let values = [seq.into()];
     let attempts = conn.query(ALL, &values, |row| {
         let decisions: Vec<RecordedDecision> =

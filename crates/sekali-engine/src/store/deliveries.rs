@@ -33,11 +33,16 @@ pub(super) fn record<'d>(
     let mut rows = ValueRows::with_capacity(10, admitted.len());
     for (delivery, receipt) in admitted {
         let duration_us = i64::try_from(delivery.started.elapsed().as_micros()).unwrap_or(i64::MAX);
-        let status = receipt
-            .stored
-            .as_ref()
-            .map(|stored| stored.status)
-            .unwrap_or_else(|| delivery.source.answers.status(receipt.outcome));
+        let status = match &receipt.stored {
+            Some(stored_answer) => stored_answer.status,
+            None => delivery.source.answers.status(receipt.outcome),
+        };
+        let signature_valid = if delivery.event.is_signed {
+            Some(1_i64)
+        } else {
+            None
+        };
+
         rows.push([
             delivery.received_at.into(),
             Value::Text(&delivery.source.id),
@@ -46,7 +51,7 @@ pub(super) fn record<'d>(
             receipt.reason.map(Reason::code).into(),
             i64::from(status).into(),
             Value::Bytes(&delivery.event.payload_hash),
-            delivery.event.is_signed.then_some(1_i64).into(),
+            signature_valid.into(),
             delivery.remote_address.as_deref().into(),
             duration_us.into(),
         ]);
@@ -99,6 +104,7 @@ impl Transaction for WriteRejected {
         conn.change(BulkWrite::insert(&DELIVERIES, rows))
             .await
             .step(Self::STEP)?;
+
         // One statement per count. Two counts may share a key, and an upsert can change a row only once.
         for (minute, source, outcome, count) in &self.counted {
             let mut row = ValueRows::with_capacity(4, 1);

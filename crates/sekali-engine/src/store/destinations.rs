@@ -38,6 +38,7 @@ impl Transaction for PausedDestinations {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PendingDestinations;
 
+/// A pending message is either in a chunk or scheduled. The parameter is [`NEVER_MS`], which leaves out dead letters.
 const PENDING: &str = "select distinct destination from webhook_outbox_parcels union select distinct destination \
     from webhook_outbox where next_attempt_at < ? and processing_status in ('received', 'failed', 'processing')";
 
@@ -52,7 +53,10 @@ impl Transaction for PendingDestinations {
     }
 }
 
-/// Reads when an operator last redrove a message that still waits, if that was in the last seconds.
+/// Reads when an operator last redrove a message to the destination, in milliseconds UTC.
+///
+/// Only redrives of the last ten seconds count, and only if the message still waits. The relay then ends a pause of the
+/// destination's circuit breaker early.
 pub(crate) struct ReadRecentRedrive {
     pub(crate) destination: String,
 }
@@ -65,11 +69,12 @@ impl Transaction for ReadRecentRedrive {
         const RECENT_MS: i64 = 10_000;
         const LATEST: &str = "select next_attempt_at from webhook_outbox where destination = ? \
             and next_attempt_at between ? and ? and status_reason = 'redriven' order by next_attempt_at desc limit 1";
-        let now = conn.now_ms().await.step(Self::STEP)?;
+
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let values = [
             Value::Text(&self.destination),
-            (now - RECENT_MS).into(),
-            now.into(),
+            (now_ms - RECENT_MS).into(),
+            now_ms.into(),
         ];
         conn.query_value::<i64>(LATEST, &values)
             .await

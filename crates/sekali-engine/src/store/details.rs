@@ -1,13 +1,21 @@
-//! Writes and reads an event's [`ValueProblemDetail`].
+//! Writes and reads an event's [`Detail`], a code that tells apart the cases of one [`Reason`].
+//!
+//! A new fact about an event gets a column or a detail code. [`Reason`] cannot grow, because it is a released enum and old nodes
+//! read its codes. Version 0.1.2 had no details, so it borrowed existing reasons and prefixes of `error_message` for such facts.
+//! Those reasons and prefixes are still written, beside the detail. [`markers`](super::markers) covers the fields that 0.1.1 used.
 //!
 //! Old nodes and operators' commands change an event's state and leave `status_detail` as it is. So `status_detail_at`
 //! repeats the time of the state that the code explains, and the code counts only while the two are equal.
+//!
+//! Example: an event becomes a dead letter at 10:00 with the detail `wait_timed_out`. An operator redrives it, and an old node
+//! applies it at 11:00. The code is still stored, but `status_detail_at` differs from `processed_at`, so the event has no detail.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Update, ValueRows};
 use sekali_db::{Conn, Kind, NamedRow};
 use sekali_model::reason::{Detail, Reason, Status};
 
+/// Stores a detail with the time of the event's present state. A row that has no detail and gets none is not written.
 static SAVE: Update = Update::new(
     "webhook_inbox",
     "status_detail = {1}, status_detail_at = coalesce(processed_at, next_attempt_at)",
@@ -15,7 +23,7 @@ static SAVE: Update = Update::new(
     &[Kind::Int, Kind::Key],
 );
 
-/// Returns whether the role may write details. The grants of 0.1.2 lack that right.
+/// Returns whether the database role may write details. The grants of 0.1.2 lack that privilege.
 pub(super) async fn is_granted(conn: &mut Conn<'_>) -> Result<bool> {
     for column in ["status_detail", "status_detail_at"] {
         let is_granted = conn.may_update("webhook_inbox", column).await;
@@ -33,6 +41,7 @@ pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)])
     if details.is_empty() || !is_granted(conn).await? {
         return Ok(());
     }
+
     let mut rows = ValueRows::with_capacity(2, details.len());
     for (seq, detail) in details {
         rows.push([(*seq).into(), detail.map(Detail::code).into()]);
@@ -45,29 +54,36 @@ pub(super) async fn save(conn: &mut Conn<'_>, details: &[(i64, Option<Detail>)])
 
 /// Reads the detail of a row of `webhook_inbox`, unless it explains an earlier state.
 pub fn of_event(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
-    let state_at: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?) {
-        // Only a held event has this pair, so it also shows those that an old node holds.
+    let state_at_ms: Option<i64> = match (row.get("processing_status")?, row.get("status_reason")?)
+    {
+        // Only a held event has this status and reason. So it gets a detail even if an old node holds it and has stored none.
         (Some(Status::Received), Some(Reason::EffectFailed)) => {
-            let stored = stored_at(row, row.get("next_attempt_at")?)?;
+            let stored = detail_of_state(row, row.get("next_attempt_at")?)?;
             return Ok(stored.or(Some(Detail::WaitingForTable)));
         }
-        // These keep the time of the state before them.
+        // A discarded or erased event keeps the time of its previous state, so an outdated detail would still match.
         (Some(Status::Discarded | Status::Erased) | None, _) => return Ok(None),
         (Some(status), _) if status.is_pending() => row.get("next_attempt_at")?,
         (Some(_), _) => row.get("processed_at")?,
     };
-    stored_at(row, state_at)
+    detail_of_state(row, state_at_ms)
 }
 
-fn stored_at(row: &NamedRow<'_>, state_at: Option<i64>) -> Result<Option<Detail>, DbError> {
-    if row.get::<Option<i64>>("status_detail_at")? == state_at {
+/// Returns the stored detail if it was written for the state with this time.
+fn detail_of_state(
+    row: &NamedRow<'_>,
+    state_at_ms: Option<i64>,
+) -> Result<Option<Detail>, DbError> {
+    if row.get::<Option<i64>>("status_detail_at")? == state_at_ms {
         row.get("status_detail")
     } else {
         Ok(None)
     }
 }
 
-/// Reads the detail of a row of `webhook_outbox`. Each of these pairs has one meaning there, so no column is needed.
+/// Derives the detail of a row of `webhook_outbox` from its status and reason.
+///
+/// For a message, each pair of status and reason has only one meaning, so the outbox needs no column for details.
 pub fn of_message(row: &NamedRow<'_>) -> Result<Option<Detail>, DbError> {
     let status = row.get("processing_status")?;
     Ok(match (status, row.get("status_reason")?) {

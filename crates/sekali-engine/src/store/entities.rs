@@ -1,4 +1,7 @@
 //! Entity rows. Each holds the position that the gate compares events with. Workers lock a row before reading it.
+//!
+//! Entities are locked first, then the [origins of shared rows](super::origins), each in key order. Workers that took these
+//! locks in different orders could deadlock.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +14,7 @@ use sekali_order::{EntityOrigins, EntityState};
 
 use super::undecodable;
 
-/// Decodes an entity's origins. `key` names it in the error.
+/// Decodes an entity's origins. `key` is only used to name the entity in the error.
 pub fn decode_origins(key: &EntityKey, state: &EntityState) -> Result<EntityOrigins> {
     state
         .origins()
@@ -20,7 +23,8 @@ pub fn decode_origins(key: &EntityKey, state: &EntityState) -> Result<EntityOrig
 
 const KEY: &[Kind] = &[Kind::Key, Kind::Key, Kind::Key, Kind::Key];
 
-static MISSING: Insert = Insert::new(
+/// Creates an entity's row without a position, so that there is a row to lock.
+static INSERT_MISSING: Insert = Insert::new(
     "webhook_entities",
     &[
         ("source", Kind::Key),
@@ -47,6 +51,9 @@ const fn by_key() -> Select {
 /// Locks and reads entities in key order, creating missing rows first.
 ///
 /// A missing row cannot be locked, so two workers could otherwise apply a new entity's first events concurrently.
+///
+/// Example: two workers get versions 1 and 2 of a new entity. Both find no row, and both insert one. The second insert waits
+/// for the first worker's commit and adds nothing. The second worker then reads again, and sees the first worker's position.
 pub async fn lock_entities(
     conn: &mut Conn<'_>,
     keys: impl Iterator<Item = EntityKey>,
@@ -56,6 +63,7 @@ pub async fn lock_entities(
     keys.sort_unstable();
     keys.dedup();
     let mut found = select(conn, &LOCK, &keys).await?;
+
     let is_missing = |index: &usize| !found.contains_key(index);
     let missing: Vec<usize> = (0..keys.len()).filter(is_missing).collect();
     if !missing.is_empty() {
@@ -65,24 +73,25 @@ pub async fn lock_entities(
             rows.push([source, scope, entity_type, entity_id, now_ms.into()]);
         }
         let inserted = conn
-            .change(BulkWrite::insert(&MISSING, rows))
+            .change(BulkWrite::insert(&INSERT_MISSING, rows))
             .await
             .step("create entities")?;
-        if !conn.reports_new_rows() || inserted != missing.len() as u64 {
-            // Another worker may have created some meanwhile.
+
+        // A row that this transaction created is locked and empty, so it need not be read. But another worker may have created
+        // some of the rows meanwhile, and MySQL does not report whether that happened.
+        let created_all = conn.reports_new_rows() && inserted == missing.len() as u64;
+        if !created_all {
             found = select(conn, &LOCK, &keys).await?;
         }
     }
-    let mut state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
-    Ok(keys.into_iter().enumerate().map(&mut state).collect())
+
+    Ok(states_by_key(keys, found))
 }
 
 /// Reads an entity without locking or creating it.
 pub async fn read_entity(conn: &mut Conn<'_>, key: &EntityKey) -> Result<EntityState> {
-    Ok(select(conn, &READ, std::slice::from_ref(key))
-        .await?
-        .remove(&0)
-        .unwrap_or_default())
+    let mut found = select(conn, &READ, std::slice::from_ref(key)).await?;
+    Ok(found.remove(&0).unwrap_or_default())
 }
 
 /// Reads entities without locking or creating them.
@@ -91,18 +100,32 @@ pub async fn read_entities(
     keys: impl Iterator<Item = EntityKey>,
 ) -> Result<BTreeMap<EntityKey, EntityState>> {
     let keys: Vec<EntityKey> = keys.collect();
-    let mut found = select(conn, &READ, &keys).await?;
-    let state = |(index, key)| (key, found.remove(&index).unwrap_or_default());
-    Ok(keys.into_iter().enumerate().map(state).collect())
+    let found = select(conn, &READ, &keys).await?;
+    Ok(states_by_key(keys, found))
 }
 
+/// Pairs each key with the state that [`select`] found for it. An entity without a row gets the default state.
+fn states_by_key(
+    keys: Vec<EntityKey>,
+    mut found: HashMap<usize, EntityState>,
+) -> BTreeMap<EntityKey, EntityState> {
+    keys.into_iter()
+        .enumerate()
+        .map(|(index, key)| (key, found.remove(&index).unwrap_or_default()))
+        .collect()
+}
+
+/// Returns the state of each entity that has a row, by its index in `keys`.
 async fn select(
     conn: &mut Conn<'_>,
     query: &'static Select,
     keys: &[EntityKey],
 ) -> Result<HashMap<usize, EntityState>> {
     let mut rows = ValueRows::with_capacity(4, keys.len());
-    keys.iter().for_each(|key| rows.push(columns(key)));
+    for key in keys {
+        rows.push(columns(key));
+    }
+
     let states = conn.select_all(query, &rows, |index, row| {
         let position = match row.get("last_event_id")? {
             Some(event_id) => Some(Position {
@@ -165,9 +188,13 @@ static SAVE: Insert = Insert::new(
 pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> BulkWrite<'_> {
     let mut rows = ValueRows::with_capacity(13, states.len());
     for (key, state) in states {
-        let (Some(position), true) = (&state.position, state.has_moved) else {
+        if !state.has_moved {
+            continue;
+        }
+        let Some(position) = &state.position else {
             continue;
         };
+
         let [source, scope, entity_type, entity_id] = columns(key);
         rows.push([
             source,
@@ -179,6 +206,7 @@ pub(super) fn save(states: &BTreeMap<EntityKey, EntityState>, now_ms: i64) -> Bu
             position.rank.into(),
             Value::Text(&position.event_id),
             i64::from(state.is_deleted).into(),
+            // Saving a position clears `reset_at`.
             Value::Null(Kind::Int),
             state.machine_state.as_deref().into(),
             state.origins.as_deref().into(),

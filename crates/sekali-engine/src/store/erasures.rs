@@ -1,6 +1,7 @@
-//! What remains of an erased entity, customer or tenant: a mark under a keyed hash of its id, which is called its mask.
+//! What remains of an erased entity, customer or tenant.
 //!
-//! The mask also replaces the id wherever that was stored. `sekali_repair::erasure` erases, and admission reads the marks.
+//! A *mask* is a keyed hash of an id. It replaces the id wherever that was stored. An *erasure mark* is a row under the mask, which
+//! says which late events must be erased on arrival. `sekali_repair::erasure` does the erasing, and admission reads the marks.
 
 use std::sync::Arc;
 
@@ -15,11 +16,13 @@ use sha2::{Digest as _, Sha256};
 use super::entities::{columns, lock_entities};
 use super::undecodable::{PLACEHOLDER, read_json};
 
-/// The key of all masks. The first erasure creates it.
+/// The secret key from which all masks are computed. The first erasure creates it.
 #[derive(Clone)]
 pub struct ErasureKey(Arc<[u8]>);
 
-/// Builds the SQL for the mask of columns on PostgreSQL, given the key's row `k`. It must agree with [`ErasureKey::mask`].
+/// Builds the PostgreSQL expression for the mask of these columns. It must agree with [`ErasureKey::mask`].
+///
+/// The query must select from `webhook_erasure_key` under the alias `k`.
 macro_rules! mask_sql {
     ($($part:literal),*) => {
         concat!(
@@ -32,10 +35,14 @@ macro_rules! mask_sql {
 pub(super) use mask_sql;
 
 impl ErasureKey {
-    /// Reads the key. Returns `None` if nothing has been erased, or the role has the grants of a release without erasures.
+    /// Reads the key.
+    ///
+    /// Returns `None` if nothing has been erased, or if the database role has the grants of a release without erasures.
     pub async fn read(conn: &mut Conn<'_>) -> Result<Option<Self>> {
         const STEP: &str = "read the erasure key";
         const READ: &str = "select secret from webhook_erasure_key where id = 1";
+
+        // If a refused statement would abort the transaction, ask for the privilege first. Otherwise just try the query.
         if conn.aborts_on_errors() && !conn.may("select", "webhook_erasure_key").await.step(STEP)? {
             return Ok(None);
         }
@@ -48,7 +55,7 @@ impl ErasureKey {
         Self(secret.into())
     }
 
-    /// Returns the entity under its mask.
+    /// Returns the entity's key with the mask in place of its id.
     pub fn entity(&self, entity: &EntityKey) -> EntityKey {
         let EntityKey {
             source,
@@ -67,7 +74,7 @@ impl ErasureKey {
         self.mask(&[source, scope])
     }
 
-    /// Returns the mask of a customer. The empty parts are in the place of an entity's type and id.
+    /// Returns the mask of a customer. The two empty parts make it differ from the mask of any entity or event.
     pub fn customer(&self, source: &str, scope: &str, id: &str) -> String {
         self.mask(&[source, scope, "", "", id])
     }
@@ -77,45 +84,62 @@ impl ErasureKey {
         self.mask(&[source, scope, event_id])
     }
 
-    /// Returns the id under which an erased entity's event is stored. It is masked only if it has the entity's id, or a part of that, in it.
+    /// Returns the id under which an erased entity's event is stored.
+    ///
+    /// The event's id is masked only if it would reveal the entity: it contains the entity's id, or a part of that id.
     pub fn event_of(&self, entity: &EntityKey, event_id: &str) -> String {
-        if !event_id.starts_with(MASK_PREFIX) && mentions(event_id, &entity.entity_id) {
+        let is_masked = event_id.starts_with(MASK_PREFIX);
+        if !is_masked && mentions(event_id, &entity.entity_id) {
             self.event(&entity.source, &entity.scope, event_id)
         } else {
             event_id.to_owned()
         }
     }
 
-    /// Ids have no NUL, so the number of parts keeps tenants, events, entities and customers apart.
+    /// Hashes the key and the parts, with a NUL before each part.
+    ///
+    /// Ids contain no NUL, so the number of parts keeps the masks of tenants, events, entities and customers apart.
     fn mask(&self, parts: &[&str]) -> String {
-        let keyed = Sha256::new_with_prefix(&self.0);
-        let digest = parts.iter().fold(keyed, |digest, part| {
-            digest.chain_update([0]).chain_update(part)
-        });
+        let mut digest = Sha256::new_with_prefix(&self.0);
+        for part in parts {
+            digest.update([0]);
+            digest.update(part);
+        }
         format!("{MASK_PREFIX}{}", hex::encode(&digest.finalize()[..16]))
     }
 }
 
-/// Says which events of an entity, customer or tenant are erased on arrival. The default erases none, and only hides the id.
+/// Says which events of an entity, customer or tenant are erased on arrival.
+///
+/// The default mark erases no event. It is for an id that is only hidden.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ErasureMark {
-    /// When it was erased, in milliseconds UTC.
+    /// When the entity, customer or tenant was erased, in milliseconds UTC.
     pub erased_at: Option<i64>,
-    /// The highest version that it had.
+    /// The highest version that the entity had.
     pub version: Option<i64>,
 }
 
 impl ErasureMark {
-    /// Returns whether an event is from before the erasure. An event with neither a time nor a version counts as new.
+    /// Returns whether an event is from before the erasure.
+    ///
+    /// The event's time decides. Without a time its version decides, and an event with neither counts as new.
+    ///
+    /// Example: an entity is erased at 12:00. An event of 11:59 that arrives afterwards is covered, so it cannot bring the data
+    /// back. An event of 12:01 is not covered.
     pub fn covers(self, position: &Position) -> bool {
-        match (position.occurred_at, position.version) {
-            (Some(at_ns), _) => Some(at_ns.div_euclid(1_000_000)) <= self.erased_at,
-            (None, Some(version)) => Some(version) <= self.version,
-            (None, None) => false,
+        if let Some(occurred_at_ns) = position.occurred_at {
+            let occurred_at_ms = occurred_at_ns.div_euclid(1_000_000);
+            self.erased_at
+                .is_some_and(|erased_at_ms| occurred_at_ms <= erased_at_ms)
+        } else if let Some(version) = position.version {
+            self.version.is_some_and(|highest| version <= highest)
+        } else {
+            false
         }
     }
 
-    /// Stores the mark. It never covers less than an earlier one did.
+    /// Stores the erasure mark. If the mask has one already, the later time and the higher version are kept.
     pub async fn save(self, conn: &mut Conn<'_>, mask: &str) -> Result<()> {
         const STEP: &str = "mark an erasure";
         const READ: &str = "select erased_at, version from webhook_erasures where digest = ?";
@@ -123,39 +147,44 @@ impl ErasureMark {
             "insert into webhook_erasures (erased_at, version, digest) values (?, ?, ?)";
         const UPDATE: &str =
             "update webhook_erasures set erased_at = ?, version = ? where digest = ?";
+
         let earlier: Option<(Option<i64>, Option<i64>)> = conn
             .query_one(READ, &[mask.into()], |row| {
                 Ok((row.get("erased_at")?, row.get("version")?))
             })
             .await
             .step(STEP)?;
+
         let (erased_at, version) = earlier.unwrap_or_default();
         let values = [
             self.erased_at.max(erased_at).into(),
             self.version.max(version).into(),
             mask.into(),
         ];
-        conn.execute(if earlier.is_some() { UPDATE } else { INSERT }, &values)
-            .await
-            .step(STEP)
-            .map(drop)
+        let sql = if earlier.is_some() { UPDATE } else { INSERT };
+        conn.execute(sql, &values).await.step(STEP).map(drop)
     }
 }
 
-/// Locks an entity. If it has no position, it gets back the one that is stored under its mask.
+/// Locks an erased entity for which a new event has arrived, and restores its position.
+///
+/// The erasure moved the position to the entity's mask. It is copied back unless the entity has a position again, or was reset.
 pub async fn revive(conn: &mut Conn<'_>, key: &ErasureKey, entity: &EntityKey) -> Result<()> {
-    let now = conn.now_ms().await.step("lock an erased entity")?;
-    let states = lock_entities(conn, [entity.clone()].into_iter(), now).await?;
-    if states
+    let now_ms = conn.now_ms().await.step("lock an erased entity")?;
+    let states = lock_entities(conn, [entity.clone()].into_iter(), now_ms).await?;
+
+    let is_blank = states
         .values()
-        .all(|state| state.position.is_none() && state.reset_at.is_none())
-    {
+        .all(|state| state.position.is_none() && state.reset_at.is_none());
+    if is_blank {
         copy_entity(conn, &key.entity(entity), entity, str::to_owned).await?;
     }
     Ok(())
 }
 
-/// Copies an entity's position, state and origins to another key, and passes the ids of their events through `rename`.
+/// Copies an entity's position, state and origins to another key. Every event id in them is passed through `rename`.
+///
+/// Does nothing if `from` has no row.
 pub async fn copy_entity(
     conn: &mut Conn<'_>,
     from: &EntityKey,
@@ -163,6 +192,7 @@ pub async fn copy_entity(
     rename: impl Fn(&str) -> String + Sync,
 ) -> Result<()> {
     const STEP: &str = "copy an entity";
+    // The integer columns, in the order in which the update below sets them.
     const NUMBERS: [&str; 6] = [
         "version",
         "occurred_at",
@@ -172,6 +202,7 @@ pub async fn copy_entity(
         "shared_at",
     ];
     const KEY: &str = "source = ? and scope = ? and entity_type = ? and entity_id = ?";
+
     let read = format!(
         "select {}, last_event_id, state, origins from webhook_entities where {KEY}",
         NUMBERS.join(", ")
@@ -180,25 +211,27 @@ pub async fn copy_entity(
         .query_one(&read, &columns(from), |row| {
             let numbers: Result<Vec<Option<i64>>, _> =
                 NUMBERS.iter().map(|name| row.get(name)).collect();
-            let texts = [
-                row.get::<Option<String>>("last_event_id")?
-                    .map(|id| rename(&id)),
-                row.get("state")?,
-                // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
-                read_json(row, "origins").map(|json| {
-                    EntityOrigins::rename_events(&json, &rename)
-                        .unwrap_or_else(|| PLACEHOLDER.to_owned())
-                }),
-            ];
-            Ok((numbers?, texts))
+            let last_event_id = row
+                .get::<Option<String>>("last_event_id")?
+                .map(|id| rename(&id));
+            let state = row.get("state")?;
+            // Undecodable origins may hold the old ids, so only the fact of their damage is copied.
+            let origins = read_json(row, "origins").map(|json| {
+                EntityOrigins::rename_events(&json, &rename)
+                    .unwrap_or_else(|| PLACEHOLDER.to_owned())
+            });
+            Ok((numbers?, [last_event_id, state, origins]))
         })
         .await
         .step(STEP)?;
     let Some((numbers, texts)) = found else {
         return Ok(());
     };
-    let now = conn.now_ms().await.step(STEP)?;
-    lock_entities(conn, [to.clone()].into_iter(), now).await?;
+
+    // Locking also creates the row that the update needs.
+    let now_ms = conn.now_ms().await.step(STEP)?;
+    lock_entities(conn, [to.clone()].into_iter(), now_ms).await?;
+
     let write = format!(
         "update webhook_entities set version = ?, occurred_at = ?, type_rank = ?, deleted = ?, reset_at = ?, \
         shared_at = coalesce(?, shared_at), last_event_id = ?, state = ?, origins = ? where {KEY}"

@@ -43,7 +43,7 @@ impl HandshakeOutcome {
 pub struct NoteHandshake {
     /// The source's stable id.
     pub source: Arc<str>,
-    /// When it arrived, in milliseconds UTC.
+    /// When the handshake arrived, in milliseconds UTC.
     pub at_ms: i64,
     /// The handshake's name.
     pub kind: String,
@@ -60,6 +60,8 @@ pub struct NoteHandshake {
 const INSERT: &str = "insert into webhook_handshakes (source, at_ms, kind, outcome, remote_address, detail, secret) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
+/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit. It is wrapped in a derived
+/// table, because MySQL does not let a delete select directly from its own table.
 const DELETE_OLDEST: &str = "delete from webhook_handshakes where source = ? and id <= \
     (select id from (select id from webhook_handshakes where source = ? order by id desc limit 1 offset ?) as last)";
 
@@ -78,6 +80,7 @@ impl Transaction for NoteHandshake {
             .map(Secret::reveal)
             .filter(|secret| secret.len() <= MAX_DETAIL_BYTES)
             .map(String::from_utf8_lossy);
+
         let values = [
             Value::Text(&self.source),
             self.at_ms.into(),
@@ -88,9 +91,10 @@ impl Transaction for NoteHandshake {
             secret.as_deref().into(),
         ];
         conn.execute(INSERT, &values).await.step(Self::STEP)?;
+
         let source = Value::Text(&self.source);
-        let bound = [source, source, MAX_HANDSHAKES.into()];
-        conn.execute(DELETE_OLDEST, &bound)
+        let values = [source, source, MAX_HANDSHAKES.into()];
+        conn.execute(DELETE_OLDEST, &values)
             .await
             .step(Self::STEP)
             .map(drop)

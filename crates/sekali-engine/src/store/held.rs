@@ -1,6 +1,11 @@
-//! Held events, which wait because an effect no longer fits its table or meets a lock, and the record of effects that have fitted.
+//! Held events, and the record of which effects have passed their schema check.
 //!
-//! A held event is `received` with the reason `effect_failed`. A failure that uses up an attempt leaves it `failed` instead.
+//! An event is held if one of its effects no longer matches its table, or if another session has locked what the event needs. It
+//! then waits without using up attempts. A held event is `received` with the reason `effect_failed`. A failure that uses up an
+//! attempt leaves the event `failed` instead.
+//!
+//! The record lets a starting node tell a typo from a migration. An effect that has never matched its table stops the start. An
+//! effect that matched before only has its events held.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,6 +29,7 @@ pub(crate) async fn wake_held(store: &Store, source: &Arc<str>) -> Result<usize>
     Ok(held.len())
 }
 
+/// Lists a source's held events, oldest first.
 struct ReadHeld(Arc<str>);
 
 impl Transaction for ReadHeld {
@@ -40,6 +46,7 @@ impl Transaction for ReadHeld {
     }
 }
 
+/// Makes the held events with these sequence numbers due.
 struct WakeHeld(Vec<i64>);
 
 impl Transaction for WakeHeld {
@@ -52,15 +59,15 @@ impl Transaction for WakeHeld {
     }
 }
 
-/// An effect that has fitted its table.
+/// An effect that has matched its table in a schema check.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CheckedEffect {
     pub(crate) digest: String,
-    /// Whether no warning predicted failures.
+    /// Whether the check had no warning that predicts failures.
     pub(crate) is_flawless: bool,
 }
 
-/// Reads all effects that have ever fitted.
+/// Reads all effects that have ever matched their tables.
 pub(crate) struct ReadFitted;
 
 impl Transaction for ReadFitted {
@@ -82,10 +89,10 @@ impl Transaction for ReadFitted {
     }
 }
 
-/// Records that effects fit.
+/// Records that effects match their tables.
 pub(crate) struct RecordFitted(pub(crate) Vec<CheckedEffect>);
 
-static FITTED: Insert = Insert::new(
+static INSERT_CHECKED: Insert = Insert::new(
     "webhook_fitted_effects",
     &[("digest", Kind::Key), ("flawless", Kind::Int)],
     OnConflict::Ignore,
@@ -97,13 +104,13 @@ impl Transaction for RecordFitted {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
         let mut rows = ValueRows::with_capacity(2, self.0.len());
-        for fitted in &self.0 {
+        for effect in &self.0 {
             rows.push([
-                Value::Text(&fitted.digest),
-                i64::from(fitted.is_flawless).into(),
+                Value::Text(&effect.digest),
+                i64::from(effect.is_flawless).into(),
             ]);
         }
-        conn.change(BulkWrite::insert(&FITTED, rows))
+        conn.change(BulkWrite::insert(&INSERT_CHECKED, rows))
             .await
             .step(Self::STEP)
     }

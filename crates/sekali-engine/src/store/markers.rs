@@ -1,6 +1,9 @@
-//! The markers in which 0.1.1 hid facts that now have columns. No other module knows them.
+//! Legacy markers: the values by which 0.1.1 recorded facts about an event in fields with another purpose.
 //!
-//! | fact | column | marker |
+//! Each of these facts has a column. Only this module knows where 0.1.1 kept them, so other code must read them through it. Do not
+//! add a marker: a new fact gets a column or a [detail code](super::details).
+//!
+//! | fact | column | legacy marker |
 //! | --- | --- | --- |
 //! | origin | `origin` | `signature_valid = 0`, with an empty `payload_hash` if the key was imported |
 //! | allowed effects | `allowed_effects` | `":effects":"rows"`, first among the stored headers |
@@ -17,77 +20,106 @@ use sekali_model::event::NewEvent;
 use sekali_model::facts::{AllowedEffects, EventOrigin, IdempotencyKeyForm};
 use serde::Deserialize;
 
+/// The start of the stored headers of an event that may run only row effects.
+///
 /// No header name starts with a colon, so no sender can set this member or `:key`, and `headers::read` skips both.
 const ROWS_ONLY: &str = r#"{":effects":"rows""#;
 
-/// Returns an event's origin. A delivery with a wrong signature never enters the inbox, so false was free as a marker.
+/// Returns how an event entered the inbox.
+///
+/// A delivery with a wrong signature never enters the inbox, so `signature_valid = 0` was free for use as a marker.
 pub fn origin(
     column: Option<EventOrigin>,
     signature_valid: Option<bool>,
     hash: &[u8],
 ) -> EventOrigin {
-    column.unwrap_or(match (signature_valid, hash) {
-        (Some(false), []) => EventOrigin::Imported,
-        (Some(false), _) => EventOrigin::Reconciled,
-        _ => EventOrigin::Webhook,
-    })
+    if let Some(origin) = column {
+        return origin;
+    }
+
+    if signature_valid != Some(false) {
+        EventOrigin::Webhook
+    } else if hash.is_empty() {
+        EventOrigin::Imported
+    } else {
+        EventOrigin::Reconciled
+    }
 }
 
 /// Returns the effects that an event may run.
 pub(crate) fn allowed_effects(column: Option<AllowedEffects>, headers: &str) -> AllowedEffects {
-    column.unwrap_or(if headers.starts_with(ROWS_ONLY) {
-        AllowedEffects::Rows
-    } else {
-        AllowedEffects::All
-    })
+    match column {
+        Some(allowed) => allowed,
+        None if headers.starts_with(ROWS_ONLY) => AllowedEffects::Rows,
+        None => AllowedEffects::All,
+    }
 }
 
-/// Returns the form of an event's key.
+/// Returns the form of an event's idempotency key.
 pub(crate) fn key_form(column: Option<IdempotencyKeyForm>, headers: &str) -> IdempotencyKeyForm {
+    column
+        .or_else(|| key_form_in_headers(headers))
+        .unwrap_or(IdempotencyKeyForm::Plain)
+}
+
+/// Reads the marker `":key"` from an event's stored headers.
+fn key_form_in_headers(headers: &str) -> Option<IdempotencyKeyForm> {
     #[derive(Deserialize)]
     struct LegacyMarkers {
         #[serde(rename = ":key")]
         key: String,
     }
-    let marked = || {
-        // Most events have no marker, and are spared the parser.
-        let headers = headers.contains(":key").then_some(headers)?;
-        IdempotencyKeyForm::from_column(&serde_json::from_str::<LegacyMarkers>(headers).ok()?.key)
-    };
-    column.or_else(marked).unwrap_or(IdempotencyKeyForm::Plain)
+
+    // Most events have no marker, so avoid parsing their JSON.
+    if !headers.contains(":key") {
+        return None;
+    }
+    let markers: LegacyMarkers = serde_json::from_str(headers).ok()?;
+    IdempotencyKeyForm::from_column(&markers.key)
 }
 
 /// Returns the `signature_valid` to store for an event.
 pub(crate) fn signature_valid(event: &NewEvent) -> Option<bool> {
-    if event.origin == EventOrigin::Webhook {
-        event.is_signed.then_some(true)
-    } else {
+    if event.origin != EventOrigin::Webhook {
+        // The legacy marker, which does not mean that a signature was wrong.
         Some(false)
+    } else if event.is_signed {
+        Some(true)
+    } else {
+        None
     }
 }
 
 /// The `signature_valid` and `payload_hash` to store for an imported key.
 pub const IMPORTED: (i64, &[u8]) = (0, &[]);
 
-/// Returns the headers to store for an event. Those of a released `NewEvent` have their markers already.
+/// Returns the headers to store for an event, with the legacy markers that it needs.
+///
+/// The headers of the released type `NewEvent` have their markers already, so a marker is only added if it is missing.
 pub(crate) fn headers(event: &NewEvent) -> Cow<'_, str> {
-    let prepend = |start: &str, object: &str| match object.strip_prefix('{') {
-        Some("}") | None => format!("{start}}}").into(),
-        Some(members) => format!("{start},{members}").into(),
-    };
     let mut headers = Cow::Borrowed(&*event.headers);
     if let Some(form) = event.key_form.column()
         && key_form(None, &headers) != event.key_form
     {
-        headers = prepend(&format!(r#"{{":key":"{form}""#), &headers);
+        headers = prepend_member(&format!(r#"{{":key":"{form}""#), &headers).into();
     }
+
+    // This marker is added last, because it is only recognized at the very start.
     if event.allowed_effects == AllowedEffects::Rows && !headers.starts_with(ROWS_ONLY) {
-        headers = prepend(ROWS_ONLY, &headers);
+        headers = prepend_member(ROWS_ONLY, &headers).into();
     }
     headers
 }
 
-/// [`IS_WEBHOOK`] as a literal, for `concat!`.
+/// Adds a first member to a JSON object. `start` is the opening brace and that member.
+fn prepend_member(start: &str, object: &str) -> String {
+    match object.strip_prefix('{') {
+        Some("}") | None => format!("{start}}}"),
+        Some(members) => format!("{start},{members}"),
+    }
+}
+
+/// Expands to [`IS_WEBHOOK`] as a literal, for `concat!`.
 macro_rules! is_webhook {
     () => {
         "(origin is null and coalesce(signature_valid, 1) <> 0)"
@@ -98,6 +130,7 @@ pub(super) use is_webhook;
 /// The SQL condition that a row of `webhook_inbox` came as a webhook.
 pub const IS_WEBHOOK: &str = is_webhook!();
 
+/// Expands to the `error_message` that 0.1.1 gave an overtaken event.
 macro_rules! overtaken_message {
     () => {
         "a later event of the same entity was applied while this one waited for a row; a redrive would overwrite its values"
@@ -106,15 +139,18 @@ macro_rules! overtaken_message {
 
 /// The SQL condition that a row of `webhook_inbox` is a dead letter because it was overtaken. It is never null.
 ///
-/// Only older nodes make such dead letters. Nothing clears `overtaken_at`, but every node sets `processed_at` when it finishes
-/// an event, so the two differ after any later attempt.
+/// An event is overtaken if a later event of its entity was applied while it waited for a row. Only older nodes make it a dead
+/// letter for that.
+///
+/// Nothing clears `overtaken_at`. But every node sets `processed_at` when it finishes an event, so the two differ after any later
+/// attempt.
 pub const IS_OVERTAKEN: &str = concat!(
     "(processing_status = 'dead_letter' and coalesce(overtaken_at = processed_at or error_message = '",
     overtaken_message!(),
     "', false))"
 );
 
-/// The `attempt` to store for the note of a retry.
+/// The `attempt` to store in the row of `webhook_outbox_attempts` that notes an operator's retry.
 pub const RETRY_NOTE_ATTEMPT: i64 = 0;
 
 /// The SQL condition that a row of `webhook_outbox_attempts` is the note of a retry. It is never null.

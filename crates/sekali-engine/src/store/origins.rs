@@ -1,6 +1,10 @@
 //! The stored order of shared rows and of lists, and the owners of tables.
 //!
-//! Workers lock entities first, and then these entries, each in key order.
+//! An *entry* is a row of `webhook_origins`. It says which event gave each column of a shared row, or of a list's rows, its value.
+//! A table's *owner* is the kind of entity or the list that owns its rows, and is stored in `webhook_row_owners`.
+//!
+//! Workers lock [entities](super::entities) first, and then these entries, each in key order. Workers that took these locks in
+//! different orders could deadlock.
 
 use std::collections::HashMap;
 
@@ -22,7 +26,8 @@ const fn by_key() -> Select {
     )
 }
 
-static MISSING: Insert = Insert::new(
+/// Creates an entry without origins, so that there is a row to lock.
+static INSERT_MISSING: Insert = Insert::new(
     "webhook_origins",
     &[
         ("table_name", Kind::Key),
@@ -32,8 +37,9 @@ static MISSING: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-/// Locks and reads entries, creating the missing ones first. Returns the JSON of each that has any, by its index in `keys`,
-/// which must be sorted.
+/// Locks and reads entries, creating the missing ones first. `keys` must be sorted.
+///
+/// Returns each entry's JSON by its index in `keys`. An entry without origins is `None` or left out.
 pub(crate) async fn lock_origins(
     conn: &mut Conn<'_>,
     keys: &[&EntryKey],
@@ -45,22 +51,25 @@ pub(crate) async fn lock_origins(
     if found.len() == keys.len() || conn.is_local() {
         return Ok(found);
     }
-    let mut rows = ValueRows::with_capacity(3, keys.len() - found.len());
-    for (_, (table, key)) in keys
-        .iter()
-        .enumerate()
-        .filter(|(index, _)| !found.contains_key(index))
-    {
-        rows.push([Value::Text(table), Value::Text(key), now_ms.into()]);
+
+    let missing_count = keys.len() - found.len();
+    let mut rows = ValueRows::with_capacity(3, missing_count);
+    for (index, (table, key)) in keys.iter().enumerate() {
+        if !found.contains_key(&index) {
+            rows.push([Value::Text(table), Value::Text(key), now_ms.into()]);
+        }
     }
     let inserted = conn
-        .change(BulkWrite::insert(&MISSING, rows))
+        .change(BulkWrite::insert(&INSERT_MISSING, rows))
         .await
         .step("create the origins of rows")?;
-    if conn.reports_new_rows() && inserted == (keys.len() - found.len()) as u64 {
+
+    // An entry that this transaction created is locked and empty, so it need not be read. But another worker may have created some
+    // of the entries meanwhile, and MySQL does not report whether that happened.
+    let created_all = conn.reports_new_rows() && inserted == missing_count as u64;
+    if created_all {
         return Ok(found);
     }
-    // Another worker may have created some meanwhile.
     select(conn, &LOCK, keys).await
 }
 
@@ -81,6 +90,7 @@ async fn select(
     if keys.is_empty() {
         return Ok(HashMap::new());
     }
+
     let mut rows = ValueRows::with_capacity(2, keys.len());
     for (table, key) in keys {
         rows.push([Value::Text(table), Value::Text(key)]);
@@ -126,29 +136,32 @@ pub(crate) fn save(changed: &[ChangedOrigins], now_ms: i64) -> BulkWrite<'_> {
     BulkWrite::insert(&SAVE, rows)
 }
 
-/// Records that the own rows of these locked entities now have entries.
+/// Records that the own rows of these entities have become shared, and have entries. The entities must be locked.
 pub(crate) async fn mark_shared(
     conn: &mut Conn<'_>,
     entities: &[EntityKey],
     now_ms: i64,
 ) -> Result<()> {
-    static MARK: Update = Update::new(
+    static SET_SHARED: Update = Update::new(
         "webhook_entities",
         "shared_at = {4}",
         "source = {0} and scope = {1} and entity_type = {2} and entity_id = {3}",
         &[Kind::Key, Kind::Key, Kind::Key, Kind::Key, Kind::Int],
     );
+
     let mut rows = ValueRows::with_capacity(5, entities.len());
     for entity in entities {
         rows.push_both(columns(entity), [now_ms.into()]);
     }
-    conn.change(BulkWrite::update(&MARK, rows))
+    conn.change(BulkWrite::update(&SET_SHARED, rows))
         .await
         .step("share the rows of entities")
         .map(drop)
 }
 
-/// Reads a table's owner as JSON. The outer `None` means that no event has decided yet.
+/// Reads a table's owner as JSON.
+///
+/// Returns `None` if no event has decided on an owner yet, and `Some(None)` if the decision was that the table has none.
 pub async fn read_owner(
     conn: &mut Conn<'_>,
     (table, key): &EntryKey,
@@ -162,7 +175,9 @@ pub async fn read_owner(
     .step("read the owner of a table")
 }
 
-/// Stores a table's owner unless it has one, and returns the one that counts.
+/// Stores a table's owner, unless the decision is already stored. Returns the stored owner.
+///
+/// The first insert wins, so two workers that propose different owners still agree afterwards.
 pub(crate) async fn claim_owner(
     conn: &mut Conn<'_>,
     key: &EntryKey,
@@ -178,11 +193,13 @@ pub(crate) async fn claim_owner(
         ],
         OnConflict::Ignore,
     );
+
     let mut rows = ValueRows::with_capacity(3, 1);
     rows.push([Value::Text(&key.0), Value::Text(&key.1), owner.into()]);
     conn.change(BulkWrite::insert(&CLAIM, rows))
         .await
         .step(STEP)?;
+
     // On MySQL, the row of another worker may not be visible yet. The transaction then runs again.
     read_owner(conn, key)
         .await?
@@ -190,23 +207,25 @@ pub(crate) async fn claim_owner(
         .step(STEP)
 }
 
-/// Returns whether the role may keep the order of rows. One that has the grants of 0.1.1 may not.
+/// Returns whether the database role may store the order of shared rows. A role with the grants of 0.1.1 may not.
 pub async fn may_order_rows(conn: &mut Conn<'_>) -> Result<bool> {
     const STEP: &str = "check the grants for the order of rows";
+    // Returns a row if the role may set `shared_at`, and lacks none of the listed privileges.
     const ON_POSTGRES: &str = "select 1 where has_column_privilege('webhook_entities', 'shared_at', 'update') and not exists ( \
         select from (values ('webhook_origins', 'select'), ('webhook_origins', 'insert'), ('webhook_origins', 'update'), \
         ('webhook_row_owners', 'select'), ('webhook_row_owners', 'insert')) g (name, what) where not has_table_privilege(name, what))";
+    // These change no row, but MySQL refuses them unless the role may select, insert and update.
     const ON_MYSQL: [&str; 2] = [
         "insert into webhook_origins select * from webhook_origins o where false on duplicate key update origins = o.origins",
         "insert into webhook_row_owners select * from webhook_row_owners o where false on duplicate key update owner = o.owner",
     ];
+
     match conn {
         Conn::Sqlite { .. } => Ok(true),
-        Conn::Postgres { .. } => Ok(conn
-            .fetch_one(ON_POSTGRES, &[], |_| Ok(()))
-            .await
-            .step(STEP)?
-            .is_some()),
+        Conn::Postgres { .. } => {
+            let found = conn.fetch_one(ON_POSTGRES, &[], |_| Ok(())).await;
+            Ok(found.step(STEP)?.is_some())
+        }
         Conn::MySql { .. } => match conn.script(&ON_MYSQL.join(";")).await {
             Err(error) if error.kind() == DbErrorKind::Forbidden => Ok(false),
             result => result.map(|()| true).step(STEP),
@@ -221,7 +240,7 @@ pub(crate) async fn was_requeued(conn: &mut Conn<'_>, seq: i64) -> Result<bool> 
     Ok(found.step("read the attempts of an event")?.is_some())
 }
 
-/// Returns the number of an entity's event, and when it was admitted.
+/// Returns the `seq` and arrival time of an event. `key` supplies the source and the tenant.
 pub async fn find_admission(
     conn: &mut Conn<'_>,
     key: &EntityKey,

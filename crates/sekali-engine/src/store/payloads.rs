@@ -1,7 +1,9 @@
 //! The stored form of an event's body: its bytes as they arrived, or one zstd frame.
 //!
-//! Each row names its own form, so a node reads both, whatever `store.compression` says. Every query that selects
-//! `webhook_payloads.body` must also select `encoding`, `raw_bytes` and the inbox's `payload_hash`, and read them with [`StoredBody::read`].
+//! Only this module knows how a body is compressed, and every read of `webhook_payloads.body` goes through it. A query that selects
+//! `body` must also select `encoding`, `raw_bytes` and the inbox's `payload_hash`, and read them with [`StoredBody::read`].
+//!
+//! Each row names its own form in `encoding`, so a node reads both forms, whatever `store.compression` says.
 //!
 //! The frames need no dictionary, so any zstd library opens them.
 
@@ -16,15 +18,15 @@ use zstd::bulk::{Compressor, Decompressor};
 
 /// The value of `encoding` for a zstd frame.
 const ZSTD: &str = "zstd";
-/// Higher levels save another 2 % of a webhook, and take longer.
+/// The zstd compression level. Higher levels save another 2 % of a webhook, and take longer.
 const LEVEL: i32 = 1;
-/// A shorter body saves too little to pay for a frame's tables.
+/// Shorter bodies are not compressed, because they save too little to pay for a frame's tables.
 const MIN_BYTES: usize = 2048;
-/// No database stores a longer value. A damaged `raw_bytes` must not ask for more memory than that.
+/// The largest body that is decompressed. No database stores a longer value, and a damaged `raw_bytes` must not allocate more.
 const MAX_RAW_BYTES: usize = 1 << 30;
 
 thread_local! {
-    // Creating a context costs as much as using it once.
+    // Each thread keeps its zstd contexts, because creating one costs as much as using it once.
     static COMPRESSOR: RefCell<Option<Compressor<'static>>> = RefCell::new(compressor());
     static DECOMPRESSOR: RefCell<Option<Decompressor<'static>>> = RefCell::new(Decompressor::new().ok());
 }
@@ -35,28 +37,35 @@ fn compressor() -> Option<Compressor<'static>> {
     Some(compressor)
 }
 
-/// Gives an event the compressed form of its body, if the setting asks for one and it is shorter.
+/// Sets the event's `zstd_body`, if the setting asks for compression and the compressed body is shorter.
 pub fn compress(event: &mut NewEvent, compression: Compression) {
     let body = &event.body;
-    if compression == Compression::Zstd && (MIN_BYTES..=MAX_RAW_BYTES).contains(&body.len()) {
-        event.zstd_body = COMPRESSOR
-            .with_borrow_mut(|compressor| compressor.as_mut()?.compress(body).ok())
-            .filter(|frame| frame.len() < body.len())
-            // The buffer is as long as the body.
-            .map(|frame| Bytes::copy_from_slice(&frame));
+    let has_suitable_size = (MIN_BYTES..=MAX_RAW_BYTES).contains(&body.len());
+    if compression != Compression::Zstd || !has_suitable_size {
+        return;
     }
+
+    let frame = COMPRESSOR.with_borrow_mut(|compressor| compressor.as_mut()?.compress(body).ok());
+    event.zstd_body = match frame {
+        // The frame is copied, because its buffer has the capacity of the whole body.
+        Some(frame) if frame.len() < body.len() => Some(Bytes::copy_from_slice(&frame)),
+        _ => None,
+    };
 }
 
-/// Returns the values for the columns `body`, `encoding` and `raw_bytes`.
+/// Returns the values for the columns `body`, `encoding` and `raw_bytes`. The last two are null for an uncompressed body.
 pub(super) fn columns(event: &NewEvent) -> [Value<'_>; 3] {
-    let frame = event.zstd_body.as_deref();
-    [
-        Value::Bytes(frame.unwrap_or(&event.body)),
-        frame.map(|_| ZSTD).into(),
-        frame
-            .and_then(|_| i64::try_from(event.body.len()).ok())
-            .into(),
-    ]
+    match event.zstd_body.as_deref() {
+        Some(frame) => {
+            let raw_bytes = i64::try_from(event.body.len()).ok();
+            [Value::Bytes(frame), Value::Text(ZSTD), raw_bytes.into()]
+        }
+        None => [
+            Value::Bytes(&event.body),
+            None::<&str>.into(),
+            None::<i64>.into(),
+        ],
+    }
 }
 
 /// A body that was read from `webhook_payloads`.
@@ -64,14 +73,14 @@ pub(super) fn columns(event: &NewEvent) -> [Value<'_>; 3] {
 pub enum StoredBody {
     /// The bytes as they arrived.
     Raw(Vec<u8>),
-    /// The stored bytes, which cannot be decompressed or do not have the hash of those that arrived.
+    /// Bytes that cannot be decompressed, or that do not have the hash of the body that arrived.
     Damaged(Vec<u8>),
 }
 
 impl StoredBody {
     /// Reads the columns `body`, `encoding`, `raw_bytes` and `payload_hash`. Returns `None` if there is no body.
     ///
-    /// The hash is null for a body that Sekali has built itself.
+    /// The hash is null for a body that Sekali has built itself, such as the output of a transform. It is then not checked.
     pub fn read(row: &NamedRow<'_>) -> Result<Option<Self>, DbError> {
         let stored = Self::read_decoded(row)?;
         let hash: Option<Vec<u8>> = row.get("payload_hash")?;
@@ -83,12 +92,12 @@ impl StoredBody {
         })
     }
 
-    /// Returns whether it differs from the body that arrived.
+    /// Returns whether the body differs from the one that arrived.
     pub fn is_damaged(&self) -> bool {
         matches!(self, Self::Damaged(_))
     }
 
-    /// Returns its bytes, unless it is damaged.
+    /// Returns the bytes, unless the body is damaged.
     pub fn intact(self) -> Option<Vec<u8>> {
         match self {
             Self::Raw(body) => Some(body),
@@ -96,6 +105,7 @@ impl StoredBody {
         }
     }
 
+    /// Reads a body and decompresses it if necessary. Does not check its hash.
     fn read_decoded(row: &NamedRow<'_>) -> Result<Option<Self>, DbError> {
         let Some(stored) = row.get::<Option<Vec<u8>>>("body")? else {
             return Ok(None);
@@ -107,24 +117,28 @@ impl StoredBody {
         }))
     }
 
-    /// Reads a body for a caller that compares its hash or its fingerprint, which reveals a damaged one.
+    /// Reads a body's bytes, even if they are damaged.
+    ///
+    /// This is for a caller that compares the body's hash or fingerprint anyway, and so notices any damage itself.
     pub(super) fn read_bytes(row: &NamedRow<'_>) -> Result<Option<Vec<u8>>, DbError> {
         Ok(Self::read_decoded(row)?.map(|(Self::Raw(bytes) | Self::Damaged(bytes))| bytes))
     }
 
+    /// Decompresses a body. It is damaged unless it is a zstd frame that expands to exactly `raw_bytes`.
     fn decode(stored: Vec<u8>, encoding: &str, raw_bytes: Option<i64>) -> Self {
-        let decompress = |len: usize| {
-            DECOMPRESSOR
-                .with_borrow_mut(|decompressor| {
-                    decompressor.as_mut()?.decompress(&stored, len).ok()
-                })
-                .filter(|raw| raw.len() == len)
+        let Some(len) = raw_bytes.and_then(|len| usize::try_from(len).ok()) else {
+            return Self::Damaged(stored);
         };
-        raw_bytes
-            .and_then(|len| usize::try_from(len).ok())
-            .filter(|len| encoding == ZSTD && *len <= MAX_RAW_BYTES)
-            .and_then(decompress)
-            .map_or(Self::Damaged(stored), Self::Raw)
+        if encoding != ZSTD || len > MAX_RAW_BYTES {
+            return Self::Damaged(stored);
+        }
+
+        let raw = DECOMPRESSOR
+            .with_borrow_mut(|decompressor| decompressor.as_mut()?.decompress(&stored, len).ok());
+        match raw {
+            Some(raw) if raw.len() == len => Self::Raw(raw),
+            _ => Self::Damaged(stored),
+        }
     }
 }
 
@@ -139,6 +153,7 @@ mod tests {
         let decode =
             |frame: &[u8], encoding, len| StoredBody::decode(frame.to_vec(), encoding, len);
         assert_eq!(decode(&frame, ZSTD, Some(3300)), StoredBody::Raw(raw));
+
         let word = frame.windows(4).position(|word| word == b"some").unwrap();
         let mut flipped = frame.clone();
         flipped[word] ^= 1;

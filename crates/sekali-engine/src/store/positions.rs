@@ -66,6 +66,12 @@ macro_rules! of_entity {
     };
 }
 
+/// Finds another event of the same entity and version whose content differs.
+///
+/// The sender's content hashes are compared if both events have one, and otherwise the fingerprints. Imported objects, from
+/// the provider's API or from a file, are left out.
+///
+/// Parameters: the entity's key (4 values), version, the event's `seq`, its content hash, its fingerprint.
 static CONFLICTING: Select = Select::new(
     "i.seq",
     "webhook_positions p join webhook_inbox i on i.seq = p.seq",
@@ -86,7 +92,7 @@ static CONFLICTING: Select = Select::new(
 )
 .first();
 
-/// Returns the events that have the same entity and version as an indexed event, but different content.
+/// Returns the `seq` of those `events` that have the same entity and version as an indexed event, but different content.
 pub(crate) async fn conflicting(
     conn: &mut Conn<'_>,
     events: &[(&EntityKey, &ClaimedEvent)],
@@ -95,6 +101,7 @@ pub(crate) async fn conflicting(
         .iter()
         .filter_map(|(key, event)| Some((*key, *event, event.position.version?)))
         .collect();
+
     let mut rows = ValueRows::with_capacity(8, versioned.len());
     for (key, event, version) in &versioned {
         let [source, scope, entity_type, entity_id] = columns(key);
@@ -109,6 +116,7 @@ pub(crate) async fn conflicting(
             Value::Bytes(&event.fingerprint),
         ]);
     }
+
     let seqs = conn
         .select_all(&CONFLICTING, &rows, |index, _| Ok(versioned[index].1.seq))
         .await
@@ -124,7 +132,10 @@ const FINISHED_VERSIONS: &str = of_entity!(
 
 /// Counts the versions in `from..below` that are not finished.
 ///
-/// A version is finished once its event is processed, ignored or a dead letter.
+/// A version is finished once its event is processed, ignored or a dead letter. A dead letter counts, so that it does not block
+/// the entity's later versions. A failed event does not count, because it is still retried.
+///
+/// Example: version 1 is processed, 2 is a dead letter, 3 has failed and 4 has not arrived. In `1..5`, two versions are missing.
 pub(crate) async fn missing_versions(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -146,7 +157,7 @@ const WAITING_SINCE: &str = of_entity!(
     "and p.source_version >= ? and i.processing_status in ('received', 'processing')"
 );
 
-/// Returns the earliest arrival time of the waiting events at or above `version`.
+/// Returns when the first of the waiting events at or above `version` arrived, in milliseconds UTC.
 pub(crate) async fn waiting_since(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -186,7 +197,7 @@ const IS_OTHER_HELD: &str = of_entity!(
     "and i.seq <> ? and i.processing_status in ('received', 'processing') and i.status_reason = 'effect_failed' limit 1"
 );
 
-/// Returns whether another event of the entity is [held](super::held), or has just been released.
+/// Returns whether another event of the entity is [held](super::held), or was held and is being tried again.
 pub(crate) async fn is_other_held(conn: &mut Conn<'_>, key: &EntityKey, seq: i64) -> Result<bool> {
     let mut values = columns(key).to_vec();
     values.push(seq.into());
@@ -205,6 +216,7 @@ const WAITING_FOR_TRANSITION_OR_ROW: &str = of_entity!(
     "and i.processing_status = 'received' and i.status_reason in ('waiting_for_transition', 'waiting_for_row') and i.next_attempt_at > ?"
 );
 
+/// Makes a waiting event due earlier, at `{1}`. An event that is leased or already due is left alone.
 static WAKE: Update = Update::new(
     "webhook_inbox",
     "next_attempt_at = {1}",
@@ -213,6 +225,9 @@ static WAKE: Update = Update::new(
 );
 
 /// Wakes the entity's events above `version` that wait for an earlier version. Returns how many it woke.
+///
+/// Example: version 3 waits for version 2. When 2 is applied or becomes a dead letter, 3 is due at once instead of at the end of
+/// its wait.
 pub(crate) async fn wake_followers(
     conn: &mut Conn<'_>,
     key: &EntityKey,
@@ -231,17 +246,11 @@ pub(crate) async fn wake_steps(conn: &mut Conn<'_>, key: &EntityKey, now_ms: i64
     wake(conn, WAITING_FOR_TRANSITION_OR_ROW, &values, now_ms).await
 }
 
-async fn wake(
-    conn: &mut Conn<'_>,
-    waiting: &str,
-    values: &[Value<'_>],
-    now_ms: i64,
-) -> Result<u64> {
+/// Wakes the events whose `seq` the query selects.
+async fn wake(conn: &mut Conn<'_>, query: &str, values: &[Value<'_>], now_ms: i64) -> Result<u64> {
     const STEP: &str = "wake waiting events";
-    let waiting = conn.query_column::<i64>(waiting, values).await;
-    wake_seqs(conn, &waiting.step(STEP)?, now_ms)
-        .await
-        .step(STEP)
+    let waiting = conn.query_column::<i64>(query, values).await.step(STEP)?;
+    wake_seqs(conn, &waiting, now_ms).await.step(STEP)
 }
 
 /// Makes these events due if they are waiting. Returns how many it woke.

@@ -10,6 +10,8 @@ use sekali_model::limits::NEVER_MS;
 #[derive(Clone, Copy, Debug)]
 pub struct PendingSources;
 
+/// A pending event is either in a chunk or scheduled. The parameter is [`NEVER_MS`], which leaves out dead letters. `seq > 0` is
+/// always true, and lets PostgreSQL use the partial index for lists of scheduled events.
 const PENDING_SOURCES: &str = "select distinct source from webhook_parcels union select distinct source from webhook_inbox \
     where next_attempt_at < ? and seq > 0 and processing_status in ('received', 'failed', 'processing')";
 
@@ -52,16 +54,18 @@ impl Transaction for Ping {
     }
 }
 
-/// What the role may do that the grants of earlier releases lack. What worked with those grants works without these.
+/// The privileges of the database role that the grants of earlier releases lack.
+///
+/// Whatever worked with those older grants still works without these privileges.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Grants {
-    /// Whether it may index the keys of rows.
+    /// Whether the role may index the keys of rows.
     pub row_keys: bool,
-    /// Whether it may read the marks of erased entities.
+    /// Whether the role may read erasure marks.
     pub erasures: bool,
-    /// Whether it may report as a node, and record outages and the effects that fit.
+    /// Whether the role may write a node's reports, and record outages and the effects that passed their schema check.
     pub reports: bool,
-    /// Whether it may store detail codes.
+    /// Whether the role may store detail codes.
     pub details: bool,
 }
 
@@ -88,6 +92,7 @@ impl Transaction for ReadGrants {
     }
 }
 
+/// Returns whether the role has the privilege on all of these tables.
 async fn may_all(conn: &mut Conn<'_>, privilege: &str, tables: &[&str]) -> Result<bool> {
     for table in tables {
         if !conn.may(privilege, table).await.step(ReadGrants::STEP)? {

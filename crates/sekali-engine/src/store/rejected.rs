@@ -14,9 +14,9 @@ use sekali_model::reason::Reason;
 pub struct KeepRejected {
     /// The source's stable id.
     pub source: Arc<str>,
-    /// When it arrived, in milliseconds UTC.
+    /// When the request arrived, in milliseconds UTC.
     pub at_ms: i64,
-    /// Why it was refused.
+    /// Why the request was refused.
     pub reason: Reason,
     /// The HTTP method.
     pub method: String,
@@ -33,6 +33,8 @@ pub struct KeepRejected {
 const INSERT: &str = "insert into webhook_rejected_requests (source, at_ms, reason, method, url, headers, body) \
     values (?, ?, ?, ?, ?, ?, ?)";
 
+/// Deletes all but a source's newest rows. The inner query finds the newest row beyond the limit. It is wrapped in a derived
+/// table, because MySQL does not let a delete select directly from its own table.
 const DELETE_OLDEST: &str = "delete from webhook_rejected_requests where source = ? and id <= \
     (select id from (select id from webhook_rejected_requests where source = ? order by id desc limit 1 offset ?) as last)";
 
@@ -52,8 +54,9 @@ impl Transaction for KeepRejected {
             Value::Bytes(&self.body),
         ];
         conn.execute(INSERT, &values).await.step(Self::STEP)?;
-        let bound = [source, source, i64::from(self.keep).into()];
-        conn.execute(DELETE_OLDEST, &bound)
+
+        let values = [source, source, i64::from(self.keep).into()];
+        conn.execute(DELETE_OLDEST, &values)
             .await
             .step(Self::STEP)
             .map(drop)

@@ -7,21 +7,21 @@ use sekali_model::reason::{Reason, Status};
 /// The state of an event.
 #[derive(Clone, Debug)]
 pub struct EventState {
-    /// Its number in the inbox.
+    /// The event's sequence number.
     pub seq: i64,
-    /// Its status.
+    /// The event's status.
     pub status: Option<Status>,
     /// The reason for that status.
     pub reason: Option<Reason>,
     /// What went wrong, or what else a reader should know.
     pub message: Option<String>,
-    /// When it is next due, in milliseconds UTC.
+    /// When the event is next due, in milliseconds UTC.
     pub due_at: Option<i64>,
 }
 
-/// Reads the events from a number on.
+/// Reads the states of all events from `from_seq` on.
 pub struct ReadEventResults {
-    /// The first event's number.
+    /// The first event's sequence number.
     pub from_seq: i64,
 }
 
@@ -49,21 +49,21 @@ impl Transaction for ReadEventResults {
 /// A message in the outbox.
 #[derive(Clone, Debug)]
 pub struct QueuedMessage {
-    /// Its event's number in the inbox.
+    /// The sequence number of the message's event.
     pub inbox_seq: i64,
-    /// The id of its destination.
+    /// The id of the destination.
     pub destination: String,
     /// The topic that brokers route by.
     pub topic: Option<String>,
-    /// The output of its transform. Without one, it has the event's body.
+    /// The output of the transform. If it is `None`, the message sends the event's body.
     pub body: Option<Vec<u8>>,
-    /// Why it could not be built.
+    /// Why the transform failed, if it did.
     pub problem: Option<String>,
 }
 
-/// Reads the messages of the events from a number on.
+/// Reads the messages of all events from `from_seq` on.
 pub struct ReadQueuedMessages {
-    /// The first event's number.
+    /// The first event's sequence number.
     pub from_seq: i64,
 }
 
@@ -75,16 +75,17 @@ impl Transaction for ReadQueuedMessages {
         const ALL: &str = "select inbox_seq, destination, topic, body, error_message, status_reason \
             from webhook_outbox where inbox_seq >= ? order by inbox_seq, seq";
         conn.query(ALL, &[self.from_seq.into()], |row| {
-            let message = from_row!(row => QueuedMessage {
+            let mut message = from_row!(row => QueuedMessage {
                 inbox_seq, destination, topic, body,
                 problem: row.get("error_message")?,
             });
-            let is_built =
-                row.get::<Option<Reason>>("status_reason")? != Some(Reason::TransformFailed);
-            Ok(QueuedMessage {
-                problem: message.problem.filter(|_| !is_built),
-                ..message
-            })
+
+            // Any other error is about sending the message, not about building it.
+            let reason: Option<Reason> = row.get("status_reason")?;
+            if reason != Some(Reason::TransformFailed) {
+                message.problem = None;
+            }
+            Ok(message)
         })
         .await
         .step(Self::STEP)

@@ -1,16 +1,17 @@
-//! The index from the keys of users' rows to the events that name them, for the question why a row is as it is.
+//! An index from the key of a user's row to the events that name that row. Operators use it to learn why a row has its values.
 //!
-//! It has only keys that differ from their event's entity id, so a flat mirror pays nothing for it.
+//! A key that equals its event's entity id is left out, because the position index finds those events. So a table that simply
+//! mirrors entities needs no entries.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
 use sekali_db::{Conn, Kind};
 use sha2::{Digest as _, Sha256};
 
-/// The table.
+/// The name of the index's table.
 pub const TABLE: &str = "webhook_row_keys";
 
-/// The hash of a key's value, and the number of an event that names it.
+/// The hash of a key's value, and the `seq` of an event that names it.
 pub(crate) type RowKeyEntry = (i64, i64);
 
 static ENTRIES: Insert = Insert::new(
@@ -19,7 +20,7 @@ static ENTRIES: Insert = Insert::new(
     OnConflict::Ignore,
 );
 
-/// Returns the hash under which a value is indexed.
+/// Returns the hash under which a value is indexed: the first 8 bytes of its SHA-256, as a big-endian integer.
 pub fn hash(value: &str) -> i64 {
     Sha256::digest(value)[..8]
         .iter()
@@ -35,7 +36,9 @@ pub(super) fn record(entries: &[RowKeyEntry]) -> BulkWrite<'static> {
     BulkWrite::insert(&ENTRIES, rows)
 }
 
-/// Deletes the entries of those events in a range that are pruned or erased. A role without the privilege leaves them.
+/// Deletes the entries of the pruned or erased events whose `seq` is in `first..=last`.
+///
+/// Does nothing if the database role may not delete from the table.
 pub async fn forget(conn: &mut Conn<'_>, first: i64, last: i64) -> Result<()> {
     const STEP: &str = "delete the keys of rows";
     const FORGET: &str = "delete from webhook_row_keys where seq >= ? and seq <= ? and not exists \

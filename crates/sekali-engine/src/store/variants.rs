@@ -46,9 +46,13 @@ const COUNT: &str = "select count(*) from webhook_variants where inbox_seq = ?";
 const INSERT: &str = "insert into webhook_variants (inbox_seq, event_id, payload_hash, seen, first_at, last_at, headers, \
     body, decision) values (?, ?, ?, 1, ?, ?, ?, ?, ?)";
 
-/// Stores a delivery as a variant of event `seq`. Beyond [`MAX_VARIANTS`], only its delivery row records it.
+/// Stores a delivery as a variant of event `seq`. Without a `decision`, the variant waits for an operator's review.
 ///
-/// Without a `decision`, it waits for an operator's review.
+/// A variant that is stored already is only counted. Once the event has [`MAX_VARIANTS`] variants, a further one is recorded only by
+/// its delivery row.
+///
+/// Example: `evt_1` is stored with the body A. Then `evt_1` arrives twice with the body B. The event keeps A, and has one variant
+/// with B and `seen = 2`.
 pub(super) async fn store_variant(
     conn: &mut Conn<'_>,
     seq: i64,
@@ -62,17 +66,24 @@ pub(super) async fn store_variant(
             .await
             .step(STEP)?;
     }
-    let (event, at) = (&delivery.event, delivery.received_at);
+
+    let event = &delivery.event;
+    let received_at_ms = delivery.received_at;
     let hash = Value::Bytes(&event.payload_hash);
-    let again = [at.into(), seq.into(), hash, Value::Text(&event.event_id)];
-    if conn
-        .execute(SEEN_AGAIN, &again)
+    let values = [
+        received_at_ms.into(),
+        seq.into(),
+        hash,
+        Value::Text(&event.event_id),
+    ];
+    let counted = conn
+        .execute(SEEN_AGAIN, &values)
         .await
-        .step("count a variant")?
-        > 0
-    {
+        .step("count a variant")?;
+    if counted > 0 {
         return Ok(());
     }
+
     let count = conn
         .query_value::<i64>(COUNT, &[seq.into()])
         .await
@@ -80,13 +91,14 @@ pub(super) async fn store_variant(
     if count.unwrap_or(0) >= MAX_VARIANTS {
         return Ok(());
     }
+
     let headers = markers::headers(event);
     let values = [
         seq.into(),
         Value::Text(&event.event_id),
         hash,
-        at.into(),
-        at.into(),
+        received_at_ms.into(),
+        received_at_ms.into(),
         Value::Text(&headers),
         Value::Bytes(&event.body),
         decision.into(),

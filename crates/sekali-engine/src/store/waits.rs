@@ -11,16 +11,19 @@ use super::positions::wake_seqs;
 /// An event's latest wait for a row.
 #[derive(Clone)]
 pub(crate) struct RowWait {
-    /// When it began, in milliseconds UTC.
+    /// When the wait began, in milliseconds UTC.
     pub(crate) since: i64,
     /// Why the event's last try failed.
     pub(crate) message: String,
 }
 
-/// Reads the waits of the events with these numbers.
+/// Reads the latest wait of each event with one of these sequence numbers.
 pub(crate) struct ReadWaits(pub(crate) Vec<i64>);
 
-/// Only the start of a wait has an attempt row.
+/// Reads one row for each wait of an event.
+///
+/// Only the try that starts a wait gets an attempt row, so the wait began when that attempt ended. The error of the latest try is
+/// in the inbox.
 static WAITS: Select = Select::new(
     "a.started_at, a.duration_us, i.error_message",
     "webhook_inbox i join webhook_attempts a on a.inbox_seq = i.seq",
@@ -42,13 +45,14 @@ impl Transaction for ReadWaits {
             Ok((self.0[index], RowWait { since, message }))
         });
         let mut waits = waits.await.step(Self::STEP)?;
-        // A redriven event has waited more than once, and the last entry wins.
+
+        // A redriven event may have waited more than once. The map keeps the last entry for a key, so sort the latest wait last.
         waits.sort_by_key(|(_, wait)| wait.since);
         Ok(waits.into_iter().collect())
     }
 }
 
-/// Makes the events with these numbers due, if they still wait.
+/// Makes the events with these sequence numbers due, if they still wait.
 pub(crate) struct WakeEvents(pub(crate) Vec<i64>);
 
 impl Transaction for WakeEvents {
@@ -56,8 +60,8 @@ impl Transaction for WakeEvents {
     const STEP: &'static str = "wake waiting events";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        wake_seqs(conn, &self.0, now)
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        wake_seqs(conn, &self.0, now_ms)
             .await
             .step(Self::STEP)
             .map(drop)
