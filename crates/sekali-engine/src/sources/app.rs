@@ -1,7 +1,40 @@
-//! The request to an application's handlers, and their answer. `docs/reference/app-protocol.md` specifies both.
+//! Writes the request to an application's handlers, and reads their answer.
 //!
-//! A destination with `kind = "app"` and a forward with `format = "app"` use the same request. This module opens no
-//! connections, and does not decide the order: `sekali_order` does.
+//! The handlers run in the user's application, inside one of the libraries in `libraries/`. Those libraries share only the protocol
+//! with Sekali, which `docs/reference/app-protocol.md` specifies. One conformance suite tests all three. A destination with
+//! `kind = "app"` and a forward with `format = "app"` send the same request.
+//!
+//! This module opens no connections, and does not decide the order of events.
+//!
+//! # How the order reaches a library
+//!
+//! Requests are sent concurrently, so they can arrive in any order, and a library knows nothing about providers. So the engine
+//! turns its decision about the order into a *sort key*, a text that the library compares byte by byte in the user's transaction.
+//! `sekali_order::decide` creates the key when the event is applied, or before it is forwarded.
+//!
+//! - A key never depends on a counter alone, because counters go back when a backup is restored.
+//! - A new event can change how a tie between earlier events is broken. The events that move up then get higher keys, and are
+//!   sent again.
+//!
+//! With `follow_states`, the `PaymentHistory` of each order is stored in `webhook_origins` under a reserved name, and is locked with
+//! the batch. Whenever another event wins, that event gets a new `HighestKey`. If it is an older event, it is sent again. An order
+//! can consist of several entities, such as one for each payment attempt. The stored key then also names the order, and this module
+//! gives the library the order in place of the entity.
+//!
+//! # Actions
+//!
+//! A request with an *action* asks for something other than the usual handling of an event. Commands send those of
+//! [`LibraryAction`]. `serve` sends only `import` and `latest`, which restrict an imported or fetched object to the `latest` handlers.
+//! The replay for a single handler (`sekali_repair::handler_replay`) calls the application directly and queues no message, because a
+//! node of an older release would send a queued message to all handlers.
+//!
+//! # What happens elsewhere
+//!
+//! - A library stores locks and the calls of tasks as rows of its two tables, so an application needs no migration for them.
+//! - Each library has a *scope*, which knows which handler is running. A hook in the application's database layer asks the scope
+//!   whether to include a statement in the transaction, to refuse it or to report it.
+//! - Nodes collect the answers in memory, and merge them into one row for each application. `sekali_status::health` reads that row
+//!   to report missing handlers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -35,14 +68,15 @@ pub use summary::{missed_in, read_summary, similar_pattern, summarize, summary_p
 
 /// The version of the protocol.
 const PROTOCOL: u8 = 1;
-/// The version of a request with an action. A library of 0.1.2 refuses it, and would ignore a mere field.
+/// The version of a request with an action. A library of 0.1.2 would ignore an unknown field and handle the event as usual, but
+/// it refuses an unknown version.
 const PROTOCOL_WITH_ACTIONS: u8 = 2;
-/// The start of every signed text. No other signature of Sekali has it.
+/// The start of every signed text. No other signature of Sekali has this prefix.
 const SIGNATURE_PREFIX: &str = "sekali-app-v1";
 /// The destination that a forward's requests name.
 pub const FORWARD: &str = "forward";
 
-/// An application whose handlers run in one of Sekali's libraries.
+/// The client for an application whose handlers run in one of Sekali's libraries.
 #[derive(Clone, Debug)]
 pub(crate) struct AppProtocol {
     url: String,
@@ -50,7 +84,7 @@ pub(crate) struct AppProtocol {
     allow_private: bool,
     signer: Hmac<Sha256>,
     /// When the next request asks for the list of handlers, in milliseconds UTC.
-    list_due_at: Arc<AtomicI64>,
+    list_due_at_ms: Arc<AtomicI64>,
 }
 
 /// An event as an application's handlers get it.
@@ -64,14 +98,14 @@ pub struct AppEvent {
     pub version: Option<i64>,
     /// Its time, in nanoseconds UTC.
     pub occurred_at: Option<i64>,
-    /// The event as JSON, if the body is a form.
+    /// The event as JSON. Set only if the body is a form.
     pub document: Option<Box<RawValue>>,
-    /// The destinations at which all handlers may get it, if its object was fetched.
+    /// The destinations whose effect has `accept_fetched`. If the event's object was fetched, all of their handlers may still get it.
     pub accepted_by: Vec<String>,
 }
 
 impl AppEvent {
-    /// Creates an event without a version, a time or a place. Its source knows whether the body is a form.
+    /// Creates an event without a version, a time or a position. `source` is needed to convert a form to JSON, and for `accepted_by`.
     pub fn new(message: Message, source: Option<&Source>) -> Self {
         let accepting = source
             .into_iter()
@@ -91,9 +125,9 @@ impl AppEvent {
 /// What a command asks of the library, in place of handling an event. `serve` sends none of these.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LibraryAction {
-    /// Says what the event's receipt names, and writes nothing.
+    /// Reports which handlers the event's receipt names, and writes nothing.
     Inspect,
-    /// Runs this handler, if the receipt names others and lacks it.
+    /// Runs this handler, if the event's receipt names other handlers but not this one.
     Only(String),
     /// Runs the handlers, and rolls back.
     Rollback,
@@ -106,7 +140,7 @@ pub(crate) struct AppRequest<'r> {
     /// The `Idempotency-Key`, if the request is a forward. The sender then waits for the handlers' response.
     pub(crate) forward_key: Option<&'r str>,
     pub(crate) action: Option<&'r LibraryAction>,
-    /// Whether the answer is to list the application's handlers.
+    /// Whether the library should list the application's handlers in its answer.
     pub(crate) wants_handlers: bool,
 }
 
@@ -163,27 +197,33 @@ impl AppRequest<'_> {
         }
     }
 
-    /// Returns the action for an event whose object was not delivered, if only `latest` handlers may get it.
-    fn limit(&self) -> Option<&'static str> {
+    /// Returns the action that restricts an imported or fetched object to the `latest` handlers, or `None` if all handlers may get it.
+    fn restricting_action(&self) -> Option<&'static str> {
         let origin = self.event.message.headers.get(ORIGIN_HEADER)?;
         let is_accepted = self
             .event
             .accepted_by
             .iter()
             .any(|id| id == self.destination);
-        // A resend cannot rely on a first receipt, since the effect may have changed.
+
+        // Without an action, a library makes a resend wait for the receipt of the event's first request. A fetched event may have no
+        // such receipt, because the effect may have gained `accept_fetched` since. So its resend always has the action.
         if origin == FETCHED && (!is_accepted || self.event.placed.is_latest_only) {
             Some("latest")
+        } else if origin == IMPORTED {
+            Some("import")
         } else {
-            (origin == IMPORTED).then_some("import")
+            None
         }
     }
 
     fn is_latest_only(&self) -> bool {
-        self.event.placed.is_latest_only || self.limit().is_some()
+        self.event.placed.is_latest_only || self.restricting_action().is_some()
     }
 
-    /// Returns what tells this request from the event's first one, if the event is meant to run again.
+    /// Returns the text that distinguishes this request from the event's ordinary one, or `None` if it is the ordinary one.
+    ///
+    /// The text is part of the receipt's key. Without it, the library would take a resend or a forced replay for a duplicate.
     fn repeat(&self) -> Option<String> {
         let HandlerPosition {
             sort_key,
@@ -192,7 +232,7 @@ impl AppRequest<'_> {
         } = &self.event.placed;
         if *is_latest_only {
             Some(sort_key.clone())
-        } else if let Some(action) = self.limit() {
+        } else if let Some(action) = self.restricting_action() {
             Some(format!("{action}{}", replayed_at.unwrap_or(0)))
         } else {
             replayed_at.map(|at| at.to_string())
@@ -227,10 +267,13 @@ impl AppRequest<'_> {
             event_id,
             ..
         } = &self.event.message;
-        let scoped = || scoped_key(source, scope, event_id);
-        self.repeat()
-            .is_none()
-            .then(|| self.forward_key.map_or_else(scoped, str::to_owned))
+        if self.repeat().is_some() {
+            return None;
+        }
+        Some(match self.forward_key {
+            Some(key) => key.to_owned(),
+            None => scoped_key(source, scope, event_id),
+        })
     }
 
     /// Writes the head as one line of JSON, followed by the event's raw body.
@@ -252,7 +295,8 @@ impl AppRequest<'_> {
         } = message;
         let has_entity = !entity_id.is_empty();
         let entity = format!("{source}\n{scope}\n{entity_type}\n{entity_id}");
-        // Of two imported objects with one key, the one that was created later wins, not the one that was read later.
+
+        // If two imported objects have the same key, the one that was created later wins, not the one that was read later.
         let created_at = message
             .headers
             .get(CREATED_HEADER)
@@ -265,19 +309,24 @@ impl AppRequest<'_> {
                 time: time_key(created_at.or(*occurred_at), message.received_at)
                     + &hex::encode(entity),
             },
+            // With `follow_states`, the library compares all events of the order, as if they were about one entity.
             Some(SharedOrder { position, id, time }) => RequestOrder {
                 entity: hex::encode(Sha256::digest(id)),
                 position,
                 time: format!("{time}{id}"),
             },
         };
+
         let (sekali, action, handler) = match self.action {
-            None if self.limit().is_some() => (PROTOCOL_WITH_ACTIONS, self.limit(), None),
+            None if let Some(action) = self.restricting_action() => {
+                (PROTOCOL_WITH_ACTIONS, Some(action), None)
+            }
             None => (PROTOCOL, None, None),
             Some(LibraryAction::Inspect) => (PROTOCOL_WITH_ACTIONS, Some("inspect"), None),
             Some(LibraryAction::Only(name)) => (PROTOCOL_WITH_ACTIONS, Some("only"), Some(&**name)),
             Some(LibraryAction::Rollback) => (PROTOCOL_WITH_ACTIONS, Some("rollback"), None),
         };
+
         let head = RequestHead {
             sekali,
             action,
@@ -307,8 +356,9 @@ impl AppRequest<'_> {
             order,
             document: document.as_deref(),
         };
+
         let mut body = serde_json::to_vec(&head)?;
-        // A document may have line breaks between its values, and nowhere else.
+        // The head must be one line. `document` is copied as it is, and valid JSON has raw line breaks only between its tokens.
         body.retain(|byte| *byte != b'\n');
         body.push(b'\n');
         body.extend_from_slice(&message.body);
@@ -316,7 +366,7 @@ impl AppRequest<'_> {
     }
 }
 
-/// Writes a time with six decimals, which every language can parse.
+/// Formats a time with six decimals, which every language can parse.
 fn rfc3339(microseconds: i64) -> Option<String> {
     let at = jiff::Timestamp::from_microsecond(microseconds).ok()?;
     Some(format!("{at:.6}"))
@@ -337,7 +387,7 @@ impl AppProtocol {
             timeout,
             allow_private,
             signer: Hmac::new_from_slice(secret).map_err(|problem| format!("secret: {problem}"))?,
-            list_due_at: Arc::default(),
+            list_due_at_ms: Arc::default(),
         })
     }
 
@@ -345,10 +395,12 @@ impl AppProtocol {
         &self.url
     }
 
-    /// Returns whether a request that starts now is to ask for the list of handlers. Few do, since the list may be long.
+    /// Returns whether a request that starts now should ask for the list of handlers. If so, it also schedules the next turn.
+    ///
+    /// The list may be long, so only one request in each [`timings::LIST_HANDLERS`] asks for it.
     pub(crate) fn takes_turn_to_list(&self, now_ms: i64) -> bool {
-        let next = |due_at| (now_ms >= due_at).then(|| now_ms + timings::LIST_HANDLERS.ms());
-        self.list_due_at
+        let next = |due_at_ms| (now_ms >= due_at_ms).then(|| now_ms + timings::LIST_HANDLERS.ms());
+        self.list_due_at_ms
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next)
             .is_ok()
     }
@@ -366,9 +418,10 @@ impl AppProtocol {
             Err(problem) => Err(problem),
         };
         if answer.is_err() {
-            // An application that comes back may have other handlers.
-            self.list_due_at.store(0, Ordering::Relaxed);
+            // An application that comes back may have other handlers, so the next request asks for the list.
+            self.list_due_at_ms.store(0, Ordering::Relaxed);
         }
+
         let reply = AppReply::read(
             answer,
             &key,
@@ -389,7 +442,8 @@ impl AppProtocol {
             .body(key, once_key.as_deref())
             .map_err(|error| error.to_string())?;
         let signature = self.sign(now_ms / 1000, &body);
-        // Frameworks leave a body of this type alone.
+
+        // Web frameworks do not parse a body of this type, so the library gets the bytes that were signed.
         let mut headers = HeaderMap::from_iter([(
             CONTENT_TYPE,
             HeaderValue::from_static("application/octet-stream"),
@@ -403,6 +457,7 @@ impl AppProtocol {
                 headers.insert(name, value);
             }
         }
+
         Ok(Call {
             url: self.url.clone(),
             headers,

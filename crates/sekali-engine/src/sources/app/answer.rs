@@ -15,7 +15,7 @@ use crate::sources::objects::ObjectApi;
 
 /// How every library starts its refusal of a version or an action that it does not know.
 const NEWER_FORM: &str = "it has a newer form";
-/// The whole refusal of a signed time by a library of 0.1.2. Later ones say how far off the clock is.
+/// The message with which a library of 0.1.2 refuses an expired signature. Later libraries also say how far off the clock is.
 const EXPIRED: &str = "the signature has expired; compare the clocks of Sekali and the application";
 
 /// The result of a request to an application.
@@ -37,27 +37,27 @@ pub struct TooOld;
 pub(crate) struct AppAnswer {
     /// Set if no handler ran.
     pub(crate) reason: Option<Reason>,
-    /// Says which handlers ran, and which were skipped.
+    /// A line that says which handlers ran, and which were skipped.
     pub(crate) summary: String,
     /// What a handler returned for the sender.
     pub(crate) response: Option<StoredAnswer>,
 }
 
-/// The JSON that a library answers.
+/// The JSON body of a library's answer.
 #[derive(Deserialize)]
 struct AnswerJson {
     sekali: u8,
     key: Option<String>,
-    result: WrittenResult,
+    result: ResultJson,
     #[serde(flatten)]
     report: HandlerReport,
-    error: Option<WrittenError>,
-    response: Option<WrittenResponse>,
+    error: Option<ErrorJson>,
+    response: Option<ResponseJson>,
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
 #[serde(rename_all = "snake_case")]
-enum WrittenResult {
+enum ResultJson {
     Done,
     Wait,
     Reject,
@@ -67,7 +67,7 @@ enum WrittenResult {
 }
 
 #[derive(Default, Deserialize)]
-struct WrittenError {
+struct ErrorJson {
     handler: Option<String>,
     #[serde(rename = "type")]
     kind: Option<String>,
@@ -76,7 +76,7 @@ struct WrittenError {
 }
 
 #[derive(Deserialize)]
-struct WrittenResponse {
+struct ResponseJson {
     status: u16,
     content_type: String,
     /// In base64.
@@ -89,7 +89,9 @@ impl AppReply {
         self.result.as_ref().err()
     }
 
-    /// Fails the message if a handler did not get its fetched object. A redrive can then make up for that.
+    /// Fails the message permanently if a fetched object was withheld from a handler.
+    ///
+    /// The message then becomes a dead letter, which the operator can redrive once the effect has `accept_fetched`.
     pub(super) fn unless_withheld(mut self) -> Self {
         if !self.report.withheld.is_empty() {
             let problem = format!(
@@ -105,7 +107,7 @@ impl AppReply {
         self
     }
 
-    /// Reads the result of the request with the receipt `key`. Only a library's answer to that request counts.
+    /// Reads the answer to the request with the receipt `key`. Anything but a library's answer to that request is a failure.
     pub(crate) fn read(
         answer: Result<StoredAnswer, String>,
         key: &str,
@@ -113,10 +115,10 @@ impl AppReply {
         now_ms: i64,
     ) -> Self {
         match AnswerJson::parse(answer, key, now_ms) {
-            Ok(mut written) => Self {
-                is_too_old: written.is_too_old(),
-                result: written.take_result(event_type),
-                report: written.report,
+            Ok(mut json) => Self {
+                is_too_old: json.is_too_old(),
+                result: json.take_result(event_type),
+                report: json.report,
             },
             Err(failure) => Self {
                 report: HandlerReport::default(),
@@ -136,15 +138,15 @@ fn failure(reason: Reason, message: String) -> Failure {
     }
 }
 
-/// Explains an answer that no library wrote.
-fn foreign(answer: &StoredAnswer) -> Failure {
+/// Explains an answer that does not come from a library, such as a proxy's error or a login page.
+fn foreign_answer_failure(answer: &StoredAnswer) -> Failure {
     let status = answer.status;
     let (reason, advice) = match status {
         413 => (
             Reason::HandlerFailed,
             "raise the size limit of its web server",
         ),
-        // The process may have died of this one event, which must not hold up the others.
+        // This one event may have crashed the process. It must not hold up the other events, so the destination counts as available.
         500 => (Reason::HandlerFailed, "see the application's log"),
         408 | 429 | 501.. => (
             Reason::DestinationUnavailable,
@@ -155,9 +157,10 @@ fn foreign(answer: &StoredAnswer) -> Failure {
             "check that url is the handlers' route, that the application allows its host, and that no login, redirect or CSRF check comes first; the key `headers` can send a login's token",
         ),
     };
+
     let is_page = header(answer, "content-type").is_some_and(|kind| kind.starts_with("text/html"))
         || answer.body.trim_ascii_start().starts_with(b"<");
-    // The query of a redirect may have a token.
+    // The query and the fragment of a redirect may contain a token, so they are cut off.
     let target = header(answer, "location").and_then(|url| url.split(['?', '#']).next());
     let redirect = target.filter(|_| (300..400).contains(&status));
     let advice = match redirect {
@@ -165,6 +168,7 @@ fn foreign(answer: &StoredAnswer) -> Failure {
         None => advice,
     };
     let is_page = is_page && redirect.is_none();
+
     failure(
         reason,
         RequestError::NotFromHandlers {
@@ -183,35 +187,34 @@ impl AnswerJson {
         now_ms: i64,
     ) -> Result<Self, Failure> {
         let answer = answer.map_err(|problem| failure(Reason::DestinationUnavailable, problem))?;
-        let is_for_request = |written: &Self| {
-            written.sekali == PROTOCOL
-                && (written.key.as_deref() == Some(key) || written.result == WrittenResult::Refused)
+
+        let is_for_request = |json: &Self| {
+            json.sekali == PROTOCOL
+                && (json.key.as_deref() == Some(key) || json.result == ResultJson::Refused)
         };
-        let mut written = serde_json::from_slice(&answer.body)
+        let mut json = serde_json::from_slice(&answer.body)
             .ok()
             .filter(is_for_request)
             .ok_or_else(|| Failure {
                 retry_after: retry_after(&answer, now_ms),
-                ..foreign(&answer)
+                ..foreign_answer_failure(&answer)
             })?;
-        if let Some(error) = written
-            .error
-            .as_mut()
-            .filter(|error| error.message == EXPIRED)
+
+        if let Some(error) = json.error.as_mut().filter(|error| error.message == EXPIRED)
             && let Some(offset) = clock_offset(&answer, now_ms)
         {
             error.message += &offset.to_string();
         }
-        Ok(written)
+        Ok(json)
     }
 
     fn is_too_old(&self) -> bool {
-        let is_newer = |error: &WrittenError| error.message.starts_with(NEWER_FORM);
-        self.result == WrittenResult::Refused && self.error.as_ref().is_some_and(is_newer)
+        let is_newer = |error: &ErrorJson| error.message.starts_with(NEWER_FORM);
+        self.result == ResultJson::Refused && self.error.as_ref().is_some_and(is_newer)
     }
 
     fn take_result(&mut self, event_type: &str) -> Result<AppAnswer, Failure> {
-        let WrittenError {
+        let ErrorJson {
             handler,
             kind,
             message,
@@ -220,13 +223,14 @@ impl AnswerJson {
         let handler = handler.as_deref();
         let kind = kind.map_or_else(String::new, |kind| format!("{kind}: "));
         let place = place.map_or_else(String::new, |place| format!(" (at {place})"));
+
         let (reason, problem) = match self.result {
-            WrittenResult::Done => return self.take_answer(event_type),
-            WrittenResult::Wait => (
+            ResultJson::Done => return self.take_answer(event_type),
+            ResultJson::Wait => (
                 Reason::WaitingForRow,
                 format!("{} waits: {message}", handler.unwrap_or("the application")),
             ),
-            WrittenResult::Reject => (
+            ResultJson::Reject => (
                 Reason::MessageRefused,
                 RequestError::Rejected {
                     handler,
@@ -234,7 +238,7 @@ impl AnswerJson {
                 }
                 .to_string(),
             ),
-            WrittenResult::Failed => (
+            ResultJson::Failed => (
                 Reason::HandlerFailed,
                 RequestError::Failed {
                     handler,
@@ -242,18 +246,19 @@ impl AnswerJson {
                 }
                 .to_string(),
             ),
-            WrittenResult::Unavailable => (
+            ResultJson::Unavailable => (
                 Reason::DestinationUnavailable,
                 RequestError::NoReceipts(&format!("{kind}{message}")).to_string(),
             ),
-            WrittenResult::Refused => (
+            ResultJson::Refused => (
                 Reason::DestinationUnavailable,
                 RequestError::Refused(&message).to_string(),
             ),
         };
+
         let committed = names(ALREADY_RAN, &self.report.ran).unwrap_or_default();
         Err(Failure {
-            is_permanent: self.result == WrittenResult::Reject,
+            is_permanent: self.result == ResultJson::Reject,
             ..failure(reason, problem + &committed)
         })
     }
@@ -264,12 +269,12 @@ impl AnswerJson {
         Ok(AppAnswer {
             reason,
             summary,
-            response: response.map(WrittenResponse::into_stored).transpose()?,
+            response: response.map(ResponseJson::into_stored).transpose()?,
         })
     }
 }
 
-impl WrittenResponse {
+impl ResponseJson {
     fn into_stored(self) -> Result<StoredAnswer, Failure> {
         let is_valid = (200..600).contains(&self.status)
             && http::HeaderValue::from_str(&self.content_type).is_ok();

@@ -1,11 +1,11 @@
-//! Says in one line what an application's handlers did with an event. The line is stored with its message.
+//! Summarizes in one line what an application's handlers did with an event. The line is stored with the event's message.
 
 use sekali_model::error::storable;
 use sekali_model::handled::HandlerReport;
 use sekali_model::reason::Reason;
 use sekali_model::text::spelling;
 
-/// Most real types differ in more letters: `customer.created` and `customer.updated` differ in three.
+/// How many edits still count as a typo. Most real event types differ more: `customer.created` and `customer.updated` by three.
 const MAX_TYPOS: usize = 2;
 /// The words with which the parts of a summary begin. They are stored, so they never change.
 const HANDLED_BEFORE: &str = "handled before";
@@ -30,6 +30,7 @@ pub fn summarize(report: &HandlerReport, event_type: &str) -> (Option<Reason>, S
     .into_iter()
     .flatten()
     .collect();
+
     if parts.is_empty() {
         let typo = similar_pattern(&report.types, event_type).map(|similar| {
             format!("; a handler names {similar}, which may be a typo of {event_type}")
@@ -62,8 +63,9 @@ fn begins(part: &str, words: &str) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(' '))
 }
 
-/// Reads what [`summarize`] returned from the note of a forwarded event, which has no message to store the reason.
-/// Returns `None` if the note does not begin with a summary.
+/// Recovers the result of [`summarize`] from the note of a forwarded event. Returns `None` if the note does not begin with a summary.
+///
+/// A forwarded event has no message in which the reason could be stored, so the reason is derived from the text again.
 pub fn read_summary(note: &str) -> Option<(Option<Reason>, String)> {
     let is_summary = |part: &&str| {
         let known = [
@@ -81,7 +83,8 @@ pub fn read_summary(note: &str) -> Option<(Option<Reason>, String)> {
     (!parts.is_empty()).then(|| (reason_of(&parts), parts.join("; ")))
 }
 
-/// Splits a summary into what the handlers have done for its event, whether in this request or in an earlier one.
+/// Splits a summary into its parts. Leaves out "handled before", unless that is the only part, so that the result is the same
+/// whether the handlers ran in this request or in an earlier one.
 pub fn summary_parts(summary: &str) -> impl Iterator<Item = &str> {
     let is_alone = summary == HANDLED_BEFORE;
     let parts = summary.split("; ");
@@ -94,9 +97,9 @@ pub fn missed_in(summary: &str) -> impl Iterator<Item = &str> {
     names.into_iter().flat_map(|names| names.split(", "))
 }
 
-/// Finds the pattern that misses an event's type most narrowly, by at most `MAX_TYPOS`.
+/// Finds the pattern that is closest to an event's type without matching it, at most `MAX_TYPOS` edits away.
 ///
-/// Of a pattern with `*`, the part before it counts: `checkout.sesion.*` is compared with `checkout.session.`.
+/// If a pattern has a `*`, only the part before it is compared: `checkout.sesion.*` is compared with `checkout.session.`.
 pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&'p String> {
     let typos = |pattern: &'p String| {
         let (written, meant) = match pattern.split_once('*') {
@@ -116,7 +119,7 @@ pub fn similar_pattern<'p>(patterns: &'p [String], event_type: &str) -> Option<&
     Some(patterns.iter().filter_map(typos).min()?.1)
 }
 
-/// Lists handlers after some words, if there are any.
+/// Formats `words` followed by the names of the handlers. Returns `None` if there are no handlers.
 pub(super) fn names(words: &str, handlers: &[String]) -> Option<String> {
     (!handlers.is_empty()).then(|| format!("{words} {}", handlers.join(", ")))
 }
