@@ -1,7 +1,7 @@
 //! What earlier releases made public and the engine no longer uses: former names, and types that cannot grow.
 //!
 //! Only the crate that defines a type can give it methods. So these methods, and the types that they take or return,
-//! cannot be in the facade. They convert and delegate, and nothing but the facade imports them.
+//! cannot live in the facade crate `sekali`. They only convert and delegate, and only the facade imports them.
 
 use std::sync::Arc;
 

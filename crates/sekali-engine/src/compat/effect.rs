@@ -204,6 +204,8 @@ fn definition(settings: EffectSettings) -> Result<EffectDefinition, String> {
             return Err("a handler cannot be configured; add it with Source::handled_by".into());
         }
     };
+
+    // The released type has no field for the newer settings, so those are left unset.
     Ok(EffectDefinition {
         kind,
         key: map_values(settings.key, value),
@@ -260,8 +262,8 @@ fn value(ColumnConfig { from, optional }: ColumnConfig) -> ValueDefinition {
     ValueDefinition::new(from.into(), optional)
 }
 
-// The released types are read as the engine's own. The patterns below name every field, so that a new one does not
-// compile until it is refused here. A released type cannot hold it.
+// A released type is deserialized as the engine's type, and then converted. It cannot hold the settings that were added
+// after its release. The patterns below name every field, so a new field does not compile until it is refused here.
 
 fn column_config<E: de::Error>(value: ValueDefinition) -> Result<ColumnConfig, E> {
     let ValueDefinition {
@@ -273,6 +275,7 @@ fn column_config<E: de::Error>(value: ValueDefinition) -> Result<ColumnConfig, E
     else {
         return Err(too_new());
     };
+
     let field = |path| match path {
         ValuePath::Field(field) => Ok(field),
         _ => Err(too_new()),

@@ -1,5 +1,7 @@
-//! Events as released programs build them, and the methods that take them. These types never get another field, so
-//! they carry an event's facts as [`markers`].
+//! The released types of events, and the methods that take them.
+//!
+//! Programs build these types with struct literals, so they never get another field. Newer facts about an event are encoded in
+//! the existing fields, as [legacy markers](markers).
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -94,7 +96,7 @@ pub struct Held {
     pub received_at: i64,
 }
 
-/// The released type has no field for an event's context, so it is carried under this name in its headers.
+/// The released type has no field for an event's context, so the context is carried in the headers under this name.
 const CONTEXT: &str = ":context";
 
 fn with_context(headers: String, context: Option<String>) -> String {
@@ -118,6 +120,7 @@ fn split_context(headers: &str) -> (String, Option<String>) {
 impl From<NewEvent> for event::NewEvent {
     fn from(event: NewEvent) -> Self {
         let (headers, context) = split_context(&event.headers);
+
         Self {
             zstd_body: None,
             document: None,
