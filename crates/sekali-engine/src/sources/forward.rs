@@ -75,7 +75,7 @@ pub struct ForwardSettings {
     pub format: ForwardFormat,
     /// Further headers of every request. Each value is `env:NAME` or `file:PATH`.
     pub headers: BTreeMap<String, String>,
-    /// Whether `idempotency_key` is written, so that an edition does not replace it.
+    /// Whether the configuration sets `idempotency_key`. If so, an edition's default does not replace it.
     has_written_key: bool,
 }
 
@@ -91,7 +91,7 @@ pub enum ForwardFormat {
     App,
 }
 
-/// The keys of [`ForwardSettings`] as they are written.
+/// The keys of [`ForwardSettings`] as the config file has them, before defaults are filled in.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WrittenForward {
@@ -124,7 +124,7 @@ impl From<WrittenForward> for ForwardSettings {
             headers: written.headers,
             has_written_key: written.idempotency_key.is_some(),
         };
-        // No release had this format, so no file relies on the older defaults.
+        // This format is newer than the older defaults, so no config file relies on them.
         if settings.format == ForwardFormat::App {
             settings.apply_second_edition();
         }
@@ -254,6 +254,7 @@ impl Forward {
                 "final: {status} is not a refusal; list statuses from 400 to 499"
             ));
         }
+
         let protocol = match config.format {
             ForwardFormat::Plain => Protocol::StandardWebhooks(signer(secret)?.into()),
             ForwardFormat::App if config.final_statuses.iter().flatten().next().is_some() => {
@@ -266,6 +267,7 @@ impl Forward {
                 AppProtocol::new(&config.url, &secret, timeout, config.allow_private)?.into(),
             ),
         };
+
         Ok(Self {
             url: config.url.clone(),
             timeout,
@@ -323,8 +325,9 @@ impl Forward {
         let Protocol::StandardWebhooks(signer) = &self.protocol else {
             return Err("the handlers of an application need another request".into());
         };
+
         let mut headers = stored_headers.clone();
-        // Only Sekali may say this, even if the source stores a sender's header of that name.
+        // Only Sekali may mark an event as stale, even if the source stores a sender's header of that name.
         headers.remove("x-sekali-stale");
         for (name, value) in [("webhook-id", id.into()), ("idempotency-key", id.into())]
             .into_iter()
@@ -335,6 +338,7 @@ impl Forward {
             })?;
             headers.insert(HeaderName::from_static(name), value);
         }
+
         let request = Outgoing::post(&self.url, headers, body);
         let signed = signer
             .sign_request(request, now_ms)
@@ -349,7 +353,7 @@ impl Forward {
     }
 }
 
-/// Validates an application's URL, and returns how long it may take.
+/// Validates an application's URL and timeout. Returns the timeout, or its default.
 pub(crate) fn check_target(url: &str, timeout: Option<Span>) -> Result<Duration, String> {
     let is_http = url.starts_with("http://") || url.starts_with("https://");
     let uri = url.parse::<http::Uri>().ok().filter(|_| is_http);
@@ -381,7 +385,8 @@ fn signer(secret: Vec<u8>) -> Result<Verifier, String> {
 /// The upper limit on an application's `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
 
-/// The libraries refuse a signed time beyond 300 seconds. A `Date` is rounded and may be cached, so it gets a margin.
+/// The smallest clock offset that is reported. The libraries refuse a signed time that is more than 300 seconds off. A `Date` header
+/// is rounded and may be cached, so this leaves a margin.
 const MIN_CLOCK_OFFSET_SECONDS: i64 = 295;
 
 /// Returns the value of an answer's header.
@@ -390,11 +395,11 @@ pub(crate) fn header<'a>(answer: &'a StoredAnswer, name: &str) -> Option<&'a str
     headers.find_map(|(key, value)| (key == name).then_some(value.as_str()))
 }
 
-/// Returns how far off the application's clock is, if its answer's `Date` is far off.
+/// Returns how far off the application's clock is, if the `Date` of its answer is off enough to explain a refused signature.
 pub(crate) fn clock_offset(answer: &StoredAnswer, now_ms: i64) -> Option<ClockOffset> {
     let date = jiff::fmt::rfc2822::parse(header(answer, "date")?).ok()?;
-    let ahead = date.timestamp().as_second() - now_ms / 1000;
-    (ahead.abs() >= MIN_CLOCK_OFFSET_SECONDS).then_some(ClockOffset(ahead))
+    let ahead_secs = date.timestamp().as_second() - now_ms / 1000;
+    (ahead_secs.abs() >= MIN_CLOCK_OFFSET_SECONDS).then_some(ClockOffset(ahead_secs))
 }
 
 /// Returns the delay that an application asks for, if it asks for one.
@@ -415,7 +420,7 @@ pub(crate) fn describe_refusal(answer: &StoredAnswer, now_ms: i64) -> String {
     let mut text = start.utf8_chunks().next().map_or("", |chunk| chunk.valid());
     let is_cut = text.len() < answer.body.len();
     if is_cut {
-        // Redaction would not recognise a part of a private value.
+        // The cut may split a private value, and redaction would not recognise the part that is left. So cut back to a delimiter.
         text = text
             .rsplit_once(['"', '<', '\n'])
             .or(text.rsplit_once(' '))
@@ -426,7 +431,7 @@ pub(crate) fn describe_refusal(answer: &StoredAnswer, now_ms: i64) -> String {
         body.push('…');
     }
 
-    // Libraries for Standard Webhooks refuse an expired signature with one of these.
+    // Libraries for Standard Webhooks refuse an expired signature with one of these statuses.
     let status = answer.status;
     let clock = clock_offset(answer, now_ms).filter(|_| matches!(status, 400 | 401 | 403));
     RequestError::Answered {

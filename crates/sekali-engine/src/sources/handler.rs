@@ -189,8 +189,9 @@ fn failed(
     })
 }
 
-/// Runs a handler. The event fails if the handler panics, or if it leaves the transaction broken by swallowing a
-/// database error. A savepoint that cannot be released reveals that, and on SQLite the autocommit flag does.
+/// Runs a handler. The event fails if the handler panics, or if it swallows a database error that has broken the transaction.
+///
+/// A broken transaction is detected by a savepoint that cannot be released, or on SQLite by the autocommit flag.
 pub(crate) async fn run(
     handler: &dyn ErasedHandler,
     event: RawEvent,
@@ -202,10 +203,12 @@ pub(crate) async fn run(
             .await
             .map_err(HandlerOutcome::Database)?;
     }
+
     let answer = AssertUnwindSafe(handler.run(event, tx))
         .catch_unwind()
         .await
         .unwrap_or_else(|_| Err(failed(Reason::HandlerFailed, &"it panicked", false, None)))?;
+
     let is_intact = match tx.sqlite() {
         // SQLite rolls back the whole transaction if a write is interrupted.
         Some(db) => !db.is_autocommit(),

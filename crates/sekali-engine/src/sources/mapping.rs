@@ -48,14 +48,15 @@ pub struct Mapping {
     pub(crate) times: TimeFormats,
     /// The currencies in which the provider's minor units differ from ISO 4217.
     pub(crate) currency_exponents: BTreeMap<String, u8>,
-    /// Whether a webhook may have replaced an event from the provider's API. Removing the API's key does not change that.
+    /// Whether a webhook may have replaced an event that was read from the provider's API. This stays true after the API key is
+    /// removed from the configuration, since such events are still stored.
     pub(crate) may_have_replacements: bool,
     /// The field that marks test events.
     pub environment_mark: Option<EnvironmentMark>,
-    /// Whether its preset allows bodies of any media type. `None` if it has no preset.
+    /// Whether the source's preset allows bodies of any media type. `None` if there is no preset.
     pub(crate) any_body: Option<bool>,
     pub decode: Decode,
-    /// Where the body has its token, if that token's claims are the document.
+    /// Where the body has a signed token, if the claims of that token are the event's document.
     pub(crate) signed_payload: Option<SignedPayload>,
     pub(crate) batch: Vec<Pattern>,
     pub(crate) batch_when: Vec<Condition>,
@@ -78,15 +79,16 @@ impl Mapping {
     /// Lists every value source that may hold an event's version, and every one that may hold its time.
     #[doc(hidden)]
     pub fn position_places(&self) -> (ValueSources, ValueSources) {
-        let places = |own: &[ValueSource], key: fn(&MapRule) -> &Option<ValueSources>| {
+        let places = |configured: &[ValueSource], key: fn(&MapRule) -> &Option<ValueSources>| {
             let of_rules = self
                 .rules
                 .all
                 .iter()
                 .flat_map(key)
                 .flat_map(|places| &places.0);
-            ValueSources(own.iter().chain(of_rules).cloned().collect())
+            ValueSources(configured.iter().chain(of_rules).cloned().collect())
         };
+
         let mut versions = places(&self.version, |rule| &rule.version);
         let mut times = places(&self.occurred_at, |rule| &rule.occurred_at);
         if !self.counts_changes() {
@@ -98,21 +100,24 @@ impl Mapping {
     /// Lists the value sources that may hold the entity's id in the events whose types match a pattern.
     pub(crate) fn entity_places(&self, types: &str) -> Vec<&ValueSource> {
         let mut places = Vec::new();
+
+        // A later rule overrides an earlier one, so the search goes backwards. It ends at a rule that applies to all of these events.
         for rule in self.rules.all.iter().rev() {
             let has_types = |test: fn(&str, &str) -> bool| {
-                rule.types.is_empty() || rule.types.iter().any(|own| test(own, types))
+                rule.types.is_empty() || rule.types.iter().any(|pattern| test(pattern, types))
             };
-            if let Some(own) = &rule.entity_id
+            if let Some(entity_id) = &rule.entity_id
                 && rule.revision <= self.rules.revision
                 && has_types(patterns_overlap)
             {
-                places.extend(&own.0);
+                places.extend(&entity_id.0);
                 if rule.has.is_none() && has_types(matches_pattern) {
                     return places;
                 }
             }
         }
-        // The usual place comes first.
+
+        // Some of the events may match no rule. Their place is the usual one, which callers expect first.
         self.entity_id.iter().chain(places).collect()
     }
 
@@ -190,7 +195,7 @@ impl Mapping {
         self.look_parsed(headers, body, None, read)
     }
 
-    /// Does the same with a body that may be parsed already.
+    /// Like [`Self::look`], but uses `parsed` if it is the same document, so that the body is not parsed again.
     pub(crate) fn look_parsed<T>(
         &self,
         headers: &HeaderMap,
@@ -209,29 +214,29 @@ impl Mapping {
         self.with_inner(view, json.as_deref().as_slice(), read)
     }
 
-    /// Returns whether events report the values that they replace, which shows the order of tied ones.
+    /// Returns whether events report the values that they replace. That shows the order of events with the same time.
     pub(crate) fn links_events(&self) -> bool {
         matches!(self.sequence, Some(Sequence::Follows(_)))
     }
 
-    /// Returns whether the tied events of this type of entity are ordered by their states already.
+    /// Returns whether ties between the events of this type of entity are already broken by their states.
     pub(crate) fn orders_ties_by_state(&self, entity_type: &str) -> bool {
         let progress = self.rules.progress.as_ref();
         self.links_events() && progress.is_some_and(|known| known.states.contains_key(entity_type))
     }
 
-    /// Returns whether an event's sort key can depend on more of its entity's events than the last.
+    /// Returns whether an event's sort key can depend on earlier events of its entity, and not only on the latest one.
     pub(crate) fn orders_by_history(&self) -> bool {
         self.links_events() || self.rules.have_untimed()
     }
 
-    /// Returns how its sender shows the order of tied events.
+    /// Returns how the sender shows the order of tied events, in the form that `sekali_order` takes.
     pub(crate) fn sequence_for_order(&self) -> Option<order::SenderSequence<'_>> {
         Some(match self.sequence.as_ref()? {
             Sequence::Follows(change) => {
                 order::SenderSequence::Follows(change, self.rules.progress.as_ref())
             }
-            // The id needs no read of the payload.
+            // If the rising value is the event's id, it can be compared without reading the payload.
             Sequence::Rises(places)
                 if places
                     .0
@@ -271,7 +276,9 @@ impl Mapping {
         SequenceValue::read(lookup.scalar(self.rising()).ok()??.as_text())
     }
 
-    /// Returns the JSON of an event whose body is a form or a signed token: its document, or else all fields of the form.
+    /// Converts an event whose body is a form or a signed token to JSON. Returns `None` for any other body.
+    ///
+    /// The result is the JSON document inside the body if there is one, and otherwise an object with all fields of the form.
     pub(crate) fn form_as_json(&self, headers: &HeaderMap, body: &Bytes) -> Option<Box<RawValue>> {
         let opening = self.open(&Request::post(headers, body));
         let fields: BTreeMap<&str, &str> = opening.form_fields().collect();
@@ -279,13 +286,14 @@ impl Mapping {
             return None;
         }
         match serde_json::from_slice(opening.document()) {
-            // JSON that only claims to be a form.
+            // The body is plain JSON, although its content type says that it is a form.
             Ok(_) if opening.document() == body => None,
             Ok(document) => Some(document),
             Err(_) => serde_json::value::to_raw_value(&fields).ok(),
         }
     }
 
+    /// Decodes the nested document of `map.inner`, if there is one, and calls `read` with a reader for the event.
     pub(crate) fn with_inner<'v, T>(
         &self,
         view: View<'v>,
@@ -302,7 +310,9 @@ impl Mapping {
         })
     }
 
-    /// Returns what a preset knows of the events. If they get their types from another place, it does not know those.
+    /// Returns what a preset knows about the events.
+    ///
+    /// If the source reads the event type from another place than the preset does, the preset's types do not apply and are left out.
     pub(crate) fn payloads(&self, preset: Option<&Preset>) -> Payloads {
         let mut payloads = preset.map(Preset::payloads).unwrap_or_default();
         if self.event_type != self.rules.type_places {
@@ -320,20 +330,23 @@ impl Mapping {
         !self.entity_id.is_empty()
     }
 
+    /// Returns the position of an event type in `rank`, from 1, or 0 if no pattern matches it.
+    ///
+    /// The most specific pattern wins: `a.deleted` over `*.deleted` over `*`.
     pub(crate) fn rank_of(&self, event_type: &str) -> i64 {
-        // The most specific pattern wins: `a.deleted` over `*.deleted` over `*`.
+        // If types have actions, the entry `issues` also matches `issues.opened`.
         let name = event_type
             .split('.')
             .next()
             .filter(|_| self.rules.types_have_actions);
-        let fits = |(_, ranked): &(usize, &String)| {
+        let matches_type = |(_, ranked): &(usize, &String)| {
             matches_pattern(ranked, event_type) || name == Some(ranked)
         };
         let specificity = |ranked: &str| (!ranked.contains('*'), ranked.len());
         self.rank
             .iter()
             .enumerate()
-            .filter(fits)
+            .filter(matches_type)
             .max_by_key(|(_, ranked)| specificity(ranked))
             .map_or(0, |(index, _)| {
                 i64::try_from(index).unwrap_or(i64::MAX).saturating_add(1)
@@ -378,6 +391,9 @@ impl Mapping {
                 .chain(self.id_places())
                 .any(|source| matches!(source, ValueSource::Body(_) | ValueSource::Join(_)))
         };
+
+        // `claims_json` is `None` without a `Content-Type`.
+        // Only a preset that allows any body accepts that as something other than JSON.
         match self.any_body {
             Some(any_body) => any_body && claims_json != Some(true),
             None => claims_json == Some(false) && !reads_json(),

@@ -25,11 +25,11 @@ static FILES: &[(&str, &str)] = files![
     "xendit"
 ];
 
-/// What can be read from a provider's API. What it leaves unset is taken from the description of the provider's log.
+/// Describes what can be read from a provider's API. Unset keys are taken from the description of the provider's event log.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ObjectApi {
-    /// The references that confirm it.
+    /// The references against which this description was checked.
     pub confirmed: Vec<String>,
     /// What the provider cannot promise.
     pub limits: Vec<String>,
@@ -43,7 +43,7 @@ pub struct ObjectApi {
     pub headers: BTreeMap<String, String>,
     /// The minimum time between two requests.
     pub interval: Option<Span>,
-    /// How far an answer may be behind (5s).
+    /// How far an answer may lag behind the provider's real state. Defaults to 5s.
     pub lag: Option<Span>,
     /// The request header that names a tenant.
     pub tenant_header: Option<String>,
@@ -53,19 +53,19 @@ pub struct ObjectApi {
     pub api_version: Option<Pointer>,
     /// Where an error has its status, if the provider answers errors with 200.
     pub error_status: Option<Pointer>,
-    /// Where the answer about one object has that object. The default is the whole answer.
+    /// Where the response to a request for one object has that object. The default is the whole response.
     pub one_at: Option<Pointer>,
     /// Where an object has the time of its creation.
     pub created_at: Option<Pointer>,
-    /// The flag by which an object says that it is deleted.
+    /// The field that is true if an object is deleted.
     pub deleted: Option<Pointer>,
     /// How lists continue.
     pub pages: Option<ListFormat>,
-    /// What a webhook has around its object. Without it, the object is the whole body.
+    /// The envelope that a webhook puts around its object. If unset, the object is the whole body.
     pub envelope: Option<WebhookEnvelope>,
-    /// Set if an answer is the very event that a webhook would have been.
+    /// Set if the API's response is exactly the event that a webhook would have delivered, with the same id.
     pub own_events: Option<OwnEvents>,
-    /// The objects, each after those that it refers to.
+    /// The kinds of objects. Each comes after those that it refers to.
     #[serde(rename = "object")]
     pub objects: Vec<ObjectDescription>,
     /// What `fetch = true` does.
@@ -93,18 +93,19 @@ pub struct ListFormat {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WebhookEnvelope {
-    /// Where it has the object.
+    /// Where the body has the object.
     pub at: Pointer,
-    /// Templates for its other members. One without a value is left out.
+    /// Templates for the body's other members. A member whose template has no value is left out.
     #[serde(default)]
     pub members: BTreeMap<String, String>,
 }
 
-/// How the ids of answers relate to those of webhooks.
+/// How the event ids of the API's responses relate to those of webhooks.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct OwnEvents {
-    /// Set if an id ends in `:CODE`, and that may differ. It lists the types for which another code is another event.
+    /// Set if an id ends in `:CODE`, and the code may differ between a response and its webhook. Lists the event types for which a
+    /// different code does mean a different event.
     pub coded_types: Option<Vec<String>>,
     /// The code that the webhook of each type usually has.
     pub usual_codes: BTreeMap<String, String>,
@@ -114,17 +115,17 @@ pub struct OwnEvents {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ObjectDescription {
-    /// Its name for users, in the singular.
+    /// The name that users see, in the singular.
     pub name: String,
-    /// Its name at the provider, if that is another.
+    /// The provider's name for it, if that differs.
     pub kind: Option<String>,
-    /// The member that has the id by which it is asked for (`id`).
+    /// The member that has the id by which an object is requested. Defaults to `id`.
     pub id: Option<String>,
-    /// The form of that id. `*` matches any text.
+    /// The pattern that such an id matches. `*` matches any text.
     pub id_form: Option<String>,
     /// The requests that list all such objects together, newest first.
     pub list: Vec<Call>,
-    /// The kind of object for each of which those requests are made.
+    /// Set if the `list` requests are made once for each object of another kind. Names that kind.
     pub parent: Option<String>,
     /// Whether some objects are in no list.
     pub list_is_partial: bool,
@@ -132,20 +133,20 @@ pub struct ObjectDescription {
     pub pages: Option<ListFormat>,
     /// The request for one object, whose id is `{/id}`.
     pub one: Option<Call>,
-    /// The lists in the object that may be cut short, by their pointers, each with the request for all of it.
+    /// The lists inside an object that may be cut short, by their pointers. Each has the request that reads the whole list.
     pub inner: BTreeMap<String, Call>,
     /// Replaces [`ObjectApi::envelope`].
     pub envelope: Option<WebhookEnvelope>,
     /// The fields that differ between two reads, or between a read and a webhook.
     pub volatile: Vec<Pointer>,
-    /// Its states, latest first. Several may hold.
+    /// The object's states, latest first. An object may be in several at once.
     #[serde(rename = "state")]
     pub states: Vec<ObjectState>,
-    /// Templates for its event types in any state, best first.
+    /// Templates for the event types that carry the object in any state, best first.
     pub types: Vec<String>,
-    /// The type of the event that deletes it.
+    /// The type of the event that deletes the object.
     pub deleted_type: Option<String>,
-    /// The types of the bare notices about it. `*` matches any text.
+    /// The types of the bare notices about the object. `*` matches any text.
     pub notice_types: Vec<String>,
 }
 
@@ -157,15 +158,17 @@ pub struct ObjectState {
     pub when: BTreeMap<String, Vec<String>>,
     /// An amount that must be above zero.
     pub total: Option<Pointer>,
-    /// Templates for the types that the provider sends for it, best first.
+    /// Templates for the event types that the provider sends for this state, best first.
     pub types: Vec<String>,
-    /// Set if it proves a payment. The first of these fields that has a value says when.
+    /// Set if the state proves a payment. The first of these fields that has a value is the time of the payment.
     pub paid_at: Vec<Pointer>,
-    /// Set if it is over once it has happened, as a cancellation is. The first of these fields that has a value says when.
+    /// Set if the state is entered only once, as by a cancellation. The first of these fields that has a value is the time of that.
     pub since: Vec<Pointer>,
-    /// How much earlier than its creation it is ordered. A declined charge is created after its intent, but before that is paid.
+    /// How long before its creation an object in this state is ordered.
+    ///
+    /// A declined charge is created after its payment intent, but has to be ordered before that intent's payment.
     pub precedes: Option<Span>,
-    /// A template for the id of the event that a bare notice gives for it.
+    /// A template for the id of the event that results if a bare notice finds the object in this state.
     pub fact: Option<String>,
 }
 
@@ -177,7 +180,7 @@ pub enum FetchRules {
     Thin(Box<ThinEvents>),
     /// A delivery only names an object.
     Bare(BareNotices),
-    /// An event is whole, but not all of it is signed.
+    /// An event is complete, but only a part of it is signed, so the API has to confirm it.
     Confirm(Confirmation),
 }
 
@@ -185,18 +188,18 @@ pub enum FetchRules {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ThinEvents {
-    /// Where one has its object's id.
+    /// Where a thin event has its object's id.
     pub id: ValueSources,
-    /// Where it has that object's kind.
+    /// Where it has the kind of that object.
     pub object: ValueSources,
-    /// Where it has the object's path, which must be the described one.
+    /// Where it has the object's path in the API, which must be the path that the description gives.
     pub path: Option<Pointer>,
     /// Where it has its tenant.
     #[serde(default)]
     pub tenant: ValueSources,
     /// The request header that names that tenant.
     pub tenant_header: Option<String>,
-    /// What its type has before that of the full event.
+    /// The prefix that distinguishes a thin event's type from the full event's.
     #[serde(default)]
     pub type_prefix: String,
     /// Replaces [`ObjectApi::endpoint`].
@@ -207,28 +210,28 @@ pub struct ThinEvents {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct BareNotices {
-    /// Where one has its object's id.
+    /// Where a notice has its object's id.
     pub id: ValueSources,
     /// Whether the provider sends them without a signature.
     #[serde(default)]
     pub unsigned: bool,
 }
 
-/// What the API must say about an event, which is about the first kind of object.
+/// What the API must say about an event to confirm it. The event is always about the first kind in [`ObjectApi::objects`].
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Confirmation {
     /// Where an event has the id to ask for.
     pub id: ValueSources,
-    /// Where only those events that need a confirmation have a value.
+    /// A field that only the events which need a confirmation have.
     pub has: ValueSources,
-    /// The fields that must be equal.
+    /// The fields that must be equal in the event and in the response.
     pub same: Vec<Pointer>,
-    /// An amount that the event must not have more of than the answer.
+    /// An amount that must not be greater in the event than in the response.
     pub total: Option<Pointer>,
-    /// Templates for the state. The first that has its values is used.
+    /// Templates for the state. The first one whose fields all have a value is used.
     pub state: Vec<String>,
-    /// For some states, those that show that they were passed. `*` matches any text.
+    /// For some states, the later states which show that an object has passed through them. `*` matches any text.
     pub followed_by: BTreeMap<String, Vec<String>>,
 }
 
@@ -236,7 +239,7 @@ pub struct Confirmation {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EndpointsApi {
-    /// The request for them.
+    /// The request that reads the endpoints.
     pub request: Call,
     /// Further headers of that request.
     #[serde(default)]
@@ -250,41 +253,50 @@ pub struct EndpointsApi {
     /// The value that each further field must have for this source, by its pointer.
     #[serde(default)]
     pub needs: BTreeMap<String, String>,
-    /// The array of the types that it subscribes to.
+    /// The array of the event types that an endpoint subscribes to.
     pub types: Pointer,
-    /// Where an element of that array has its name, unless it is the name.
+    /// Where an element of that array has the type's name. Unset if the element is the name.
     pub type_name: Option<Pointer>,
     /// The types that come without a subscription.
     #[serde(default)]
     pub always_sent: Vec<String>,
-    /// The flag that is true if it gets live events.
+    /// The field that is true if an endpoint gets live events.
     pub live: Option<Pointer>,
-    /// Its API version.
+    /// Where an endpoint has its API version.
     pub api_version: Option<Pointer>,
-    /// Where a user changes it.
+    /// Where a user can change an endpoint at the provider, for messages.
     pub place: String,
 }
 
 impl ObjectApi {
-    /// Reads a preset's description, with a user's keys in place of its own. An object is merged with the one of its name.
-    pub fn of(preset: Option<&str>, own: Option<&Map<String, Value>>) -> Result<Self, String> {
+    /// Reads a preset's description, and replaces its keys with the user's `overrides`.
+    ///
+    /// The list of objects is not replaced. Each of the user's objects is merged into the preset's object of the same name, or added.
+    pub fn of(
+        preset: Option<&str>,
+        overrides: Option<&Map<String, Value>>,
+    ) -> Result<Self, String> {
         let file = FILES.iter().find(|(name, _)| Some(*name) == preset);
         let mut keys: Map<String, Value> =
             toml::from_str(file.map_or("", |(_, text)| text)).map_err(|error| error.to_string())?;
-        for (key, value) in own.cloned().unwrap_or_default() {
+        for (key, value) in overrides.cloned().unwrap_or_default() {
             match (keys.get_mut(&key), value) {
-                (Some(Value::Array(known)), Value::Array(own)) if key == "object" => {
-                    own.into_iter().for_each(|own| merge(known, own))
+                (Some(Value::Array(known)), Value::Array(objects)) if key == "object" => {
+                    for object in objects {
+                        merge_object(known, object);
+                    }
                 }
                 (_, value) => drop(keys.insert(key, value)),
             }
         }
+
         let mut api: Self =
             serde_json::from_value(keys.into()).map_err(|error| error.to_string())?;
         for object in &mut api.objects {
             object.pages = object.pages.take().or_else(|| api.pages.clone());
             object.envelope = object.envelope.take().or_else(|| api.envelope.clone());
         }
+
         api.objects
             .iter()
             .try_for_each(|object| api.check(object))?;
@@ -301,6 +313,7 @@ impl ObjectApi {
             self.object(name)
                 .is_some_and(|parent| parent.list.len() == 1 && parent.parent.is_none())
         };
+
         let problem = if object.name.is_empty() {
             return Err("each object needs a name".to_owned());
         } else if object.types.is_empty() && object.states.is_empty() {
@@ -317,7 +330,7 @@ impl ObjectApi {
         Err(format!("object {}: {problem}", object.name))
     }
 
-    /// Finds a kind of object by its own name or by the provider's.
+    /// Finds a kind of object by Sekali's name for it, or by the provider's.
     pub fn object(&self, name: &str) -> Option<&ObjectDescription> {
         self.objects
             .iter()
@@ -325,51 +338,52 @@ impl ObjectApi {
     }
 }
 
-fn merge(known: &mut Vec<Value>, own: Value) {
-    match (
-        known.iter_mut().find(|other| other["name"] == own["name"]),
-        own,
-    ) {
-        (Some(Value::Object(keys)), Value::Object(own)) => keys.extend(own),
-        (_, own) => known.push(own),
+/// Adds the keys of `object` to the known object of the same name, or appends it if there is none.
+fn merge_object(known: &mut Vec<Value>, object: Value) {
+    let same_name = known
+        .iter_mut()
+        .find(|other| other["name"] == object["name"]);
+    match (same_name, object) {
+        (Some(Value::Object(keys)), Value::Object(overrides)) => keys.extend(overrides),
+        (_, object) => known.push(object),
     }
 }
 
 impl ObjectDescription {
-    /// Returns the member that has its id.
+    /// Returns the member that has an object's id.
     pub fn id_member(&self) -> &str {
         self.id.as_deref().unwrap_or("id")
     }
 
-    /// Returns the pointer to it in a webhook.
+    /// Returns the pointer to the object in a webhook's body.
     pub fn at(&self) -> &str {
         self.envelope
             .as_ref()
             .map_or("", |envelope| envelope.at.as_str())
     }
 
-    /// Lists the types that can report its payment.
+    /// Lists the event types that can report the object's payment.
     pub fn paid_types(&self) -> impl Iterator<Item = &String> {
         let paid = self.states.iter().filter(|state| !state.paid_at.is_empty());
         paid.flat_map(|state| &state.types)
     }
 
-    /// Returns whether every event of a type reports its payment.
+    /// Returns whether every event of a type reports the object's payment.
     pub fn proves_payment(&self, event_type: &str) -> bool {
         let mut states = self
             .states
             .iter()
-            .filter(|state| state.types.iter().any(|own| own == event_type))
+            .filter(|state| state.types.iter().any(|listed| listed == event_type))
             .peekable();
         states.peek().is_some() && states.all(|state| !state.paid_at.is_empty())
     }
 
-    /// Returns whether its lists have every such object.
+    /// Returns whether the `list` requests return every object of this kind.
     pub fn has_whole_list(&self) -> bool {
         !self.list.is_empty() && !self.list_is_partial
     }
 
-    /// Lists the types that it can get, as patterns.
+    /// Lists the event types that such an object can get, as patterns.
     pub fn type_patterns(&self) -> impl Iterator<Item = String> {
         let templates = self
             .states

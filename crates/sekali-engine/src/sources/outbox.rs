@@ -188,7 +188,7 @@ pub trait Publisher: Send + Sync {
     /// Sends a message. The implementation must enforce its own timeout.
     fn send<'a>(&'a self, message: &'a Message) -> Sending<'a>;
 
-    /// Returns itself if it calls an application's handlers, which need more than a [`Message`].
+    /// Returns this publisher if it calls an application's handlers, which need more than a [`Message`].
     #[doc(hidden)]
     fn as_handlers(&self) -> Option<&Handlers> {
         None

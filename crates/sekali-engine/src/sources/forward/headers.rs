@@ -1,4 +1,4 @@
-//! The fixed headers of a forward or a destination, with which requests pass a login in front of the application.
+//! The fixed headers of a forward or a destination. Requests need them to get past a login in front of the application.
 //!
 //! Their values are secrets. They are added just before a request is sent, so they are never stored or signed.
 
@@ -31,7 +31,8 @@ const RESERVED: &[&str] = &[
     "webhook-signature",
     "webhook-timestamp",
 ];
-/// A shorter value, such as `true`, occurs in answers by chance, and hiding it would garble them.
+/// The length from which a value is hidden.
+/// A shorter one, such as `true`, occurs in answers by chance, and hiding it would garble them.
 const MIN_HIDDEN_BYTES: usize = 8;
 const ESCAPED_IN_URLS: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
@@ -79,22 +80,25 @@ impl FixedHeaders {
         })
     }
 
-    /// Hides the values in an answer. Error pages quote them, and answers are logged, stored and passed to the sender.
+    /// Replaces the headers' values in an answer with `***`. Error pages quote them, and answers are logged, stored and passed to
+    /// the sender.
     ///
-    /// In a 2xx answer only credentials are hidden, because its data may rightly contain the value of `X-Account-Id`.
+    /// In a 2xx answer only credentials are hidden, because its data may legitimately contain the value of `X-Account-Id`.
     fn hide_in(&self, mut answer: StoredAnswer) -> StoredAnswer {
         let mut secrets: Vec<String> = self
             .0
             .iter()
-            .filter(|(name, _)| !answer.is_success() || passes_a_login(name.as_str()))
+            .filter(|(name, _)| !answer.is_success() || is_login_header(name.as_str()))
             .flat_map(|(_, value)| quotable(value.to_str().unwrap_or_default()))
             .collect();
+        // Replace longer forms first. Otherwise replacing a token would break up the whole value that contains it.
         secrets.sort_by_key(|form| Reverse(form.len()));
         let hide = |text: &str| {
             secrets
                 .iter()
                 .fold(text.to_owned(), |text, secret| text.replace(secret, "***"))
         };
+
         for (name, value) in &mut answer.headers {
             if !name.eq_ignore_ascii_case("content-type") {
                 *value = hide(value);
@@ -108,15 +112,17 @@ impl FixedHeaders {
     }
 }
 
-fn passes_a_login(name: &str) -> bool {
+fn is_login_header(name: &str) -> bool {
     is_credential(name)
         || ["auth", "bypass", "key"]
             .iter()
             .any(|mark| name.contains(mark))
 }
 
-/// Lists the forms in which an answer may quote a value: whole, or only the token of `Bearer TOKEN` or `cookie=TOKEN`, and
-/// as PHP's JSON or a URL escapes it.
+/// Lists the forms in which an answer may quote a value.
+///
+/// It may quote the whole value, or only the token of `Bearer TOKEN` or `cookie=TOKEN`. Each may be unchanged, have its slashes
+/// escaped as in PHP's JSON, or be percent-encoded.
 fn quotable(value: &str) -> impl Iterator<Item = String> {
     let tokens = value.split([' ', '=', ';']).skip(1);
     tokens

@@ -1,7 +1,7 @@
 //! Finds events whose unsigned fields contradict their signed ones.
 //!
-//! Admission makes such an event a dead letter. Workers and the relay ask again, because an old node may have stored,
-//! redriven or applied it.
+//! Admission makes such an event a dead letter. Workers and the relay check again, because a node of an older release may have
+//! stored, redriven or applied the event.
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -22,7 +22,7 @@ impl Mapping {
         claims.find_map(|claim| contradiction(claim, lookup))
     }
 
-    /// Does the same for a stored event. It parses the body only if the source has claims.
+    /// Like [`Self::contradiction`], for a stored event. It parses the body only if the source has claims.
     pub(crate) fn stored_contradiction(&self, headers: &HeaderMap, body: &Bytes) -> Option<String> {
         if !self.has_claims() {
             return None;
@@ -31,10 +31,12 @@ impl Mapping {
     }
 }
 
-/// A field that cannot be read, such as a repeated key, counts against the event. An application may read it differently.
+/// Checks one claim: if an unsigned field has one of the values of `when`, the signed field must have one of the values of `needs`.
+///
+/// A field that cannot be read, such as a repeated key, counts against the event, because an application may read it differently.
 fn contradiction(claim: &Claim, lookup: &FieldReader<'_>) -> Option<String> {
     let makes_claim = |field: &&ValueSource| match lookup.scalar_at(field) {
-        Ok(Some(value)) => lists(&claim.when, &value.as_text().trim().to_lowercase()),
+        Ok(Some(value)) => is_listed(&claim.when, &value.as_text().trim().to_lowercase()),
         Ok(None) => false,
         Err(_) => true,
     };
@@ -44,13 +46,14 @@ fn contradiction(claim: &Claim, lookup: &FieldReader<'_>) -> Option<String> {
             .0
             .iter()
             .filter_map(|field| lookup.scalar_at(field).ok()?);
-        values.any(|value| lists(unless, value.as_text()))
+        values.any(|value| is_listed(unless, value.as_text()))
     };
     let contradicts = |field: &&ValueSource| match lookup.scalar_at(field) {
-        Ok(Some(value)) => !lists(&claim.needs, value.as_text()),
+        Ok(Some(value)) => !is_listed(&claim.needs, value.as_text()),
         Ok(None) => false,
         Err(_) => true,
     };
+
     let unsigned = claim.when.at.0.iter().find(makes_claim)?;
     if claim.unless.as_ref().is_some_and(withdraws) {
         return None;
@@ -63,7 +66,7 @@ fn contradiction(claim: &Claim, lookup: &FieldReader<'_>) -> Option<String> {
     ))
 }
 
-fn lists(values: &FieldValues, text: &str) -> bool {
+fn is_listed(values: &FieldValues, text: &str) -> bool {
     values
         .is
         .iter()

@@ -1,4 +1,6 @@
-//! Reads the id of the customer whom an event concerns. No value is an error, because nothing that is applied depends on it.
+//! Reads the id of the customer whom an event concerns.
+//!
+//! A missing or unusable id is never an error, because nothing that is applied depends on it.
 
 use bytes::Bytes;
 use sekali_model::headers;
@@ -9,7 +11,7 @@ use sekali_verify::ValueSource;
 use super::{FieldReader, Mapping};
 
 /// The id that shops give to every guest.
-const NOBODY: &str = "0";
+const GUEST_ID: &str = "0";
 
 impl Mapping {
     /// Returns whether events may name a customer.
@@ -34,20 +36,23 @@ impl Mapping {
                 .iter()
                 .any(|pattern| matches_pattern(pattern, text))
         };
-        let is_own_event = !customers.own_types.is_empty()
+
+        // An event about the customer itself, such as `customers/update`, has the id in another place than an order does.
+        let is_about_customer = !customers.own_types.is_empty()
             && text(&self.rules.type_places)
                 .is_some_and(|event_type| is_among(&customers.own_types, &event_type));
-        let places = if is_own_event {
+        let places = if is_about_customer {
             &customers.own_id
         } else {
             &customers.id
         };
+
         places
             .0
             .chunks(1)
             .filter_map(text)
             .map(|id| id.trim_start_matches(&customers.prefix).to_owned())
-            .find(|id| !id.is_empty() && id != NOBODY && !is_among(&customers.guests, id))
+            .find(|id| !id.is_empty() && id != GUEST_ID && !is_among(&customers.guests, id))
     }
 
     /// Reads the customer's id from a stored event's headers and body.

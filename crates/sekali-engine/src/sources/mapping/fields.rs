@@ -23,7 +23,7 @@ pub(crate) struct MappedFields<'a> {
     pub(crate) has_nul: bool,
     /// Whether the sender may send this body without it being JSON.
     pub(crate) may_be_opaque: bool,
-    /// What cannot be read, in the order in which fields are read.
+    /// The fields that cannot be read, in the order in which they were tried.
     pub(crate) faults: Vec<UnusableField>,
 }
 
@@ -62,14 +62,17 @@ impl MappedFields<'_> {
 }
 
 impl Mapping {
+    /// Reads all mapped fields of an event. A field that is unusable becomes `None`, and is listed in `faults`.
     pub(crate) fn find<'a>(
         &self,
         lookup: FieldReader<'a>,
         rules: &MatchedRules<'_>,
     ) -> MappedFields<'a> {
-        let (lookup, mut faults) = (rules.reading(lookup), Vec::new());
+        let lookup = rules.reading(lookup);
+        let mut faults = Vec::new();
+
         let mut text = |key, max| {
-            noted(
+            value_or_note(
                 lookup.text(self.places(key, rules).1, max),
                 key,
                 &mut faults,
@@ -82,8 +85,9 @@ impl Mapping {
             MappedKey::EntityId,
         ]
         .map(|key| text(key, MAX_KEY_BYTES));
+
         let mut text = |name, places: &[ValueSource], max| {
-            noted(
+            value_or_note(
                 lookup.text(places, max),
                 MappedKey::Provenance(name),
                 &mut faults,
@@ -95,16 +99,18 @@ impl Mapping {
             producer: text("producer", &self.producer, MAX_TEXT_BYTES),
             delivered_at: text("delivered_at", &self.delivered_at, MAX_TEXT_BYTES),
         };
-        let version = noted(
+
+        let version = value_or_note(
             lookup.version(self.places(MappedKey::Version, rules).1),
             MappedKey::Version,
             &mut faults,
         );
-        let occurred_at = noted(
+        let occurred_at = value_or_note(
             lookup.time(self.places(MappedKey::OccurredAt, rules).1),
             MappedKey::OccurredAt,
             &mut faults,
         );
+
         MappedFields {
             entity_type,
             entity_id,
@@ -121,7 +127,7 @@ impl Mapping {
         }
     }
 
-    /// Returns the name of a key, and where an event has its value.
+    /// Returns the name of a key of `map`, and the places at which an event has its value.
     pub(crate) fn places<'r>(
         &'r self,
         key: MappedKey,
@@ -151,9 +157,10 @@ impl Mapping {
         }
     }
 
-    /// Names the field that made an event a dead letter. It quotes no value.
+    /// Formats the error for the field that made an event a dead letter. It quotes none of the event's values.
     pub(crate) fn explain(&self, fault: UnusableField, rules: &MatchedRules<'_>) -> String {
-        let ((name, places), sentence) = (self.places(fault.key, rules), fault.reason.sentence());
+        let (name, places) = self.places(fault.key, rules);
+        let sentence = fault.reason.sentence();
         let places: Vec<String> = places.iter().map(ToString::to_string).collect();
         match (name, places.is_empty()) {
             ("", _) => sentence.to_owned(),
@@ -163,7 +170,8 @@ impl Mapping {
     }
 }
 
-fn noted<T>(
+/// Returns the value that was read. If it is unusable, adds the reason to `faults` and returns `None`.
+fn value_or_note<T>(
     read: Result<Option<T>, Reason>,
     key: MappedKey,
     faults: &mut Vec<UnusableField>,

@@ -24,45 +24,50 @@ pub struct ActiveRules {
 
 /// The rules that match an event.
 pub struct MatchedRules<'r> {
-    /// May include rules of later revisions.
+    /// May include rules of later revisions than `revision`. [`Self::iter`] skips those.
     rules: Arc<[&'r MapRule]>,
     revision: Revision,
 }
 
 impl ActiveRules {
-    pub(crate) fn new(preset: &Preset, own: &Map, revision: Revision) -> Self {
+    /// Copies a preset's rules, and removes from them what the source's `map` sets itself.
+    pub(crate) fn new(preset: &Preset, source_map: &Map, revision: Revision) -> Self {
         let mut all = preset.rules().rules.clone();
         for rule in &mut all {
-            if own.event_id.is_some() {
+            if source_map.event_id.is_some() {
                 rule.event_id_suffix = None;
                 rule.delivery_id = None;
                 rule.repeats
                     .take_if(|repeats| *repeats == Repeats::WithoutId);
             }
-            if own.event_type.is_some() {
+            if source_map.event_type.is_some() {
                 rule.event_type = None;
             }
-            // The tenant is part of an event's identity, so a rule must not change how the source's own is read.
-            rule.quoted_headers &= own.scope.is_none();
+            // The tenant is part of an event's identity. So if the source maps the tenant itself, no rule may change how it is read.
+            rule.quoted_headers &= source_map.scope.is_none();
+
             // A rule's version and time describe the rule's entity, so they are dropped with it.
-            let loses_entity = own.entity_id.is_some() && rule.entity_id.take().is_some();
-            if loses_entity || own.version.is_some() || own.occurred_at.is_some() {
-                (rule.version, rule.occurred_at) = (None, None);
+            let loses_entity = source_map.entity_id.is_some() && rule.entity_id.take().is_some();
+            if loses_entity || source_map.version.is_some() || source_map.occurred_at.is_some() {
+                rule.version = None;
+                rule.occurred_at = None;
             }
-            if own.entity_id.is_some() || own.entity_type.is_some() {
+            if source_map.entity_id.is_some() || source_map.entity_type.is_some() {
                 rule.entity_type = None;
             }
         }
+
         Self {
             revision,
-            types_have_actions: preset.rules().types_have_actions && own.event_type.is_none(),
+            types_have_actions: preset.rules().types_have_actions
+                && source_map.event_type.is_none(),
             all,
             claims: preset.rules().claims.clone(),
             progress: preset
                 .rules()
                 .progress
                 .clone()
-                .filter(|_| own.sequence.is_none()),
+                .filter(|_| source_map.sequence.is_none()),
             type_places: preset.map.event_type.clone().unwrap_or_default().0,
         }
     }
@@ -130,7 +135,9 @@ impl ActiveRules {
             .any(|rule| rule.version.is_some() || rule.occurred_at.is_some())
     }
 
-    /// Returns the revision that a stored event is read with. A source on revision 1 also tracks the entities of revision 2, so that it can switch.
+    /// Returns the revision that a stored event is read with.
+    ///
+    /// A source on revision 1 also tracks the entities of revision 2, so that the user can switch to it later.
     pub(crate) fn stored_revision(&self) -> Revision {
         self.revision.max(Revision::Second)
     }
@@ -153,7 +160,7 @@ impl ActiveRules {
 }
 
 impl<'r> MatchedRules<'r> {
-    /// Returns a lookup that reads headers as these rules say.
+    /// Returns a reader that removes the quotes around header values, if one of these rules says so.
     pub(crate) fn reading<'a>(&self, lookup: FieldReader<'a>) -> FieldReader<'a> {
         FieldReader {
             view: lookup
@@ -182,7 +189,7 @@ impl<'r> MatchedRules<'r> {
             .filter(|rule| rule.revision <= self.revision)
     }
 
-    /// Returns those of the rules that an earlier revision has.
+    /// Returns the rules that also exist in an earlier revision.
     pub(super) fn up_to(&self, revision: Revision) -> Self {
         Self {
             rules: self.rules.clone(),

@@ -1,4 +1,4 @@
-//! Reads a stored event with today's rules. It may have been stored under another revision, or by an earlier release.
+//! Reads a stored event with the current rules. The event may have been stored under another revision, or by an earlier release.
 
 use std::borrow::Cow;
 
@@ -19,6 +19,7 @@ const NEWEST_FIRST: [Revision; 4] = [
 ];
 
 impl Mapping {
+    /// Finds out what the preset's rules say about a stored event, and which entity it has under each revision.
     pub(crate) fn read_stored(
         &self,
         event: &ClaimedEvent,
@@ -27,13 +28,15 @@ impl Mapping {
         if self.rules.all.is_empty() || event.entity_id.is_empty() {
             return RemappedEvent::default();
         }
+
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
         let newest = self.rules.matched_as(&event_type, lookup, NEWEST_FIRST[0]);
-        let all = NEWEST_FIRST.map(|revision| newest.up_to(revision));
-        let own = newest.up_to(self.rules.revision);
-        // An entity is its type and its id here.
+        let rules_by_revision = NEWEST_FIRST.map(|revision| newest.up_to(revision));
+        let source_rules = newest.up_to(self.rules.revision);
+
+        // Read the entity under each revision, as `[type, id]`.
         let stored = [&event.entity_type, &event.entity_id].map(Cow::from);
-        let entities = all.each_ref().map(|rules| {
+        let entities = rules_by_revision.each_ref().map(|rules| {
             let lookup = rules.reading(*lookup);
             [
                 read_again(
@@ -54,34 +57,43 @@ impl Mapping {
             entity_type: entity_type.into_owned(),
             entity_id: entity_id.into_owned(),
         };
-        // The rules that gave the event its entity. Admission may have used a later revision than the source's.
+
+        // Find the rules that gave the event its entity. Admission may have used a later revision than the source has now.
         let stored_under = entities.iter().position(|entity| *entity == stored);
-        let fitting = &all[stored_under.unwrap_or(all.len() - 1)];
-        let today =
+        let admission_rules =
+            &rules_by_revision[stored_under.unwrap_or(rules_by_revision.len() - 1)];
+
+        // A greater index is an older revision. The event gets a new entity if it was stored under an older one, or under none.
+        let current =
             NEWEST_FIRST.partition_point(|revision| *revision > self.rules.stored_revision());
         let new_entity = stored_under
-            .is_none_or(|index| index > today)
-            .then(|| key(entities[today].clone()));
-        let renamed = own
+            .is_none_or(|index| index > current)
+            .then(|| key(entities[current].clone()));
+
+        let renamed = source_rules
             .iter()
             .flat_map(|rule| &rule.former_entity_types)
             .map(|former| [former, &event.entity_id].map(Cow::from));
         RemappedEvent {
             former_entities: renamed
-                .chain(entities.into_iter().skip(today + 1))
+                .chain(entities.into_iter().skip(current + 1))
                 .filter(|entity| *entity != stored)
                 .map(key)
                 .collect(),
-            is_untimed: !event.position.is_placed() && fitting.iter().any(|rule| rule.untimed),
-            deletes: fitting.iter().any(|rule| rule.deletes),
-            restores: own.iter().any(|rule| rule.restores),
+            is_untimed: !event.position.is_placed()
+                && admission_rules.iter().any(|rule| rule.untimed),
+            deletes: admission_rules.iter().any(|rule| rule.deletes),
+            restores: source_rules.iter().any(|rule| rule.restores),
             drops_version: !self.version.is_empty()
-                && own.places(|rule| &rule.version, &self.version).is_empty(),
+                && source_rules
+                    .places(|rule| &rule.version, &self.version)
+                    .is_empty(),
             new_entity,
         }
     }
 
-    /// Reads what is left of an event for the order. If its body is erased, its type still decides.
+    /// Reads the facts that `sekali_order` needs from a stored event.
+    /// If the body was erased, rules are still matched by the event's type.
     pub(crate) fn payload(&self, mut event: ClaimedEvent) -> PayloadFacts {
         let has_body = event.body.is_some();
         let body = event.body.take().unwrap_or_default();
@@ -98,7 +110,9 @@ impl Mapping {
         })
     }
 
-    /// Keeps the stored values that cannot be read again, because they came from the URL, the batch or a credential header.
+    /// Copies those values from the `stored` event into `found` that cannot be read again.
+    ///
+    /// Such a value came from the URL, the enclosing batch or a header that is named like a credential, and none of these is stored.
     pub(crate) fn keep_lost(
         &self,
         found: &mut MappedFields<'_>,
@@ -125,14 +139,13 @@ impl Mapping {
                 *value = Some(read_again(&lookup, self.places(key, rules).1, former).into_owned());
             }
         }
-        found.version = found.version.or(stored
-            .position
-            .version
-            .filter(|_| has_lost(MappedKey::Version)));
-        found.occurred_at = found.occurred_at.or(stored
-            .position
-            .occurred_at
-            .filter(|_| has_lost(MappedKey::OccurredAt)));
+
+        if found.version.is_none() && has_lost(MappedKey::Version) {
+            found.version = stored.position.version;
+        }
+        if found.occurred_at.is_none() && has_lost(MappedKey::OccurredAt) {
+            found.occurred_at = stored.position.occurred_at;
+        }
     }
 
     /// Returns whether an event's id may have come from a part of the request that is not stored.
@@ -140,7 +153,7 @@ impl Mapping {
         self.id_places().iter().any(is_lost)
     }
 
-    /// Returns the time that the event would get today, if its body is still stored.
+    /// Returns the time that the event would get with the current rules, in nanoseconds UTC. Returns `None` if its body is gone.
     #[doc(hidden)]
     pub fn stored_time(&self, event: ClaimedEvent) -> Option<i64> {
         self.look(&headers::read(&event.headers), &event.body?, |lookup| {
@@ -149,7 +162,7 @@ impl Mapping {
         })
     }
 
-    /// Returns the type that the event would get today.
+    /// Returns the type that the event would get with the current rules.
     pub(crate) fn stored_type(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> String {
         let event_type = read_again(lookup, &self.rules.type_places, &event.event_type);
         let rules = self
@@ -182,12 +195,21 @@ fn read_again<'a>(
         .unwrap_or(Cow::Borrowed(stored))
 }
 
+/// Returns whether a value comes from a part of the request that is not stored.
 fn is_lost(source: &ValueSource) -> bool {
     match source {
-            ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Above(..) | ValueSource::Count(..) => true,
-            ValueSource::Header(name) | ValueSource::DecodedHeader(name) => is_credential(name.as_str()),
-            ValueSource::Hash(source) => is_lost(source),
-            ValueSource::Join(pieces) => pieces.iter().any(|piece| matches!(piece, Piece::Needed(source) | Piece::Optional(source) if is_lost(source))),
-            _ => false,
+        ValueSource::Query(_)
+        | ValueSource::Tail(_)
+        | ValueSource::Above(..)
+        | ValueSource::Count(..) => true,
+        ValueSource::Header(name) | ValueSource::DecodedHeader(name) => {
+            is_credential(name.as_str())
         }
+        ValueSource::Hash(source) => is_lost(source),
+        ValueSource::Join(pieces) => pieces.iter().any(|piece| match piece {
+            Piece::Needed(source) | Piece::Optional(source) => is_lost(source),
+            _ => false,
+        }),
+        _ => false,
+    }
 }

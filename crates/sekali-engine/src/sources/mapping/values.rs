@@ -88,7 +88,7 @@ impl<'a> FieldReader<'a> {
         Ok(self.borrow_text(sources, max)?.map(Cow::into_owned))
     }
 
-    /// Does the same without copying the text.
+    /// Like [`Self::text`], but does not copy the text.
     pub(crate) fn borrow_text(
         &self,
         sources: &[ValueSource],

@@ -65,6 +65,7 @@ impl Endpoint {
         ]
         .into_iter()
         .filter_map(|(name, value)| Some((name, value?)));
+
         let call = self.forward.request(
             &message.id,
             metadata,

@@ -72,7 +72,7 @@ impl Handlers {
             event_id,
             ..
         } = &event.message;
-        // A trial is to run as the real forward does, in which a handler may answer the sender.
+        // A rollback is a trial of the real forward. So it has a forward's key too, with which a handler may answer the sender.
         let forward_key = (self.is_forward && *action == LibraryAction::Rollback)
             .then(|| scoped_key(source, scope, event_id));
         let request = AppRequest {
@@ -98,7 +98,7 @@ impl Handlers {
         self.send_request(&request).await
     }
 
-    /// Sends such a message as an imported object, to learn whether the library takes those.
+    /// Like [`Self::test`], but sends the message as an imported object, to learn whether the library supports imports.
     pub async fn test_import(&self, mut message: Message) -> Result<AppReply, TooOld> {
         message
             .headers

@@ -58,11 +58,13 @@ impl FromStr for Network {
             Some(_) => return Err(problem()),
             None => (text, None),
         };
+
         let written: IpAddr = first.parse().map_err(|_| problem())?;
         let first = written.to_canonical();
         if prefix_len.is_some() && first != written {
             return Err(format!("{text}: write the network in IPv4 notation"));
         }
+
         let prefix_len = prefix_len.unwrap_or(width(first));
         if prefix_len > width(first) {
             return Err(problem());

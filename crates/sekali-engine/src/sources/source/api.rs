@@ -15,7 +15,7 @@ use serde::Deserialize;
 pub struct ApiSettings {
     /// The API key, as `env:NAME` or `file:PATH`.
     pub key: String,
-    /// Another base URL than the preset's, such as a sandbox or a proxy.
+    /// A base URL that replaces the preset's, such as a sandbox or a proxy.
     pub url: Option<String>,
     /// A PEM file of additional root certificates.
     pub ca_file: Option<PathBuf>,
@@ -47,7 +47,7 @@ pub struct ImportSettings {
     pub columns: Vec<String>,
     /// Whether rows that exist are left alone.
     pub missing_only: bool,
-    /// The rows that are asked for more often.
+    /// The rows that still wait for an event. Their objects are requested more often.
     pub unfinished: Option<UnfinishedSettings>,
 }
 
@@ -56,9 +56,9 @@ pub struct ImportSettings {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct UnfinishedSettings {
-    /// Selects the provider's id of each.
+    /// The SQL query that selects the provider's id of each such row.
     pub query: String,
-    /// Their kind of object, if the provider has several.
+    /// The kind of object that those ids belong to, if the provider has several.
     pub object: Option<String>,
     /// The time between scheduled runs.
     pub every: Option<Span>,
@@ -85,7 +85,7 @@ pub struct ReconcileSettings {
     pub resend: bool,
     /// How long to wait for those deliveries.
     pub resend_wait: Span,
-    /// Further tenants whose logs are read, if each has its own. Those of stored events are read anyway.
+    /// Further tenants whose logs are read, if the provider keeps a log for each. The tenants of stored events are always read.
     pub tenants: Vec<String>,
     /// How many pages one run reads. The next run continues there.
     pub max_pages: u32,

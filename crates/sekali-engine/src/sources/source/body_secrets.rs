@@ -13,17 +13,19 @@ use super::verification::body_secrets_of;
 static OF_PRESETS: LazyLock<BTreeSet<String>> =
     LazyLock::new(|| Preset::all().flat_map(body_secrets_of).collect());
 
-/// Returns a body without its sender's secret. `own` names the fields that hold it, and is `None` if the source was removed.
+/// Returns a body without its sender's secret.
+///
+/// `source_fields` names the fields that hold the secret. It is `None` if the source was removed from the configuration.
 ///
 /// A removed source's secret may still be valid, but its field is unknown. This then hides the secret fields of all
 /// presets, and those of the `configured` sources.
 #[doc(hidden)]
 pub fn hide_body_secret<'b, 'n>(
     body: &'b [u8],
-    own: Option<&[String]>,
+    source_fields: Option<&[String]>,
     configured: impl Iterator<Item = &'n String>,
 ) -> Cow<'b, [u8]> {
-    if let Some(names) = own {
+    if let Some(names) = source_fields {
         return without_secrets(body, names);
     }
     let names: Vec<String> = OF_PRESETS.iter().chain(configured).cloned().collect();
@@ -34,10 +36,10 @@ impl Sources {
     /// Returns a body of a source without its sender's secret.
     #[doc(hidden)]
     pub fn hide_secret<'b>(&self, source: &str, body: &'b [u8]) -> Cow<'b, [u8]> {
-        let own = self.get(source).map(|source| &source.body_secrets[..]);
+        let source_fields = self.get(source).map(|source| &source.body_secrets[..]);
         hide_body_secret(
             body,
-            own,
+            source_fields,
             self.iter().flat_map(|source| &source.body_secrets),
         )
     }

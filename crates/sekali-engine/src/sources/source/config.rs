@@ -33,7 +33,7 @@ pub(crate) type BuildEffect<E> = fn(&E, Edition) -> std::result::Result<Effect, 
 
 /// The settings of one source. `E` is the type in which its effects are written.
 #[derive(Clone, Debug, Deserialize)]
-// The trait is implemented in `map_keys`, around the derived function.
+// `Deserialize` is implemented in `map_keys.rs`, as a wrapper around the derived function.
 #[serde(remote = "Self", deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SourceDefinition<E = EffectDefinition> {
@@ -45,9 +45,9 @@ pub struct SourceDefinition<E = EffectDefinition> {
     pub preset: Option<String>,
     /// The preset's revision (1). Later revisions have corrections that change event types or entity ids.
     pub revision: Option<Revision>,
-    /// The defaults that apply to it. In a config file, the line at the top sets them for all sources.
+    /// The set of defaults that applies to the source. In a config file, `edition` at the top sets it for all sources.
     pub edition: Option<Edition>,
-    /// Which of the provider's environments it runs events of. All by default.
+    /// The provider's environment, live or test, whose events the source runs. All by default.
     pub environment: Option<EnvironmentSetting>,
     /// The field that marks test events, if the preset knows none.
     pub environment_mark: Option<EnvironmentMark>,
@@ -68,7 +68,7 @@ pub struct SourceDefinition<E = EffectDefinition> {
     /// How many requests with a wrong signature are stored for inspection.
     #[serde(default)]
     pub keep_rejected: u32,
-    /// Whether the sender repeats a delivery that was answered 503. The default is true, unless the preset knows better.
+    /// Whether the sender repeats a delivery that was answered 503. The default is true, unless the preset says that it does not.
     pub sender_retries: Option<bool>,
     /// Must be true if the sender does not sign.
     #[serde(default)]
@@ -173,7 +173,7 @@ impl<E> SourceDefinition<E> {
         )
     }
 
-    /// Fills in the defaults of its edition.
+    /// Fills in the defaults of the source's edition.
     #[doc(hidden)]
     pub fn apply_edition(&mut self) {
         if self.edition < Some(Edition::Second) {
@@ -194,11 +194,10 @@ impl<E> SourceDefinition<E> {
         mapping: &Mapping,
         kept: &KeptHeaders,
     ) -> Result<()> {
-        for (index, effect) in effects
-            .iter()
-            .enumerate()
-            .filter(|_| self.edition >= Some(Edition::Second))
-        {
+        if self.edition < Some(Edition::Second) {
+            return Ok(());
+        }
+        for (index, effect) in effects.iter().enumerate() {
             if let Some(problem) = effect.unreadable_paths(mapping, kept).into_iter().next() {
                 return Err(self.error(&format!("effect[{index}]"), problem));
             }
@@ -206,6 +205,7 @@ impl<E> SourceDefinition<E> {
         Ok(())
     }
 
+    /// Validates the settings that depend on nothing else: the id, the path, the public URL, the rate limit and the attempts.
     pub(super) fn check_names(&self) -> Result<()> {
         let is_plain = |text: &str| {
             !text.is_empty()
@@ -222,6 +222,7 @@ impl<E> SourceDefinition<E> {
                 "a path may contain only letters, digits, - _ and . (no slash)",
             ));
         }
+
         let is_url = |url: &String| {
             let is_http = url.starts_with("https://") || url.starts_with("http://");
             is_http && !url.contains(['?', '#']) && url.parse::<http::Uri>().is_ok()
@@ -231,6 +232,7 @@ impl<E> SourceDefinition<E> {
                 without a query, which is taken from each request";
             return Err(self.error("public_url", problem));
         }
+
         if self
             .rate_limit
             .is_some_and(|limit| limit.per_second == 0 || limit.burst == Some(0))
@@ -298,7 +300,7 @@ impl<E> SourceDefinition<E> {
         self.tie.unwrap_or(default)
     }
 
-    /// Returns the tie-breakers that it names. Call this before the preset's are merged in.
+    /// Returns the tie-breakers that the user has configured. Call this before the preset's are merged in.
     pub(super) fn own_order(&self) -> ConfiguredTieBreakers {
         ConfiguredTieBreakers {
             has_rank: self.rank.is_some(),
@@ -340,14 +342,15 @@ impl<E> SourceDefinition<E> {
 
     /// Returns the preset's answers to special requests, unless the source describes an answer of its own.
     pub(super) fn answer_forms(&self, preset: Option<&Preset>) -> &'static [AnswerForm] {
-        let own = &self.answer;
-        let has_own = own.status.is_some()
-            || own.body.is_some()
-            || own.content_type.is_some()
-            || own.refused_body.is_some();
-        preset
-            .filter(|_| !has_own)
-            .map_or(&[], |preset| &preset.rules().answer_forms)
+        let answer = &self.answer;
+        let has_own_answer = answer.status.is_some()
+            || answer.body.is_some()
+            || answer.content_type.is_some()
+            || answer.refused_body.is_some();
+        match preset {
+            Some(preset) if !has_own_answer => &preset.rules().answer_forms,
+            _ => &[],
+        }
     }
 
     /// Validates each effect with `build`, and adds its path to an error.
@@ -363,12 +366,14 @@ impl<E> SourceDefinition<E> {
         self.effect.iter().enumerate().map(build).collect()
     }
 
+    /// Checks that `map` has the entity, version or time that the effects and the `order` settings need.
     pub(super) fn check_order(&self, effects: &[Effect], rules: &ActiveRules) -> Result<()> {
         let map = &self.map;
         let is_mapped = |places: &Option<ValueSources>| {
             places.as_ref().is_some_and(|places| !places.0.is_empty())
         };
         let has_entity = is_mapped(&map.entity_id);
+
         if effects.iter().any(Effect::is_ordered) && !has_entity {
             return Err(self.error(
                 "map.entity_id",
@@ -385,6 +390,7 @@ impl<E> SourceDefinition<E> {
                 "order = \"latest_wins\" needs a version or an occurred_at to order events by",
             ));
         }
+
         let keeps_state = |effect: &&Effect| effect.keeps_state();
         let machines = effects.iter().filter(keeps_state).count();
         if machines > 0 && !has_entity {
@@ -397,6 +403,7 @@ impl<E> SourceDefinition<E> {
             let problem = "only one state machine per source can store its state in Sekali's tables; set table, key and column on the others";
             return Err(self.error("effect", problem));
         }
+
         if (self.order.contiguous || self.require_version) && !is_mapped(&map.version) {
             return Err(self.error(
                 "map.version",
@@ -427,6 +434,7 @@ impl<E> SourceDefinition<E> {
                 transitions can be used with forward";
             return Err(self.error("forward", problem));
         }
+
         let secret =
             resolve(&forward.secret).map_err(|problem| self.error("forward.secret", problem))?;
         let headers = FixedHeaders::read(&forward.headers, resolve)
@@ -446,7 +454,8 @@ impl<E> SourceDefinition<E> {
             )),
             (Mode::Sync, _) if has_batches => Err(self.error(
                 "mode",
-                "a delivery that carries several events has no single answer; leave batch out or write \"async\"",
+                "a delivery that carries several events has no single answer; leave batch out or \
+                 write \"async\"",
             )),
             (Mode::Sync, lease) => match lease.map_or(Duration::from_secs(300), Duration::from) {
                 lease if lease < Duration::from_secs(1) => {

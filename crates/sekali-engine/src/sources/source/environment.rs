@@ -1,6 +1,7 @@
 //! Keeps a provider's test events out of live tables, and its live events out of test tables.
 //!
-//! The mark is read whenever an event is planned, and is not stored. So a replay or a rebuild follows the current setting.
+//! An event's *environment mark* is the field that says whether it is a test event. The mark is read whenever the event is planned,
+//! and the result is not stored. So a replay or a rebuild follows the current setting.
 
 use std::sync::Once;
 
@@ -39,7 +40,7 @@ impl EnvironmentSetting {
     }
 }
 
-/// Logs the first event that a source ignores. The others would flood the log, since a live endpoint may get many.
+/// Makes a source log only the first event that it ignores. A live endpoint may get many, which would flood the log.
 #[derive(Debug)]
 pub(super) struct FirstIgnored(Once);
 
@@ -50,7 +51,7 @@ impl Default for FirstIgnored {
 }
 
 impl<E> SourceDefinition<E> {
-    /// Returns whether it runs the events of only one environment.
+    /// Returns whether the source runs the events of only one environment.
     #[doc(hidden)]
     pub fn has_one_environment(&self) -> bool {
         let preset = self.preset.as_deref().and_then(Preset::find);
@@ -63,12 +64,14 @@ impl<E> SourceDefinition<E> {
             .is_some()
     }
 
-    /// Takes the preset's mark, unless the source has its own. Fails if `environment` could never take effect.
+    /// Fills in the preset's mark and its default environment, unless the source sets them.
+    /// Fails if `environment` could never take effect.
     pub(super) fn settle_environment(&mut self, preset: Option<&Preset>) -> Result<()> {
         if self.environment_mark.is_none() {
             self.environment_mark =
                 preset.and_then(|preset| preset.rules().environment_mark.clone());
         }
+
         self.environment = self.environment.or(
             match self.environment_mark.as_ref().and_then(|mark| mark.default) {
                 Some(Environment::Live) => Some(EnvironmentSetting::Live),
@@ -76,6 +79,7 @@ impl<E> SourceDefinition<E> {
                 _ => None,
             },
         );
+
         if self.has_one_environment() && self.environment_mark.is_none() {
             let problem = "Sekali knows no field by which this sender marks test events; name one in environment_mark, or remove the key and \
                            give each environment a source and a secret of its own";
@@ -86,7 +90,7 @@ impl<E> SourceDefinition<E> {
 }
 
 impl Source {
-    /// Returns the one environment whose events it runs, if it has chosen one.
+    /// Returns the only environment whose events the source runs, or `None` if it runs all.
     #[doc(hidden)]
     pub fn only_environment(&self) -> Option<Environment> {
         self.environment?.only()
@@ -103,7 +107,7 @@ impl Source {
             })
     }
 
-    /// Reads an event's mark. `context` has the values that were beside it in its batch.
+    /// Reads an event's mark. `context` has the stored values from outside of its batch element.
     fn read_environment(
         &self,
         lookup: &FieldReader<'_>,
@@ -126,7 +130,7 @@ impl Source {
         mark.at.0.iter().find_map(|place| mark.read(&value(place)?))
     }
 
-    /// Returns an event's environment if that keeps it from running. An event without a mark always runs.
+    /// Returns an event's environment if the source does not run events of it. An event without a mark always runs.
     pub(crate) fn excluded_environment(
         &self,
         lookup: &FieldReader<'_>,
@@ -134,10 +138,10 @@ impl Source {
     ) -> Option<Environment> {
         let only = self.only_environment()?;
         self.read_environment(lookup, context)
-            .filter(|own| *own != only)
+            .filter(|environment| *environment != only)
     }
 
-    /// Returns the environment of a body that holds one event, if that keeps it from running.
+    /// Returns the environment of a body that holds one event, if the source does not run events of it.
     #[doc(hidden)]
     pub fn excludes(&self, headers: &http::HeaderMap, body: &Bytes) -> Option<Environment> {
         self.only_environment()?;
@@ -146,24 +150,24 @@ impl Source {
         })
     }
 
-    /// Says why an event of another environment runs nothing.
+    /// Formats the reason why an event of another environment runs nothing.
     #[doc(hidden)]
-    pub fn explain_exclusion(&self, own: Environment) -> String {
-        let only = self.only_environment().unwrap_or(own);
+    pub fn explain_exclusion(&self, environment: Environment) -> String {
+        let only = self.only_environment().unwrap_or(environment);
         format!(
-            "a {own} event runs nothing, because source {} has environment = \"{only}\"",
+            "a {environment} event runs nothing, because source {} has environment = \"{only}\"",
             self.id
         )
     }
 
     /// Logs that an event runs nothing, once for each configuration.
-    pub(crate) fn log_exclusion(&self, own: Environment) {
+    pub(crate) fn log_exclusion(&self, environment: Environment) {
         self.first_ignored.0.call_once(|| {
             tracing::warn!(
                 target: "sekali::apply", event = "event.other_environment",
                 source = &*self.id,
                 "{}; further ones are stored without a warning",
-                self.explain_exclusion(own)
+                self.explain_exclusion(environment)
             );
         });
     }

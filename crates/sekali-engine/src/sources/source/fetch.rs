@@ -1,6 +1,7 @@
 //! Validates `fetch = true`, and says which deliveries are notices.
 //!
-//! A notice is stored like an event, and runs nothing. A worker has its object read, and what it announced then becomes an event.
+//! A *notice* is a delivery whose object has to be fetched from the provider's API. It is stored like an event, but runs no effect.
+//! A worker fetches the object, and the result is admitted as the event that the notice announced.
 
 use sekali_db::error::Result;
 use sekali_model::event::ClaimedEvent;
@@ -21,15 +22,15 @@ use crate::store::IsStored;
 pub const NOTICE_TYPE: &str = "notice";
 /// The stored header that tells an application how an event got its object.
 pub const ORIGIN_HEADER: &str = "sekali-origin";
-/// Its value for the object of a thin event.
+/// The value of [`ORIGIN_HEADER`] for the fetched object of a thin event.
 pub(crate) const FETCHED: &str = "fetch";
-/// Its value for an imported object.
+/// The value of [`ORIGIN_HEADER`] for an imported object.
 pub(crate) const IMPORTED: &str = "import";
 
 /// The stored header that says when an imported object was created, in nanoseconds UTC.
 pub(crate) const CREATED_HEADER: &str = "sekali-created";
 
-/// What a notice announces. It is stored as the notice's context, since it may come from the URL.
+/// What a notice announces. It is stored as the notice's context, because it may come from the URL, which is not stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Notice {
     /// The kind of object.
@@ -38,12 +39,12 @@ pub struct Notice {
     pub id: String,
     /// The id that the delivery has as an event.
     pub event_id: String,
-    /// The type of the whole event.
+    /// The type of the full event.
     pub event_type: String,
 }
 
 impl Notice {
-    /// Returns a query for whether the inbox has the event that it announces.
+    /// Returns a query for whether the inbox already has the event that this notice announces.
     pub fn is_stored(&self, source: &Source, scope: &str) -> IsStored {
         IsStored {
             source: source.sender.clone(),
@@ -59,38 +60,41 @@ impl Notice {
     }
 }
 
-/// What a delivery is to a source that fetches.
+/// How a source with `fetch = true` classifies a delivery.
 pub(crate) enum NoticeKind {
     /// An event like any other.
     Event,
-    /// The full twin of a thin event.
+    /// An event that has its object, at a source that expects thin events. Admission makes it a dead letter.
     FullEvent,
-    /// A notice, with its tenant if the source's mapping does not know that.
+    /// A notice, and its tenant if that is not where the source's mapping reads it.
     Notice(Notice, Option<String>),
     /// A bare notice without a usable id.
     Malformed,
 }
 
 impl<E> SourceDefinition<E> {
-    /// Returns whether it has `fetch = true`.
+    /// Returns whether the source has `fetch = true`.
     #[doc(hidden)]
     pub fn fetches(&self) -> bool {
         self.fetch.or_else(|| self.api.as_ref()?.fetch) == Some(true)
     }
 
-    /// Returns the description of its provider's log, if there is one.
+    /// Returns the description of the provider's event log, if there is one.
     #[doc(hidden)]
     pub fn log_api(&self) -> Option<&Api> {
-        let own = self.api.as_ref().and_then(|api| api.description.as_ref());
-        own.or_else(|| Preset::find(self.preset.as_deref()?)?.rules().api.as_ref())
+        let configured = self.api.as_ref().and_then(|api| api.description.as_ref());
+        configured.or_else(|| Preset::find(self.preset.as_deref()?)?.rules().api.as_ref())
     }
 
-    /// Returns the description of its provider's objects. Call this before the preset's map is merged into the source's.
+    /// Returns the description of the provider's objects. Call this before the preset's map is merged into the source's.
     pub(super) fn objects(&self) -> Result<ObjectApi> {
-        let own = self.api.as_ref().and_then(|api| api.read.as_ref());
-        let objects = ObjectApi::of(self.preset.as_deref(), own)
+        let overrides = self.api.as_ref().and_then(|api| api.read.as_ref());
+        let objects = ObjectApi::of(self.preset.as_deref(), overrides)
             .map_err(|problem| self.error("api.read", problem))?;
-        let is_described = own.is_some_and(|keys| keys.contains_key("own_events"));
+
+        // With `own_events`, a response of the API is recognized as a duplicate of its webhook by the preset's event id. If the user
+        // maps another id without describing the API too, the two would be different events.
+        let is_described = overrides.is_some_and(|keys| keys.contains_key("own_events"));
         if self.map.event_id.is_some()
             && objects.own_events.is_some()
             && !is_described
@@ -105,7 +109,7 @@ impl<E> SourceDefinition<E> {
         Ok(objects)
     }
 
-    /// Refuses a `fetch` that cannot work. If its notices have no signature, the source needs no secret.
+    /// Refuses a `fetch` that cannot work. If the provider does not sign its notices and no secret is set, makes the source unsigned.
     pub(super) fn settle_fetch(&mut self, objects: &ObjectApi) -> Result<()> {
         let problem = match &objects.fetch {
             _ if !self.fetches() => return Ok(()),
@@ -131,14 +135,16 @@ impl<E> SourceDefinition<E> {
         Err(self.error("fetch", problem))
     }
 
-    /// Refuses effects that name only the types of bare notices, unless they write rows. No fact has such a type.
-    fn check_facts(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
+    /// Refuses an effect that names only the types of bare notices, unless it writes rows in the order of events.
+    ///
+    /// The event that results from a notice has the type of the object's state, so such an effect would miss it.
+    fn check_bare_notice_types(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
         for (index, effect) in effects.iter().enumerate() {
             let when = effect.type_patterns();
             if let Some(object) = objects
                 .objects
                 .iter()
-                .find(|object| when.iter().all(|own| object.types.contains(own)))
+                .find(|object| when.iter().all(|pattern| object.types.contains(pattern)))
                 && let Some(paid) = object.paid_types().next()
                 && !(when.is_empty() || effect.is_ordered_row())
             {
@@ -151,22 +157,24 @@ impl<E> SourceDefinition<E> {
         Ok(())
     }
 
-    /// Refuses effects that the objects of thin events would miss or mislead.
+    /// Refuses effects that would miss a fetched object, or that could count it twice.
     pub(super) fn check_fetching(&self, objects: &ObjectApi, effects: &[Effect]) -> Result<()> {
         let thin = match &objects.fetch {
             Some(FetchRules::Thin(thin)) if self.fetches() => thin,
             Some(FetchRules::Bare(_)) if self.fetches() => {
-                return self.check_facts(objects, effects);
+                return self.check_bare_notice_types(objects, effects);
             }
             _ => return Ok(()),
         };
+
         let is_fetched = |pattern: &str| {
             objects
                 .objects
                 .iter()
                 .flat_map(ObjectDescription::type_patterns)
-                .any(|own| patterns_overlap(pattern, &own))
+                .any(|fetched| patterns_overlap(pattern, &fetched))
         };
+
         for (index, effect) in effects.iter().enumerate() {
             let mut prefixed = effect
                 .type_patterns()
@@ -196,12 +204,13 @@ impl<E> SourceDefinition<E> {
     }
 }
 
+/// Returns whether an effect runs the user's SQL for every event, as one that adds up payments does.
 fn is_ledger(effect: &Effect) -> bool {
     effect.statements().is_some() && !effect.is_ordered()
 }
 
 impl ObjectApi {
-    /// Why something that runs for each event gets no fetched object, and what to do.
+    /// The end of an error for an effect or handler that runs for each event. It says why that gets no fetched object, and what to do.
     pub const LEDGER_ADVICE: &str = "but a fetched object shows the state of now, so two events of one checkout can both say that it is paid; \
         record each purchase under the object's id, then add accept_fetched = true to the effect";
 
@@ -217,7 +226,7 @@ impl ObjectApi {
 }
 
 impl Source {
-    /// Returns what it fetches, if it does.
+    /// Returns the rules for fetching, if the source has `fetch = true`.
     #[doc(hidden)]
     pub fn fetch(&self) -> Option<&FetchRules> {
         if self.fetches {
@@ -227,7 +236,7 @@ impl Source {
         }
     }
 
-    /// Returns whether it can be compared with its provider's log. That has no thin events.
+    /// Returns whether the inbox can be compared with the provider's event log. That log has no thin events.
     #[doc(hidden)]
     pub fn has_log(&self) -> bool {
         self.has_api() && self.knows_log && !matches!(self.fetch(), Some(FetchRules::Thin(_)))
@@ -245,7 +254,7 @@ impl Source {
 
     /// Returns whether a request is a bare notice that needs no signature.
     pub(super) fn is_unsigned_notice(&self, request: &Request<'_>) -> bool {
-        /// Anyone may send one, so it must not cost much to store.
+        /// Anyone can send an unsigned notice, so it must not cost much to store.
         const MAX_BYTES: usize = 1024;
         matches!(self.fetch(), Some(FetchRules::Bare(bare)) if bare.unsigned)
             && request.body.len() <= MAX_BYTES
@@ -269,6 +278,7 @@ impl Source {
             event_type: event_type.to_owned(),
         };
         let objects = &self.objects.objects;
+
         match self.fetch() {
             Some(FetchRules::Thin(thin)) => {
                 let has_object = |object: &ObjectDescription| {
@@ -280,16 +290,20 @@ impl Source {
                 let full_type = event_type
                     .strip_prefix(&thin.type_prefix)
                     .unwrap_or(event_type);
+
+                // An effect that names the full event's type needs the object, even if its kind is not described.
                 let is_wanted_whole = self
                     .effects_for(full_type)
                     .any(|effect| !effect.matches(event_type));
-                // Its type shows the kind of object too, in case the provider has another name for that.
+
+                // The event's type is tried first, in case the provider has another name for the kind of object.
                 let by_type = objects
                     .iter()
-                    .find(|object| object.type_patterns().any(|own| own == full_type));
+                    .find(|object| object.type_patterns().any(|pattern| pattern == full_type));
                 let kind = by_type
                     .map(|object| object.name.clone())
                     .or_else(|| text(&thin.object));
+
                 match kind.zip(text(&thin.id)) {
                     Some((kind, id)) if self.objects.object(&kind).is_some() || is_wanted_whole => {
                         NoticeKind::Notice(notice(&kind, id, full_type), text(&thin.tenant))
@@ -309,8 +323,9 @@ impl Source {
                 if candidates.peek().is_none() && self.is_signed() {
                     return NoticeKind::Event;
                 }
+
                 let id = text(&bare.id).unwrap_or_default();
-                match candidates.find(|object| has_form(object, &id)) {
+                match candidates.find(|object| is_valid_id(object, &id)) {
                     Some(object) => NoticeKind::Notice(notice(&object.name, id, event_type), None),
                     None => NoticeKind::Malformed,
                 }
@@ -331,23 +346,26 @@ impl Source {
         }
     }
 
-    /// Warns of statements that take both a payment and its refunds, whose objects all say that it is paid.
+    /// Warns of an `sql` effect that runs for a payment and again for its refunds. The fetched object may say "paid" each time.
     pub(super) fn repeated_by_refunds(&self) -> Vec<Warning> {
         let Some(FetchRules::Bare(_)) = self.fetch() else {
             return Vec::new();
         };
         let risk = |effect: &Effect, object: &ObjectDescription| {
-            let paid = object.paid_types().find(|own| effect.matches(own))?;
+            let paid = object
+                .paid_types()
+                .find(|event_type| effect.matches(event_type))?;
             let totals = object.states.iter().filter(|state| state.total.is_some());
             let again = totals
                 .flat_map(|state| &state.types)
-                .find(|own| effect.matches(own))?;
+                .find(|event_type| effect.matches(event_type))?;
             let name = effect.name();
             let message = format!(
                 "{name} runs for {paid} and again for each {again}, whose status may be the same; to count a payment once, write when = [\"{paid}\"]"
             );
             Some(Warning::new(WarningCode::RepeatedByRefund, message).about(name))
         };
+
         let ledgers = self.effects.iter().filter(|effect| is_ledger(effect));
         ledgers
             .filter_map(|effect| {
@@ -360,7 +378,8 @@ impl Source {
     }
 }
 
-fn has_form(object: &ObjectDescription, id: &str) -> bool {
+/// Returns whether an id can be that of such an object. The id may come from an unsigned request, so only short, plain ones pass.
+fn is_valid_id(object: &ObjectDescription, id: &str) -> bool {
     const MAX_LEN: usize = 64;
     (1..=MAX_LEN).contains(&id.len())
         && id

@@ -15,7 +15,8 @@ impl<E> SourceDefinition<E> {
         match (preset, self.revision) {
             (Some(preset), revision) => {
                 let mut rules = ActiveRules::new(preset, &self.map, revision.unwrap_or_default());
-                // Types that the source ranks itself are compared before states anyway.
+                // A configured `tie` replaces the preset's states.
+                // A configured `rank` need not, because it is compared before states anyway.
                 rules.progress.take_if(|_| self.tie.is_some());
                 Ok(rules)
             }
@@ -37,6 +38,7 @@ impl<E> SourceDefinition<E> {
         let max_future = self
             .max_future
             .map_or(std::time::Duration::from_secs(300), Into::into);
+
         Mapping {
             rules,
             decode: map.decode(),
@@ -78,8 +80,8 @@ impl<E> SourceDefinition<E> {
         let mut customers = preset
             .map(|preset| preset.rules().customers.clone())
             .unwrap_or_default();
-        if let Some(own) = &self.customer_id {
-            customers.id = own.clone();
+        if let Some(customer_id) = &self.customer_id {
+            customers.id = customer_id.clone();
             customers.own_types.clear();
             customers.own_id = ValueSources::default();
         }
@@ -96,7 +98,7 @@ impl<E> SourceDefinition<E> {
         let rules = mapping.rules.all.iter();
         let own_events = self.api.as_ref().and(objects.own_events.as_ref());
         let mut fingerprinter = self.fingerprinter();
-        fingerprinter.coded_types = own_events.and_then(|own| own.coded_types.clone());
+        fingerprinter.coded_types = own_events.and_then(|events| events.coded_types.clone());
         Ok(Sender {
             id: self.id.as_str().into(),
             answers: self.answers(preset)?,

@@ -1,4 +1,4 @@
-//! Reads the amount, currency and state of a stored event for people, from the fields that its preset describes.
+//! Reads the amount, currency and state of a stored event for display, from the fields that its preset describes.
 
 use std::collections::BTreeMap;
 
@@ -59,11 +59,12 @@ impl<'s> PaymentReader<'s> {
                     let mut types = object.types();
                     types.any(|pattern| matches_pattern(pattern, event_type))
                 });
-                // A refund's event may also carry the payment. The entity says which of them it is about.
+                // An event may carry several objects, such as a refund and its payment. Prefer the one whose id is the event's entity.
                 let object = carried
                     .filter_map(|object| Some((object, field(&lookup, object, &object.id)?)))
                     .min_by_key(|(_, id)| id != entity_id);
                 let object = object.map(|(object, _)| object);
+
                 let money = object
                     .into_iter()
                     .chain(self.objects_with_own_place())
@@ -75,7 +76,8 @@ impl<'s> PaymentReader<'s> {
             })
     }
 
-    /// Lists the objects that any type of event may carry, as Razorpay's `subscription.charged` carries a payment.
+    /// Lists the objects whose path no other object has. They can be recognized in any type of event, such as the payment in
+    /// Razorpay's `subscription.charged`.
     fn objects_with_own_place(&self) -> impl Iterator<Item = &PayloadObject> {
         let all = || self.payloads.objects.values();
         all().filter(move |object| all().filter(|other| other.at == object.at).count() == 1)
@@ -89,6 +91,7 @@ impl<'s> PaymentReader<'s> {
             Some(currency) => field(lookup, object, currency),
             None => value(lookup, self.payloads.currencies.get(name)?),
         };
+
         let is_minor =
             amount != HIDDEN && self.payloads.minor_units.iter().any(|minor| minor == name);
         let amount = if is_minor {
@@ -115,7 +118,8 @@ impl<'s> PaymentReader<'s> {
         body: &[u8],
     ) -> Option<String> {
         let compute = |text: &str, filter: &Filter| {
-            // A filter would take a hidden value for a true or a large one.
+            // The placeholder of a hidden value is a text, which jq treats as true and as greater than any number.
+            // So the state is hidden too.
             let reads_hidden = object.fields().any(|(name, _)| {
                 name.split('/').all(|step| text.contains(step))
                     && field(lookup, object, name).is_some_and(|value| value == HIDDEN)
@@ -126,6 +130,7 @@ impl<'s> PaymentReader<'s> {
             let output = filter.write_in_process(body).ok()?;
             serde_json::from_slice(&output).ok()
         };
+
         let mut places = object.states.iter().flat_map(|states| &states.state);
         let ordered = places.find_map(|place| match self.filters.get(place) {
             Some(filter) => compute(place, filter),

@@ -55,6 +55,7 @@ fn secrets<E>(
             "an unsigned source cannot have secrets",
         ));
     }
+
     let read = |reference: &SecretRef| {
         let bytes = resolve(&reference.from).map_err(|problem| Error::config(&field, problem))?;
         let secret = Secret::new(bytes)
@@ -90,6 +91,8 @@ impl<E> SourceDefinition<E> {
     /// Fills in unset fields from the preset.
     pub(super) fn with_preset(mut self, preset: &Preset) -> Self {
         self.map = self.map.or(&preset.map);
+
+        // If the user sets `tolerance`, it applies in both directions, so the preset's `tolerance_future` is not used.
         self.tolerance_future = self.tolerance_future.or(match self.tolerance {
             None => preset.tolerance_future,
             Some(_) => None,
@@ -98,6 +101,8 @@ impl<E> SourceDefinition<E> {
         self.unusable = self.unusable.or(Some(preset.unusable));
         self.volatile = self.volatile.or_else(|| Some(preset.volatile.clone()));
         self.rank = self.rank.or_else(|| Some(preset.rank.clone()));
+
+        // The preset's conditions describe the preset's batches, so they do not apply to a `batch` of the user's.
         self.batch_when = match self.batch {
             None => self.batch_when.or_else(|| Some(preset.batch_when.clone())),
             Some(_) => self.batch_when,
@@ -140,6 +145,7 @@ impl<E> SourceDefinition<E> {
         self.settings
             .iter()
             .for_each(|(name, value)| settings.insert(name, value));
+
         let methods = self
             .methods
             .as_ref()
@@ -176,6 +182,8 @@ impl<E> SourceDefinition<E> {
         resolve: super::Resolve<'_>,
     ) -> Result<Settings> {
         let rules = preset.map(|preset| &preset.settings);
+
+        // Start with the preset's defaults, and check that the required settings are present.
         let mut settings = Settings::default();
         for (name, rule) in rules.into_iter().flatten() {
             match (&rule.default, self.settings.contains_key(name)) {
@@ -189,6 +197,8 @@ impl<E> SourceDefinition<E> {
                 _ => {}
             }
         }
+
+        // Add the user's settings, and resolve those that refer to a variable or a file.
         for (name, text) in &self.settings {
             let rule = rules.and_then(|rules| rules.get(name));
             if let (Some(rules), None) = (rules, rule) {
@@ -199,6 +209,7 @@ impl<E> SourceDefinition<E> {
                 );
                 return Err(self.error(&format!("settings.{name}"), problem));
             }
+
             let is_reference = text.starts_with("env:") || text.starts_with("file:");
             if rule.is_some_and(|rule| rule.secret) && !is_reference {
                 return Err(self.error(
@@ -206,6 +217,7 @@ impl<E> SourceDefinition<E> {
                     "is a secret; write \"env:NAME\" or \"file:PATH\"",
                 ));
             }
+
             let value = if is_reference {
                 resolve(text).and_then(|bytes| {
                     let text =
