@@ -3,8 +3,8 @@
 //! An effect is validated once, when its source is built. For each event it is then planned, which reads its values
 //! from the payload and needs no database. The worker runs the plan in the apply transaction.
 //!
-//! To add a kind, add it to `definition::EffectKindName` and follow the compiler. No match that decides by kind has a wildcard,
-//! so each such place stops compiling.
+//! To add a kind, add it to `definition::EffectKindName` and fix the compiler's errors. No `match` that decides by kind has a
+//! wildcard, so the compiler finds every place that has to handle the new kind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub(crate) use key::{ColumnLookups, column_signature};
 pub use list::{ListEffect, ListRows, MAX_LIST_LEN, ParentRow, PlannedList};
 pub(crate) use message::{MessageEffect, PlannedMessage};
 pub(crate) use mismatch::{clearly_matches, payment_fields, row_mismatch};
-pub(crate) use needs::{SourceEffects, check_needs};
+pub(crate) use needs::{SourceEffects, check_row_dependencies};
 pub use path::{ValuePath, ValuePaths};
 pub use plan::EffectPlan;
 pub use reading::{EffectValues, NeededRow};
@@ -102,9 +102,10 @@ pub struct Effect {
     when: Vec<String>,
     condition: Option<Filter>,
     order: EffectOrder,
-    /// Whether the configuration says which order it wants.
+    /// Whether the configuration sets `order` explicitly.
     has_written_order: bool,
-    /// Whether what runs for each event may get the object of a thin one, although that shows a later state.
+    /// Whether the effect has `accept_fetched`. An effect that runs for each event then also runs for a thin event, although the
+    /// object that was fetched for it may show a later state than the event did.
     pub(crate) accepts_fetched: bool,
     timeout: Option<Duration>,
     act: EffectAction,
@@ -133,7 +134,7 @@ pub(crate) fn values(cells: &[Cell]) -> Vec<Value<'_>> {
 }
 
 impl Effect {
-    /// Returns whether it may run statements that a user wrote.
+    /// Returns whether the effect may run SQL or Rust code that a user wrote.
     pub(crate) fn runs_user_code(&self) -> bool {
         match self.action() {
             EffectAction::Row(_) | EffectAction::List(_) | EffectAction::Message(_) => false,
@@ -153,6 +154,7 @@ impl Effect {
         if config.timeout.is_some_and(|timeout| timeout.0.is_zero()) {
             return Err("timeout must be greater than 0".into());
         }
+
         let act = match settings {
             ActionSettings::Row(settings) => {
                 EffectAction::Row(RowEffect::build(&settings, false, edition)?.into())
@@ -170,6 +172,8 @@ impl Effect {
                 EffectAction::Message(MessageEffect::build(&settings)?.into())
             }
         };
+
+        // By default, only row effects skip what a newer event has written. All other kinds run for every event.
         let order = config.order.unwrap_or(match act {
             EffectAction::Row(_) | EffectAction::List(_) => EffectOrder::LatestWins,
             EffectAction::Statements(_)
@@ -187,6 +191,7 @@ impl Effect {
                 "states orders the events, so it cannot be used with order = \"none\"".into(),
             );
         }
+
         let effect = Self {
             has_written_order: config.order.is_some(),
             accepts_fetched: config.accept_fetched,
@@ -214,19 +219,24 @@ impl Effect {
         }
     }
 
-    /// Refuses statements that leave open how they are ordered, or what a missing row means.
+    /// Refuses an `sql` effect that does not set `order`, or that needs `no_row` and does not set it.
     fn check_explicit(&self) -> Result<(), String> {
         let Some(statements) = self.statements() else {
             return Ok(());
         };
-        let order =
-            (!self.has_written_order).then(|| format!("order is missing; {}", risks::ORDER_ADVICE));
-        let no_row = statements
-            .lacks_no_row()
-            .then(|| format!("no_row is missing; {}", risks::NO_ROW_ADVICE));
-        match Vec::from_iter(order.into_iter().chain(no_row)) {
-            problems if problems.is_empty() => Ok(()),
-            problems => Err(problems.join(". Also, ")),
+
+        let mut problems = Vec::new();
+        if !self.has_written_order {
+            problems.push(format!("order is missing; {}", risks::ORDER_ADVICE));
+        }
+        if statements.lacks_no_row() {
+            problems.push(format!("no_row is missing; {}", risks::NO_ROW_ADVICE));
+        }
+
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(problems.join(". Also, "))
         }
     }
 
@@ -285,22 +295,23 @@ impl Effect {
         self.message().map(|message| &*message.to)
     }
 
-    /// Returns whether it is a message to an application's handlers.
+    /// Returns whether the effect sends a message to an application's handlers.
     #[doc(hidden)]
     pub fn is_for_app(&self) -> bool {
         self.message().is_some_and(|message| message.is_for_app)
     }
 
-    /// Records that its destination is an application's handlers. Fails with a key that they cannot use.
+    /// Records that the effect's destination has `kind = "app"`.
+    /// The error is the name of a key that does not apply to such a destination.
     pub(crate) fn send_to_app(&mut self) -> Result<(), &'static str> {
         let EffectAction::Message(message) = &mut self.act else {
             return Ok(());
         };
         message.is_for_app = true;
-        message.key_unfit_for_app().map_or(Ok(()), Err)
+        message.key_unsupported_by_app().map_or(Ok(()), Err)
     }
 
-    /// Gives its `follow_states` the objects of its source's preset, once its destination is known.
+    /// Finds the objects of the source's preset that `follow_states` applies to. Call [`Self::send_to_app`] first.
     pub(crate) fn follow_states(
         &mut self,
         preset: Option<&Preset>,
@@ -315,12 +326,15 @@ impl Effect {
         if !self.is_for_app() {
             return Err("applies only to a destination with kind = \"app\"".into());
         }
+
         let payloads = mapping.payloads(preset);
         let mut objects =
             definition.objects(&payloads, |object| !self.types_of(object).is_empty())?;
         if self.is_ordered() && !objects.is_empty() {
             return Err("needs late events too, so remove order = \"latest_wins\"".into());
         }
+
+        // An object is left out if the usual sort keys already order its events correctly.
         objects.retain(|object| object.is_needed(mapping));
         if let EffectAction::Message(message) = &mut self.act {
             message.followed = objects;
@@ -328,7 +342,7 @@ impl Effect {
         Ok(())
     }
 
-    /// Returns whether it is a message to handlers that follow states.
+    /// Returns whether the effect sends a message to handlers that follow states.
     #[doc(hidden)]
     pub fn follows_states(&self) -> bool {
         self.message()
@@ -347,41 +361,41 @@ impl Effect {
             .is_some_and(|transition| transition.column.is_none())
     }
 
-    /// Returns whether it writes rows in the order of events. Running it again is harmless.
+    /// Returns whether the effect writes rows in the order of events. Running such an effect again is harmless.
     pub(crate) fn is_ordered_row(&self) -> bool {
         self.any_row().is_some() && self.order == EffectOrder::LatestWins
     }
 
-    /// Returns whether it follows the order of events.
+    /// Returns whether the effect has `order = "latest_wins"`.
     #[doc(hidden)]
     pub fn is_ordered(&self) -> bool {
         self.order == EffectOrder::LatestWins
     }
 
-    /// Returns its `states`, if it has any.
+    /// Returns the effect's `states`, if it has any.
     #[doc(hidden)]
     pub fn states(&self) -> Option<&StateRule> {
         self.row()?.states.as_ref()
     }
 
-    /// Returns whether an event needs a version or a time. States can do without.
+    /// Returns whether the effect needs events to have a version or a time. An effect with `states` can order them without either.
     #[doc(hidden)]
     pub fn needs_position(&self) -> bool {
         self.is_ordered() && self.states().is_none()
     }
 
-    /// Returns whether an event needs an entity.
+    /// Returns whether the effect needs events to have an entity.
     pub(crate) fn needs_entity(&self) -> bool {
         self.is_ordered() || self.keeps_state() || self.reads(EventField::EntityId)
     }
 
-    /// Returns whether one of its values is this field of the event.
+    /// Returns whether one of the effect's values is this field of the event.
     pub(crate) fn reads(&self, field: EventField) -> bool {
         self.paths()
             .contains(&&ValuePath::Field(FieldRef::Event(field)))
     }
 
-    /// Returns whether it reads the body as JSON.
+    /// Returns whether the effect reads the body as JSON.
     pub(crate) fn reads_json(&self) -> bool {
         let is_json = |place: &ValueSource| {
             matches!(
@@ -396,7 +410,9 @@ impl Effect {
                 .any(|path| path.places().iter().any(is_json))
     }
 
-    /// Returns whether it may read or pass on a value that contains `text`. Messages, handlers and filters get the whole body.
+    /// Returns whether the effect may read or pass on a value that contains `text`.
+    ///
+    /// Messages, handlers and filters get the whole body, so the answer is always true for them.
     pub(crate) fn may_read_text(&self, lookup: &FieldReader<'_>, text: &str) -> bool {
         let has_text = |place: &ValueSource| matches!(lookup.view.json_at(place), Ok(Some(json)) if json.to_string().contains(text));
         self.is_handler()
@@ -408,7 +424,7 @@ impl Effect {
                 .any(|path| path.places().iter().any(has_text))
     }
 
-    /// Returns the text of its condition.
+    /// Returns the jq text of the effect's condition.
     #[doc(hidden)]
     pub fn condition(&self) -> Option<&str> {
         self.condition.as_ref().map(Filter::text)
@@ -420,15 +436,16 @@ impl Effect {
         &self.act
     }
 
-    /// Returns the one row that it upserts, updates or deletes.
+    /// Returns the row that the effect upserts, updates or deletes. Returns `None` for a list.
     #[doc(hidden)]
     pub fn row(&self) -> Option<&RowEffect> {
-        self.any_row()
-            .filter(|_| self.list().is_none())
-            .map(Arc::as_ref)
+        if self.list().is_some() {
+            return None;
+        }
+        self.any_row().map(Arc::as_ref)
     }
 
-    /// Returns its one row, or the row of each element of its list.
+    /// Like [`Self::row`], but for a list, returns the upsert of each element.
     #[doc(hidden)]
     pub fn any_row(&self) -> Option<&Arc<RowEffect>> {
         match &self.act {
@@ -441,7 +458,7 @@ impl Effect {
         }
     }
 
-    /// Returns the list whose rows it keeps.
+    /// Returns the list of an upsert with `each`.
     #[doc(hidden)]
     pub fn list(&self) -> Option<&Arc<ListEffect>> {
         if let EffectAction::List(list) = &self.act {
@@ -461,7 +478,7 @@ impl Effect {
         }
     }
 
-    /// Returns the transition that it takes.
+    /// Returns the settings of a `transition` effect.
     #[doc(hidden)]
     pub fn transition(&self) -> Option<&Transition> {
         if let EffectAction::Transition(transition) = &self.act {
@@ -479,13 +496,13 @@ impl Effect {
         }
     }
 
-    /// Returns whether it runs Rust code, which gets the raw payload and may write any table.
+    /// Returns whether the effect runs Rust code, which gets the raw payload and may write any table.
     #[doc(hidden)]
     pub fn is_handler(&self) -> bool {
         matches!(self.act, EffectAction::Handler(_))
     }
 
-    /// Returns the key by which it names rows.
+    /// Returns the key by which the effect identifies rows.
     #[doc(hidden)]
     pub fn key(&self) -> Option<&RowKey> {
         match &self.act {
@@ -512,7 +529,7 @@ impl Effect {
             .map(|statements| &statements.statement_batch)
     }
 
-    /// Lists every value that it reads.
+    /// Lists every value that the effect reads.
     fn values(&self) -> Vec<&ValueDefinition> {
         match &self.act {
             EffectAction::Row(row) => row
@@ -554,7 +571,7 @@ impl Effect {
         }
     }
 
-    /// Returns the patterns of its `when`. Without any, it applies to all types.
+    /// Returns the patterns of `when`. If there are none, the effect applies to all event types.
     #[doc(hidden)]
     pub fn type_patterns(&self) -> &[String] {
         &self.when
@@ -593,11 +610,8 @@ impl Effect {
     /// Returns the keys, columns, parameters and states that are read from the body, each with its configured paths.
     #[doc(hidden)]
     pub fn body_fields(&self) -> Vec<(String, &ValueDefinition)> {
-        let values = self
-            .values()
+        self.configured_values()
             .into_iter()
-            .filter(|_| self.message().is_none());
-        values
             .filter(|value| value.reads_body())
             .map(|value| (value.from.to_string(), value))
             .collect()
@@ -609,7 +623,7 @@ impl Effect {
         event: &ClaimedEvent,
         lookup: &FieldReader<'_>,
     ) -> Result<EffectPlan, Failure> {
-        if let Some(reason) = self.unordered(event) {
+        if let Some(reason) = self.why_unorderable(event) {
             let message = format!("{}: {}", self.name, reason.sentence());
             return Err(Failure {
                 reason,
@@ -618,6 +632,7 @@ impl Effect {
                 retry_after: None,
             });
         }
+
         let reader = &ValueReader::new(event, lookup);
         let planned = match &self.act {
             EffectAction::Row(row) => row.plan(reader).map(EffectPlan::Row),
@@ -630,7 +645,7 @@ impl Effect {
             }
             EffectAction::Message(message) => {
                 let planned = message.plan(reader).map_err(|error| error.of(&self.name))?;
-                message.report(reader).map(|followed| {
+                message.payment_update(reader).map(|followed| {
                     EffectPlan::Message(PlannedMessage {
                         followed,
                         ..planned
@@ -639,6 +654,7 @@ impl Effect {
             }
             EffectAction::Handler(handler) => Ok(EffectPlan::Handler(handler.clone())),
         };
+
         planned.map_err(|failure| Failure {
             message: format!("{}: {}", self.name, failure.message),
             ..failure
@@ -657,6 +673,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
                 .is_some_and(|first| !first.is_ascii_digit())
     };
     let is_reserved = name.to_ascii_lowercase().starts_with("webhook_");
+
     if name.contains(['"', '`']) {
         return Err(format!(
             "write {name} without SQL quotes; Sekali quotes names and keeps their case"
@@ -677,12 +694,13 @@ pub fn check_name(name: &str) -> Result<(), String> {
 
 impl Effect {
     /// Returns why an event cannot be ordered. This happens if it was admitted under a different configuration.
-    fn unordered(&self, event: &ClaimedEvent) -> Option<Reason> {
+    fn why_unorderable(&self, event: &ClaimedEvent) -> Option<Reason> {
         if self.is_ordered() && event.entity_id.is_empty() {
             Some(Reason::EntityMissing)
+        } else if self.needs_position() && !event.position.is_placed() {
+            Some(Reason::PositionMissing)
         } else {
-            (self.needs_position() && !event.position.is_placed())
-                .then_some(Reason::PositionMissing)
+            None
         }
     }
 }

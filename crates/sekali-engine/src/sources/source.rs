@@ -66,7 +66,7 @@ use verification::verifier;
 /// Resolves a secret reference (`env:NAME`, `file:PATH`) to its bytes, or returns an error message.
 pub type Resolve<'a> = &'a dyn Fn(&str) -> std::result::Result<Vec<u8>, String>;
 
-/// Signs the forwards of a source without secrets.
+/// The secret that signs the forwards of a source from [`Source::without_secrets`].
 const UNUSED_SECRET: &str = "whsec_dGhpcy1zZWNyZXQtaXMtbmV2ZXItdXNlZA==";
 
 /// Where a source's events come in.
@@ -74,7 +74,7 @@ const UNUSED_SECRET: &str = "whsec_dGhpcy1zZWNyZXQtaXMtbmV2ZXItdXNlZA==";
 pub enum Entrance {
     /// At `/hooks/{path}`.
     Hook,
-    /// At an idempotent route of the application. Only that route can handle them.
+    /// At an idempotent route of the application. Only that route can handle the events.
     Route,
     /// From this process itself, such as alerts.
     Inside,
@@ -101,10 +101,10 @@ pub struct Source {
     pub equal_version: EqualVersion,
     /// The tie-breaker for events that the sender's data does not order.
     pub tie: Tie,
-    /// The tie-breakers that its configuration names itself.
+    /// The tie-breakers that the user has configured, as opposed to those of the preset.
     #[doc(hidden)]
     pub own_order: ConfiguredTieBreakers,
-    /// Which of its provider's environments it runs events of.
+    /// The provider's environment, live or test, whose events the source runs.
     #[doc(hidden)]
     pub environment: Option<EnvironmentSetting>,
     first_ignored: environment::FirstIgnored,
@@ -134,35 +134,35 @@ pub struct Source {
     pub keep_rejected: u32,
     /// The body fields whose values are redacted.
     pub private: Vec<Pointer>,
-    /// The names of the body fields in which its sender puts the secret.
+    /// The names of the body fields in which the sender puts the secret.
     #[doc(hidden)]
     pub body_secrets: Vec<String>,
-    /// Whether the ids of its messages are derived from their events.
+    /// Whether the id of a message is derived from its event.
     pub(crate) derives_message_ids: bool,
-    /// The preset that it was made from.
+    /// The preset that the source was created from.
     pub preset: Option<&'static Preset>,
-    /// How its provider's API shows objects.
+    /// How objects are read from the provider's API.
     #[doc(hidden)]
     pub objects: ObjectApi,
-    /// Whether it has `fetch = true`.
+    /// Whether the source has `fetch = true`.
     fetches: bool,
-    /// Whether its provider's log of events is described.
+    /// Whether there is a description of the provider's event log.
     knows_log: bool,
     /// The application that gets the event and answers it.
     #[doc(hidden)]
     pub forward: Option<Forward>,
     /// The form of the key with which new events are forwarded.
     pub(crate) key_form: IdempotencyKeyForm,
-    /// Where its events come in.
+    /// Where the source's events come in.
     #[doc(hidden)]
     pub entrance: Entrance,
     /// The duration of a synchronous request's lease. `None` for an asynchronous source.
     pub(crate) sync_lease: Option<Duration>,
     /// How long an event waits for a row that it needs.
     pub(crate) wait_for_row: Duration,
-    /// The values that its effects read from parts of the request that are not stored.
+    /// The values that effects read from parts of the request that are not otherwise stored.
     pub(crate) context: ContextPaths,
-    /// The answers that its preset gives to some requests.
+    /// The answers that the preset gives to special requests.
     #[doc(hidden)]
     pub answer_forms: &'static [AnswerForm],
     ordered_tables: OnceLock<Vec<OrderedTable>>,
@@ -196,8 +196,11 @@ impl Source {
     ) -> Result<Self> {
         config.apply_edition();
         config.check_names()?;
+
+        // These steps have to see what the user wrote, so they come before the preset's defaults are merged in.
         let preset = config.preset()?;
-        let (rules, body_secrets) = (config.rules(preset)?, config.body_secrets());
+        let rules = config.rules(preset)?;
+        let body_secrets = config.body_secrets();
         config.settle_environment(preset)?;
         let own_order = config.own_order();
         let objects = config.objects()?;
@@ -205,13 +208,16 @@ impl Source {
             Some(preset) => config.with_preset(preset),
             None => config,
         };
+
         config.settle_fetch(&objects)?;
-        let (schemes, window) = (config.schemes()?, config.window()?);
+        let schemes = config.schemes()?;
+        let window = config.window()?;
         let verifier = match resolve {
             Some(resolve) => verifier(&config, preset, &schemes, window, resolve)?,
             None => Verifier::keyless(Settings::default(), window),
         };
         config.check_handshakes(!schemes.is_empty())?;
+
         let effects = config.effects(build, &rules)?;
         config.check_order(&effects, &rules)?;
         config.check_fetching(&objects, &effects)?;
@@ -222,16 +228,20 @@ impl Source {
 
         let sync_lease = config.sync_lease(mapping.has_batches())?;
         let sender = Arc::new(config.sender(preset, &mapping, &objects)?);
+
+        // The replay guard detects a signed body that is sent again under another id. So it needs a signature that covers the whole
+        // body but not the id, and one event in each body.
         let covers_body = !schemes.is_empty() && schemes.iter().all(Scheme::covers_whole_body);
         let can_guard =
             covers_body && !mapping.has_batches() && !signs_places(&schemes, mapping.id_places());
-        // Without a signature the guard would compare bodies alone, although their signed times differ.
+        // A source without secrets sees no signature. Its guard would compare bodies alone, although their signed times differ.
         let signs_time = schemes.iter().any(Scheme::signs_time);
-        let mark = config
-            .environment_mark
-            .as_ref()
-            .filter(|_| config.has_one_environment())
-            .map_or(&[][..], |mark| &mark.at.0);
+
+        let mark = match &config.environment_mark {
+            Some(mark) if config.has_one_environment() => &mark.at.0[..],
+            _ => &[],
+        };
+
         Ok(Self {
             id: sender.id.clone(),
             sender,
@@ -317,7 +327,7 @@ impl Source {
         Private::of(body, &self.private).with_secrets(body, &self.body_secrets)
     }
 
-    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those of its secret.
+    /// Returns the paths whose values a viewer must not see in a row: the private ones, and those that hold the sender's secret.
     #[doc(hidden)]
     pub fn hidden_paths(&self) -> Vec<Pointer> {
         let secrets = self
@@ -327,13 +337,14 @@ impl Source {
         self.private.iter().cloned().chain(secrets).collect()
     }
 
-    /// Names the destinations that have `kind = "app"`. Messages to them carry the order of their events.
+    /// Tells the source which destinations have `kind = "app"`. Messages to them carry the order of their events.
     #[doc(hidden)]
     pub fn with_apps(mut self, is_app: impl Fn(&str) -> bool) -> Result<Self> {
         for (index, effect) in self.effects.iter_mut().enumerate() {
             if effect.destination().is_some_and(&is_app) {
                 effect.send_to_app().map_err(|key| {
-                    let problem = "does not apply to a destination with kind = \"app\", whose handlers get the event as it was received";
+                    let problem = "does not apply to a destination with kind = \"app\", whose \
+                         handlers get the event as it was received";
                     Error::config(format!("source.{}.effect[{index}].{key}", self.id), problem)
                 })?;
             }
@@ -347,7 +358,7 @@ impl Source {
         Ok(self)
     }
 
-    /// Returns whether its events go to an application's handlers, as messages or through its forward.
+    /// Returns whether the source's events go to an application's handlers, as messages or through its forward.
     #[doc(hidden)]
     pub fn feeds_app(&self) -> bool {
         self.forward
@@ -356,9 +367,9 @@ impl Source {
             || self.effects.iter().any(Effect::is_for_app)
     }
 
-    /// Returns whether revision 2 or 3 of its preset would give some events another entity.
+    /// Returns whether revision 2 or 3 of the preset would give some events another entity than the source's revision does.
     ///
-    /// Revision 4 is left out, because `check --strict` fails for this, and must still pass for edition 2.
+    /// Revision 4 is left out. `check --strict` fails if this is true, and it must still pass for edition 2, which selects revision 3.
     #[doc(hidden)]
     pub fn has_newer_entities(&self) -> bool {
         let renames = |rule: &MapRule| rule.entity_type.is_some() || rule.entity_id.is_some();
@@ -423,7 +434,7 @@ impl Source {
         self.forward.is_some() || self.effects.iter().any(Effect::is_handler)
     }
 
-    /// Returns whether the user's code writes the answers to its events.
+    /// Returns whether the user's code writes the answers to the source's deliveries.
     #[doc(hidden)]
     pub fn is_answered_by_user(&self) -> bool {
         self.forward.iter().any(|forward| forward.app().is_none())
@@ -494,7 +505,7 @@ impl Source {
             .collect()
     }
 
-    /// Returns the application that its events are forwarded to.
+    /// Returns the application that the source's events are forwarded to.
     pub fn forward(&self) -> Option<&Forward> {
         self.forward.as_ref()
     }
@@ -504,7 +515,7 @@ impl Source {
         self.sync_lease.is_some()
     }
 
-    /// Returns whether it has access to its provider's API, and so can be reconciled.
+    /// Returns whether the source has access to its provider's API, and so can be reconciled.
     pub fn has_api(&self) -> bool {
         self.sender.has_api
     }
@@ -517,7 +528,7 @@ impl Source {
             .filter(|effect| effect.takes_imports(self.mapping.id_places()))
     }
 
-    /// Lists the others.
+    /// Lists the effects that an imported object does not run.
     #[doc(hidden)]
     pub fn left_out_effects(&self) -> impl Iterator<Item = &Effect> + Clone {
         self.effects
@@ -553,7 +564,7 @@ impl Source {
         self.checks_by_effect().map(|(_, check)| check)
     }
 
-    /// Returns each of those checks with its effect.
+    /// Like [`Self::checks`], but returns each check with its effect.
     #[doc(hidden)]
     pub fn checks_by_effect(&self) -> impl Iterator<Item = (&Effect, Check)> {
         let payloads = self.preset.map(Preset::payloads);
@@ -569,13 +580,13 @@ impl Source {
             })
     }
 
-    /// Returns what its preset knows of its events.
+    /// Returns what the preset knows about the source's events.
     #[doc(hidden)]
     pub fn payloads(&self) -> Payloads {
         self.mapping.payloads(self.preset)
     }
 
-    /// Returns what each effect finds in an event, or `None` for one that does not match its type.
+    /// Returns what each effect finds in an event. The entry is `None` if the effect does not handle the event's type.
     #[doc(hidden)]
     pub fn readings(&self, event: &ClaimedEvent) -> Vec<Option<EffectValues>> {
         let body = event.body.clone().unwrap_or_default();
@@ -584,28 +595,17 @@ impl Source {
             let read = |effect: &Effect| {
                 effect
                     .matches(&event.event_type)
-                    .then(|| effect.reading(event, &lookup))
+                    .then(|| effect.inspect(event, &lookup))
             };
             self.effects.iter().map(read).collect()
         })
     }
 
-    /// Lists the risks of its effects and its forward that need no database to be seen.
+    /// Lists the risks of the source's effects and forward that can be found without a database.
     pub(crate) fn risks(&self) -> impl Iterator<Item = Warning> {
         let payloads = self.payloads();
-        let mut states = payloads
-            .objects
-            .values()
-            .filter_map(|object| object.states.as_ref());
-        let is_for_app = self
-            .forward
-            .as_ref()
-            .is_some_and(|forward| forward.app().is_some());
-        let of_forward = (is_for_app && states.any(|states| states.attempt.is_some())).then(|| {
-            let problem = "forward orders events without their states, so a `latest` handler can end at a failed payment attempt \
-                of an order that another has paid; send them as a message with follow_states = true, or act on payments in `each` handlers";
-            Warning::new(WarningCode::HandlersIgnoreStates, problem)
-        });
+        let of_forward = self.forward_risk(&payloads);
+
         let of_effects = self
             .effects
             .iter()
@@ -629,12 +629,34 @@ impl Source {
                     .chain(of_source)
                     .chain(unreadable)
             });
+
         of_effects
             .chain(of_forward)
             .chain(self.repeated_by_refunds())
     }
 
-    /// Returns the tables that its effects write in the order of events.
+    /// Warns if a forward sends events with payment attempts to handlers. Only a message can have `follow_states`.
+    fn forward_risk(&self, payloads: &Payloads) -> Option<Warning> {
+        let is_for_app = self
+            .forward
+            .as_ref()
+            .is_some_and(|forward| forward.app().is_some());
+        let has_attempts = payloads
+            .objects
+            .values()
+            .filter_map(|object| object.states.as_ref())
+            .any(|states| states.attempt.is_some());
+        if !is_for_app || !has_attempts {
+            return None;
+        }
+
+        let problem = "forward orders events without their states, so a `latest` handler can end \
+             at a failed payment attempt of an order that another has paid; send them as a \
+             message with follow_states = true, or act on payments in `each` handlers";
+        Some(Warning::new(WarningCode::HandlersIgnoreStates, problem))
+    }
+
+    /// Returns the tables that the source's effects write in the order of events.
     #[doc(hidden)]
     pub fn ordered_tables(&self) -> &[OrderedTable] {
         // Computed on first use, since a program may add effects after `new`.
@@ -654,7 +676,7 @@ impl Source {
         self.ordered_tables().iter().map(|table| &*table.name)
     }
 
-    /// Lists its upserts, updates and deletes of single rows in a table, each with its index among the effects.
+    /// Lists the source's upserts, updates and deletes of single rows in a table, each with its index among the effects.
     #[doc(hidden)]
     pub fn rows_in<'s>(&'s self, table: &'s str) -> impl Iterator<Item = (usize, &'s RowEffect)> {
         let rows = self
@@ -665,7 +687,7 @@ impl Source {
         rows.filter(move |(_, row)| row.write.table() == table)
     }
 
-    /// Returns how it orders its events.
+    /// Returns how the source orders its events, in the form that `sekali_order` takes.
     #[doc(hidden)]
     pub fn order_rules(&self) -> SourceRules<'_> {
         let has_untimed = self.mapping.rules.have_untimed();
@@ -686,7 +708,9 @@ impl Source {
         }
     }
 
-    /// Converts the values of a write. The provider's words for nothing become null in columns that do not take text.
+    /// Converts the values of a write to the types of their columns.
+    ///
+    /// Some providers send a word in place of null. In a column that cannot store text, the preset's `null_words` become null.
     #[doc(hidden)]
     pub async fn convert<'c>(
         &self,
@@ -712,10 +736,12 @@ impl Source {
 
     /// Returns whether an event may wait for other events of its entity, or be compared with more than the latest one.
     pub(crate) fn needs_entity_history(&self) -> bool {
-        let follows =
-            self.mapping.links_events() || self.mapping.rules.have_untimed() && self.feeds_app();
+        let compares_with_earlier =
+            self.mapping.links_events() || (self.mapping.rules.have_untimed() && self.feeds_app());
         let mut effects = self.effects.iter();
-        self.ordering.contiguous || follows || effects.any(|effect| effect.machine().is_some())
+        self.ordering.contiguous
+            || compares_with_earlier
+            || effects.any(|effect| effect.machine().is_some())
     }
 
     /// Returns the rank that orders this event type among events with equal times, or 0 if it has none.

@@ -19,7 +19,7 @@ pub struct ValueDefinition {
     pub optional: bool,
     /// The path to the currency, if the value is an amount in its minor units.
     pub minor_units: Option<ValuePaths>,
-    /// The row of another table that the value names, if a column of that row is written in its place.
+    /// Set if the value only identifies a row of another table. A column of that row is then written in its place.
     pub lookup: Option<LookupDefinition>,
 }
 
@@ -32,7 +32,7 @@ impl ValueDefinition {
         }
     }
 
-    /// Lists its paths, with those of its currency.
+    /// Lists the paths of the value, followed by those of its currency.
     pub(crate) fn paths(&self) -> impl Iterator<Item = &ValuePath> {
         let currency = self.minor_units.iter().flat_map(|paths| &paths.0);
         self.from.0.iter().chain(currency)
@@ -45,9 +45,9 @@ impl ValueDefinition {
 pub struct LookupDefinition {
     /// The table to search.
     pub table: String,
-    /// Its column that has the event's value.
+    /// The column that is compared with the event's value.
     pub by: String,
-    /// Its column whose value is written (`id`).
+    /// The column whose value is written. Defaults to `id`.
     #[serde(default = "default_take")]
     pub take: String,
 }
@@ -63,15 +63,15 @@ pub struct ColumnDefinition {
     pub value: ValueDefinition,
     /// What happens to the column if the event has no value. By default it becomes NULL.
     pub missing: Option<Missing>,
-    /// When it is written.
+    /// When the column is written.
     pub policy: WritePolicy,
-    /// The text that it gets in place of null.
+    /// The text that is written in place of null.
     pub if_null: Option<String>,
-    /// What a Unix time becomes in a column of times on SQLite. The default depends on the edition.
+    /// How a Unix time is stored in a time column on SQLite. The default depends on the edition.
     pub unix_time: Option<UnixTime>,
 }
 
-/// How a Unix time is stored in a column of times on SQLite, which has no type for them.
+/// How a Unix time is stored in a time column on SQLite, which has no type for times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum UnixTime {
@@ -97,7 +97,7 @@ impl From<ValueDefinition> for ColumnDefinition {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ParameterDefinition {
     pub(crate) value: ValueDefinition,
-    /// The type, if one is written.
+    /// The type, if the configuration sets one.
     pub(crate) kind: Option<ParameterKind>,
 }
 
@@ -111,7 +111,9 @@ impl ParameterDefinition {
     }
 }
 
-/// The keys of all three. Each refuses those that it has no use for.
+/// The settings of a key, a column or a parameter, before they are validated.
+///
+/// This has the fields of all three. The conversion into each of them refuses the fields that do not apply.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawValueConfig {
@@ -161,7 +163,8 @@ impl RawValueConfig {
                 "`type` applies only to parameters; a column's value gets the type of its column"
                     .into(),
             );
-        } else if self.optional == Some(false) && self.missing.is_some() {
+        }
+        if self.optional == Some(false) && self.missing.is_some() {
             return Err(
                 "setting `missing` makes a column optional; remove optional = false".into(),
             );
@@ -181,9 +184,9 @@ impl RawValueConfig {
         })
     }
 
-    /// Names the first key that only a column can have.
+    /// Returns the name of the first setting that is present and applies only to columns.
     fn column_key(&self) -> Option<&'static str> {
-        // Every field is named, so that the compiler asks about a new one.
+        // The pattern names every field, so a new field does not compile until it is classified here.
         let Self {
             from: _,
             jq: _,
@@ -242,8 +245,8 @@ impl<'de> Deserialize<'de> for ColumnDefinition {
 
 impl<'de> Deserialize<'de> for ValueDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        RawValueConfig::read(deserializer, |written| match written.column_key() {
-            None => Ok(written.into_column()?.value),
+        RawValueConfig::read(deserializer, |raw| match raw.column_key() {
+            None => Ok(raw.into_column()?.value),
             Some(key) => Err(format!(
                 "`{key}` applies only to the columns of an upsert, not to its key"
             )),
@@ -253,10 +256,10 @@ impl<'de> Deserialize<'de> for ValueDefinition {
 
 impl<'de> Deserialize<'de> for ParameterDefinition {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        RawValueConfig::read(deserializer, |written| match written.column_key() {
+        RawValueConfig::read(deserializer, |raw| match raw.column_key() {
             None => Ok(Self {
-                kind: written.kind,
-                value: written.into_value()?,
+                kind: raw.kind,
+                value: raw.into_value()?,
             }),
             Some(key) => Err(format!(
                 "`{key}` applies only to columns; a parameter takes optional = true"

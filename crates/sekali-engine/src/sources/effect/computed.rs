@@ -1,7 +1,8 @@
 //! Values that a jq filter computes.
 //!
-//! A filter may run in another process, so it runs once for an event, and once for a whole list. Its outputs come back as a
-//! JSON array with an entry for each value: `[value]`, or `[]` if the filter had no output.
+//! A filter may run in another process, where each run costs a round trip. So it runs once for an event, even if it computes a value
+//! for each element of a list. Its outputs come back as a JSON array with an entry for each value: `[value]`, or `[]` if the filter
+//! had no output.
 
 use sekali_verify::Json;
 
@@ -11,10 +12,10 @@ use super::filter::{Filter, FilterError};
 #[derive(Clone, Debug)]
 pub struct ComputedValue {
     text: String,
-    /// The filter within the one that collects its outputs.
+    /// The user's filter, wrapped in one that collects its outputs into an array.
     collector: Filter,
     collector_text: String,
-    /// Whether it uses `$item` or `$index`.
+    /// Whether the filter uses `$item` or `$index`.
     reads_item: bool,
 }
 
@@ -26,11 +27,12 @@ impl PartialEq for ComputedValue {
 
 impl ComputedValue {
     pub(super) fn parse(text: &str) -> Result<Self, String> {
-        // The line feed ends a comment in the filter.
+        // The line feed ends a trailing comment in the user's filter, which would otherwise swallow the closing brackets.
         let first = format!("[first({text}\n)]");
         let (reads_item, collector_text) = match Filter::parse(text) {
             Ok(_) => (false, format!("[{first}]")),
             Err(problem) => {
+                // The filter does not compile alone. If it does with `$item` and `$index` defined, it reads the elements of a list.
                 Filter::parse(&format!(". as $item | . as $index | {text}"))
                     .map_err(|_| problem)?;
                 let each =
@@ -38,6 +40,7 @@ impl ComputedValue {
                 (true, format!("{each} | {first}]"))
             }
         };
+
         Ok(Self {
             text: text.to_owned(),
             collector: Filter::parse(&collector_text)?,
@@ -54,7 +57,9 @@ impl ComputedValue {
         self.reads_item
     }
 
-    /// Runs the filter on a document. If it reads elements, it runs for each of `list`. Returns each output as JSON.
+    /// Runs the filter on a document, and returns each output as JSON.
+    ///
+    /// If the filter reads `$item` or `$index`, there is an output for each element of `list`. Otherwise there is one.
     pub(super) fn run(
         &self,
         document: &[u8],
@@ -63,6 +68,7 @@ impl ComputedValue {
         let output = match list.filter(|_| self.reads_item) {
             None => self.collector.transform(document),
             Some(list) => {
+                // The input is `[document, list]`. A byte order mark would be invalid inside that array.
                 let document = document
                     .strip_prefix("\u{feff}".as_bytes())
                     .unwrap_or(document);
@@ -74,6 +80,7 @@ impl ComputedValue {
             FilterError::Failed(problem) => FilterError::Failed(self.as_written(&problem)),
             FilterError::Unfinished(problem) => FilterError::Unfinished(self.as_written(&problem)),
         })?;
+
         let Ok(Json::Array(outputs)) = Json::parse(&output) else {
             return Err(FilterError::Failed(format!(
                 "{}: its output is not JSON",
@@ -87,6 +94,7 @@ impl ComputedValue {
         Ok(outputs.iter().map(first).collect())
     }
 
+    /// Replaces the wrapped filter in an error message with the text that the user wrote.
     fn as_written(&self, problem: &str) -> String {
         problem.replace(&self.collector_text, &self.text)
     }

@@ -1,7 +1,7 @@
-//! Keeps the values that effects read from parts of a request that are not stored: unlisted headers, and what is beside a
-//! batch element.
+//! An event's *context*: the values that effects read from parts of the request that are not otherwise stored.
 //!
-//! Admission stores them with the payload, as a JSON object that has each value under its path. They are never sent on.
+//! Those parts are the headers that the source does not keep, and the fields outside of a batch element, such as `../../shop`.
+//! Admission stores the values with the payload, as a JSON object whose keys are their paths. They are never sent to a destination.
 
 use std::fmt::Write as _;
 
@@ -20,7 +20,7 @@ pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
 pub(crate) struct ContextPaths(Vec<ValueSource>);
 
 impl ContextPaths {
-    /// `mark` has the paths of the mark that the source's `environment` reads.
+    /// Collects the paths that have to be stored. `mark` has the paths that say whether an event is live or a test.
     pub(crate) fn of(effects: &[Effect], mark: &[ValueSource], kept: &KeptHeaders) -> Self {
         let mut paths = mark.to_vec();
         paths.retain(|place| matches!(place, ValueSource::Above(..)));
@@ -41,7 +41,7 @@ impl ContextPaths {
         Self(paths)
     }
 
-    /// Reads the values from a request. Each is stored as `[value]`, or as `[]` if it is too long.
+    /// Reads the values from a request, and returns the JSON to store. Each value is `[value]`, or `[]` if it is too long.
     pub(crate) fn capture(&self, lookup: &FieldReader<'_>) -> Option<String> {
         let mut members = String::new();
         for place in &self.0 {
@@ -61,12 +61,13 @@ impl ContextPaths {
     }
 }
 
-/// Finds a stored value. The inner `None` means that it was too long.
+/// Finds a stored value. Returns `Some(None)` if the request had the value, but it was too long to store.
 pub(crate) fn find<'j, 'a>(
     context: &'j Json<'a>,
     place: &ValueSource,
 ) -> Option<Option<&'j Json<'a>>> {
-    let (Json::Object(members), name) = (context, place.to_string()) else {
+    let name = place.to_string();
+    let Json::Object(members) = context else {
         return None;
     };
     match members
@@ -78,7 +79,7 @@ pub(crate) fn find<'j, 'a>(
     }
 }
 
-/// Says why the request's value at a path never reaches an effect, if that is so.
+/// Returns why the value at a path is never stored with an event, or `None` if it can be.
 pub(super) fn never_stored(path: &ValuePath, kept: &KeptHeaders) -> Option<&'static str> {
     path.places().iter().find_map(|place| match place {
         ValueSource::Query(_) | ValueSource::Tail(_) | ValueSource::Count(..) => {

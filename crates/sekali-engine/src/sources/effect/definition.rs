@@ -1,8 +1,8 @@
 //! An effect as written in the config file, and the settings of its kind.
 //!
 //! [`EffectDefinition`] accepts the keys of all kinds. Serde's own tagged enums would buffer the table until they find
-//! `kind`, and an error would then lose its line. Each kind takes its keys out of the definition, so a key that is left
-//! does not apply to it.
+//! `kind`, and an error would then lose its line number. Each kind takes its keys out of a copy of the definition. Any key that
+//! is left over does not apply to that kind, and is an error.
 
 use std::collections::BTreeMap;
 use std::mem::take;
@@ -56,7 +56,7 @@ pub(super) enum ActionSettings {
     Message(MessageSettings),
 }
 
-/// Declares [`EffectDefinition`] with these keys of single kinds, so that none can be left out of the search for leftovers.
+/// Declares [`EffectDefinition`] with the keys that only some kinds have. It also generates `leftover`, so that cannot miss a key.
 macro_rules! effect_definition {
     ($($key:ident: $type:ty,)*) => {
         /// One `[[source.effect]]`. The settings of each kind document the keys that it takes.
@@ -119,25 +119,25 @@ effect_definition! {
 }
 
 impl EffectDefinition {
-    /// Returns the table that it names.
+    /// Returns the value of `table`.
     #[doc(hidden)]
     pub fn table(&self) -> Option<&str> {
         self.table.as_deref()
     }
 
-    /// Returns the destination that it names.
+    /// Returns the value of `to`.
     #[doc(hidden)]
     pub fn destination(&self) -> Option<&str> {
         self.to.as_deref()
     }
 
-    /// Returns the columns that it maps, besides the key.
+    /// Returns the columns that the effect maps, besides the key.
     #[doc(hidden)]
     pub fn columns(&self) -> &BTreeMap<String, ColumnDefinition> {
         &self.columns
     }
 
-    /// Lists the tables in which its key, parent and columns look rows up.
+    /// Lists the tables that the lookups in `key`, `parent` and `columns` search.
     #[doc(hidden)]
     pub fn looked_up(&self) -> impl Iterator<Item = &str> {
         let columns = self.columns.values().map(|column| &column.value);
@@ -145,7 +145,7 @@ impl EffectDefinition {
         values.filter_map(|value| Some(&*value.lookup.as_ref()?.table))
     }
 
-    /// Returns the settings of its kind, or names a key that belongs to another kind.
+    /// Returns the settings of the effect's kind. Fails if a key is set that belongs to another kind.
     pub(super) fn action(&self) -> Result<ActionSettings, String> {
         let mut keys = self.clone();
         let action = match self.kind {
@@ -215,6 +215,8 @@ impl EffectDefinition {
                 follow_states: keys.follow_states.take(),
             }),
         };
+
+        // `accept_fetched` is read from the definition itself. For the kinds that allow it, mark it as taken.
         if matches!(self.kind, EffectKindName::Sql | EffectKindName::Message) {
             keys.accept_fetched = false;
         }
@@ -251,6 +253,7 @@ impl EffectDefinition {
         {
             return format!("{kind} {target}");
         }
+
         let keywords = ["into", "from", "or", "ignore", "only"];
         let mut words = self
             .statements

@@ -47,7 +47,7 @@ pub(crate) enum FilterError {
 }
 
 impl FilterError {
-    /// Turns it into the failure of its event. `subject` names the effect or its key.
+    /// Converts the error into the failure of its event. `subject` names the effect or the setting that has the filter.
     pub(super) fn of(&self, subject: &str) -> Failure {
         let is_permanent = matches!(self, Self::Failed(_));
         Failure {
@@ -78,6 +78,7 @@ impl Filter {
         let functions = jaq_core::funs()
             .chain(jaq_std::funs())
             .chain(jaq_json::funs());
+
         let arena = Arena::default();
         let program = File {
             code: text,
@@ -97,6 +98,7 @@ impl Filter {
                     .collect();
                 format!("{text}: {} is not known to jq", names.join(", "))
             })?;
+
         Ok(Self {
             text: text.to_owned(),
             filter: Arc::new(filter),
@@ -139,7 +141,7 @@ impl Filter {
         sandbox::run(self, FilterOutput::Json, body)
     }
 
-    /// Returns the output of a preset's own filter, which needs no limits.
+    /// Returns the output of a filter that comes with a preset. Such a filter needs no limits, so it runs in this process.
     pub(crate) fn write_in_process(&self, body: &[u8]) -> Result<Vec<u8>, String> {
         self.evaluate(FilterOutput::Json, body)
     }

@@ -1,4 +1,10 @@
-//! The `follow_states` of a message effect. It reads from each event what the preset's objects say about states and payment attempts.
+//! The `follow_states` of a message effect, which orders the events for an application's `latest` handlers by their states.
+//!
+//! The source's preset says which objects have states and payment attempts, and where an event has them. This module reads those
+//! values from each event. `sekali_order` then decides which event the handlers end with, by the same rules as for a row with `states`.
+//!
+//! Example: attempt `a` of an order is paid, and a day later its attempt `b` expires. By time alone, a `latest` handler would end with
+//! the expiry. With `follow_states`, the paid attempt wins, so the handler ends with the payment.
 
 use std::sync::Arc;
 
@@ -15,6 +21,7 @@ use super::value::ValueReader;
 use super::{EventField, FieldRef, ValueDefinition, ValuePath, ValuePaths};
 use crate::sources::mapping::Mapping;
 
+/// The value of `follow_states` in the config file.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(
     untagged,
@@ -22,26 +29,25 @@ use crate::sources::mapping::Mapping;
     expecting = "write true, false, or { order_id = \"/path/of/the/id\" }"
 )]
 pub(crate) enum FollowDefinition {
+    /// `true` follows states, with the preset's id of the order. `false` does not, and silences the warning of `check`.
     Switch(bool),
     /// Follows states, and says where events have the id of the order that their payment attempt belongs to.
-    ByOrder {
-        order_id: ValueDefinition,
-    },
+    ByOrder { order_id: ValueDefinition },
 }
 
-/// An object of the preset that has states.
+/// An object of the preset that has states, with the paths at which its events have them.
 #[derive(Clone, Debug)]
 pub(super) struct FollowedObject {
     name: String,
-    /// The patterns of the event types that carry it. Empty if all do.
+    /// The patterns of the event types that carry the object. Empty if all do.
     changed: Vec<String>,
-    /// Those of the types that delete it.
+    /// The patterns of the event types that delete the object.
     ended: Vec<String>,
-    /// Tells it from other objects that those types carry.
+    /// Distinguishes the object from others that the same event types carry. It has a value only for this object.
     condition: Option<ValueDefinition>,
     state: ValueDefinition,
     attempt: Option<ValueDefinition>,
-    /// `None` if the entity is the order.
+    /// Where an event has the id of its order. `None` if the event's entity is the order.
     order_id: Option<ValueDefinition>,
     states: Arc<States>,
 }
@@ -61,6 +67,7 @@ impl FollowDefinition {
         if order_id.is_some_and(|id| id.lookup.is_some() || id.minor_units.is_some()) {
             return Err("order_id takes no lookup and no minor_units".into());
         }
+
         let mut objects = Vec::new();
         for (name, object) in &payloads.objects {
             if let Some(states) = &object.states
@@ -72,19 +79,26 @@ impl FollowDefinition {
                 }
             }
         }
+
         if objects.is_empty() {
             return Err(
                 "no preset knows states of the events that this effect sends; remove the key"
                     .into(),
             );
-        } else if order_id.is_some() && objects.iter().all(|object| object.attempt.is_none()) {
-            return Err("order_id needs payment attempts, and these events have none; write follow_states = true".into());
+        }
+        let has_attempts = objects.iter().any(|object| object.attempt.is_some());
+        if order_id.is_some() && !has_attempts {
+            return Err(
+                "order_id needs payment attempts, and these events have none; \
+                 write follow_states = true"
+                    .into(),
+            );
         }
         Ok(objects)
     }
 }
 
-/// Returns the optional value at a preset's paths. One that starts with a dot is a jq filter.
+/// Creates an optional value from paths as a preset writes them. There, a path that starts with a dot is a jq filter.
 fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
     let parse = |path: &String| {
         if path.starts_with('.') {
@@ -97,35 +111,50 @@ fn preset_value(paths: &[String]) -> Result<ValueDefinition, String> {
     Ok(ValueDefinition::new(ValuePaths(paths), true))
 }
 
+/// Like [`preset_value`], for a single path that the preset may lack.
+fn optional_preset_value(path: Option<&String>) -> Result<Option<ValueDefinition>, String> {
+    path.map(|path| preset_value(std::slice::from_ref(path)))
+        .transpose()
+}
+
 impl FollowedObject {
     fn build(
         name: &str,
         object: &PayloadObject,
         states: &PayloadStates,
-        own_order_id: Option<&ValueDefinition>,
+        configured_order_id: Option<&ValueDefinition>,
     ) -> Result<Self, String> {
-        let value = |path: Option<&String>| {
-            path.map(|path| preset_value(std::slice::from_ref(path)))
-                .transpose()
-        };
+        // The user's `order_id` says which payment attempts belong together, so it replaces the preset's only for an object that
+        // has attempts.
+        //
+        // Example: with `{ order_id = "/metadata/order" }`, two payments that have the same value there are attempts at one order.
+        // If one is paid and the other fails later, the handlers end with the paid one.
         let entity_id = [ValuePath::Field(FieldRef::Event(EventField::EntityId))];
-        let order_id = match own_order_id {
-            Some(own) if states.attempt.is_some() => (own.from.0 != entity_id).then(|| own.clone()),
-            _ => value(states.order_id.as_ref().or(object.key.as_ref()))?,
+        let order_id = match configured_order_id {
+            Some(configured) if states.attempt.is_some() => {
+                let entity_is_order = configured.from.0 == entity_id;
+                if entity_is_order {
+                    None
+                } else {
+                    Some(configured.clone())
+                }
+            }
+            _ => optional_preset_value(states.order_id.as_ref().or(object.key.as_ref()))?,
         };
+
+        // `select` has no output if the condition is false, so the value is missing for any other object.
+        let condition = object
+            .condition
+            .as_ref()
+            .map(|filter| format!(". | select({filter}) | true"));
+
         Ok(Self {
             name: name.to_owned(),
             changed: object.changed.clone(),
             ended: object.ended.clone(),
-            condition: value(
-                object
-                    .condition
-                    .as_ref()
-                    .map(|filter| format!(". | select({filter}) | true"))
-                    .as_ref(),
-            )?,
+            condition: optional_preset_value(condition.as_ref())?,
             state: preset_value(&states.state)?,
-            attempt: value(states.attempt.as_ref())?,
+            attempt: optional_preset_value(states.attempt.as_ref())?,
             order_id,
             states: Arc::new(States {
                 order: states.order.clone(),
@@ -136,26 +165,40 @@ impl FollowedObject {
         })
     }
 
-    /// Follows another form of the object's events. Returns `None` if they would not reach the same handlers and order.
+    /// Like [`Self::build`], for the event types that report the object in another form, with their own paths.
+    ///
+    /// Returns `None` if the form is another object, or lacks the id of the order. Its events would then not reach the same
+    /// handlers and the same order.
     fn of_form(
         name: &str,
         object: &PayloadObject,
         form: &PayloadForm,
-        own_order_id: Option<&ValueDefinition>,
+        configured_order_id: Option<&ValueDefinition>,
     ) -> Result<Option<Self>, String> {
-        let mut usual_order_id = object.states.iter().flat_map(|states| &states.order_id);
-        if form.is_other_object || usual_order_id.any(|place| form.place(object, place).is_none()) {
+        if form.is_other_object {
             return Ok(None);
         }
-        let mut own = object.clone();
-        own.changed.clone_from(&form.changed);
-        own.condition.clone_from(&form.condition);
-        form.states(object)
-            .map(|states| Self::build(name, &own, &states, own_order_id))
-            .transpose()
+        let usual_order_id = object
+            .states
+            .as_ref()
+            .and_then(|states| states.order_id.as_ref());
+        let lacks_order_id = usual_order_id.is_some_and(|path| form.place(object, path).is_none());
+        if lacks_order_id {
+            return Ok(None);
+        }
+        let Some(states) = form.states(object) else {
+            return Ok(None);
+        };
+
+        let mut object_in_form = object.clone();
+        object_in_form.changed.clone_from(&form.changed);
+        object_in_form.condition.clone_from(&form.condition);
+        Self::build(name, &object_in_form, &states, configured_order_id).map(Some)
     }
 
-    /// Returns whether its events need more than their usual sort keys.
+    /// Returns whether the object's events need more than their usual sort keys.
+    ///
+    /// They do not if there are no payment attempts to choose from, and the source already breaks ties by the object's state.
     pub(super) fn is_needed(&self, mapping: &Mapping) -> bool {
         self.attempt.is_some() || !mapping.orders_ties_by_state(&self.name)
     }
@@ -168,7 +211,7 @@ impl FollowedObject {
             .chain([&self.state])
     }
 
-    /// Reads an event's report to a destination. Returns `None` if the event does not carry this object.
+    /// Reads the payment update that an event has for the destination `to`. Returns `None` if the event does not carry this object.
     pub(super) fn plan(
         &self,
         reader: &ValueReader<'_, '_>,
@@ -180,40 +223,63 @@ impl FollowedObject {
                 .iter()
                 .any(|pattern| matches_pattern(pattern, &event.event_type))
         };
-        let is_ended = has_type(&self.ended);
-        if !(is_ended || self.changed.is_empty() || has_type(&self.changed)) {
+        let is_deletion = has_type(&self.ended);
+        let type_carries_object = is_deletion || self.changed.is_empty() || has_type(&self.changed);
+        if !type_carries_object {
             return Ok(None);
         }
+
         let read = |name, value: Option<&ValueDefinition>| match value {
             Some(value) => Ok::<_, Failure>(reader.setting(name, value)?.into_text()),
             None => Ok(None),
         };
-        if self.condition.is_some()
-            && read("the kind of object", self.condition.as_ref())?.is_none()
+        if let Some(condition) = &self.condition
+            && read("the kind of object", Some(condition))?.is_none()
         {
             return Ok(None);
         }
-        // A deletion is ordered by its time alone, as for a row.
-        let state = read("the state", (!is_ended).then_some(&self.state))?;
-        let attempt = read("the payment attempt", self.attempt.as_ref())?;
-        if self.attempt.is_some() && attempt.is_none() && state.is_none() {
+
+        // A deletion is ordered by its time alone, as for a row, so the state in its payload is not read.
+        //
+        // Example: a subscription is deleted at 10:05, and its update of 10:00 arrives afterwards. The handlers end with the
+        // deletion, whichever states the two payloads have.
+        let state = if is_deletion {
+            None
+        } else {
+            read("the state", Some(&self.state))?
+        };
+        let attempt_id = read("the payment attempt", self.attempt.as_ref())?;
+
+        // An event with neither an attempt nor a state says nothing about a payment.
+        let has_attempts = self.attempt.is_some();
+        if has_attempts && attempt_id.is_none() && state.is_none() {
             return Ok(None);
         }
+
         let order_id = read("follow_states.order_id", self.order_id.as_ref())?;
-        let attempt = attempt.map_or_else(String::new, |id| attempt_digest(reader, Some(&id)));
+        let attempt = match attempt_id {
+            Some(id) => attempt_digest(reader, Some(&id)),
+            None => String::new(),
+        };
         let planned = planned_state(&self.states, attempt, state);
+
         let entity = EntityKey {
             source: event.source.as_str().into(),
             scope: event.scope.clone(),
             entity_type: event.entity_type.clone(),
             entity_id: event.entity_id.clone(),
         };
-        // An empty id would make one order of all events that have none.
-        let order = order_id.as_deref().filter(|id| !id.is_empty());
+
+        // An empty id counts as none, and the event's entity is then the order. Otherwise all events without an id would be
+        // attempts at one order.
+        //
+        // Example: two buyers' payments both have "" as their order's id. One is paid, and the other fails. As one order, the paid
+        // one would win, and the `latest` handlers would skip the failure.
+        let order_id = order_id.as_deref().filter(|id| !id.is_empty());
         Ok(HandlerStateUpdate::new(
             to.clone(),
             &entity,
-            order.map(|id| (&*self.name, id)),
+            order_id.map(|id| (&*self.name, id)),
             self.states.clone(),
             planned,
         ))

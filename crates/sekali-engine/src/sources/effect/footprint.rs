@@ -1,10 +1,10 @@
-//! Which tables and columns an effect writes, as far as its configuration shows. Triggers and functions are not followed.
+//! Finds the tables and columns that an effect writes, as far as its configuration shows. Triggers and functions are not followed.
 
 use sekali_db::{ChangeKind, is_same_table};
 
 use super::{Effect, Statements, ValuePath};
 
-/// A column to which an effect gives its value.
+/// A column to which an effect gives a value.
 #[derive(Clone, Copy, Debug)]
 pub struct GivenColumn<'e> {
     /// The table, as the effect names it.
@@ -20,7 +20,7 @@ pub struct GivenColumn<'e> {
 pub enum ColumnValue<'e> {
     /// From the event.
     Event,
-    /// It is a new UUID.
+    /// From a new UUID.
     Random,
     /// From a row of another table.
     LookedUp {
@@ -32,7 +32,7 @@ pub enum ColumnValue<'e> {
 }
 
 impl Effect {
-    /// Lists the tables that it writes. One may be listed twice.
+    /// Lists the tables that the effect writes. A table may be listed twice.
     #[doc(hidden)]
     pub fn written_tables(&self) -> impl Iterator<Item = &str> {
         let changes = self.all_statements().flat_map(Statements::changes);
@@ -42,7 +42,7 @@ impl Effect {
             .chain(changes.map(|change| &*change.qualified))
     }
 
-    /// Returns whether it may write a column, or with `None`, create or delete a row.
+    /// Returns whether the effect may write a column. If `column` is `None`, returns whether it may create or delete a row.
     #[doc(hidden)]
     pub fn may_write(&self, table: &str, column: Option<&str>) -> bool {
         let is_column = |name: &str| column.is_some_and(|column| column.eq_ignore_ascii_case(name));
@@ -53,10 +53,12 @@ impl Effect {
             is_same_table(row.write.table(), table)
                 && (creates_or_deletes || names.any(|name| is_column(name)))
         });
+
         let by_transition = self
             .transition()
             .and_then(|transition| transition.column.as_ref())
             .is_some_and(|state| is_same_table(state.table(), table) && is_column(state.column()));
+
         let by_statement = self
             .all_statements()
             .flat_map(Statements::changes)
@@ -67,10 +69,11 @@ impl Effect {
                         ChangeKind::Insert | ChangeKind::Delete => true,
                     }
             });
+
         by_row || by_transition || by_statement
     }
 
-    /// Returns whether one of its statements may give a value to the column that has this name and position.
+    /// Returns whether one of the effect's statements may give a value to the column that has this name and position in its table.
     #[doc(hidden)]
     pub fn sets_by_statement(&self, table: &str, column: &str, position: usize) -> bool {
         let mut statements = self.all_statements().flat_map(Statements::all);
@@ -82,7 +85,7 @@ impl Effect {
         })
     }
 
-    /// Lists the columns that it maps, and those that its inserts give a parameter.
+    /// Lists the columns that the effect maps, and those that its `insert` statements fill with a parameter.
     #[doc(hidden)]
     pub fn given_columns(&self) -> Vec<GivenColumn<'_>> {
         let mut given = Vec::new();

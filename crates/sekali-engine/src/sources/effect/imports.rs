@@ -1,4 +1,7 @@
-//! What an effect does with an imported object: whether it runs, and which of its columns say anything about that object.
+//! Decides what an effect does with an imported object: whether it runs, and which of its columns describe that object.
+//!
+//! `sekali import` reads an object from the provider's API, and wraps it in an envelope so that it looks like a webhook. Some values
+//! in that envelope are made up, and say nothing about the object.
 
 use std::collections::BTreeSet;
 
@@ -11,19 +14,21 @@ use serde::{Deserialize, Serialize};
 use super::value::{AsCell, FoundValue, ValueReader, in_document};
 use super::{Effect, EventField, FieldRef, ValueDefinition, ValuePath};
 
-/// What an imported object leaves alone. It is the context of its event, so that replays and rebuilds do the same.
+/// The tables and columns that an imported object must not write.
+///
+/// The mask is stored as the context of the object's event, so that replays and rebuilds write the same.
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ImportWriteMask {
-    /// The tables that it does not write.
+    /// The tables that the object does not write.
     pub skipped_tables: BTreeSet<String>,
-    /// The columns that keep their values, each after its table.
+    /// The columns that keep their values, as `(table, column)`.
     pub kept_columns: BTreeSet<(String, String)>,
-    /// The tables in which it only creates rows. A missing field has nothing to clear there.
+    /// The tables in which the object only creates rows. A missing field has no stored value to clear there.
     pub new_tables: BTreeSet<String>,
 }
 
 impl ImportWriteMask {
-    /// Reads that of an event. It is empty unless the event is an imported object.
+    /// Reads the mask of an event. It is empty unless the event is an imported object.
     pub(crate) fn of(event: &ClaimedEvent) -> Self {
         match &event.context {
             Some(json) if event.position.is_import() => {
@@ -33,7 +38,7 @@ impl ImportWriteMask {
         }
     }
 
-    /// Returns the context to store, unless it is empty.
+    /// Returns the context to store, or `None` if the mask is empty.
     pub fn to_context(&self) -> Option<String> {
         (*self != Self::default()).then(|| serde_json::json!(self).to_string())
     }
@@ -41,20 +46,20 @@ impl ImportWriteMask {
     pub(super) fn keeps(&self, table: &str, column: &str) -> bool {
         self.kept_columns
             .iter()
-            .any(|own| own.0 == table && own.1 == column)
+            .any(|(kept_table, kept_column)| kept_table == table && kept_column == column)
     }
 }
 
-/// Which part of an event's body is the object, as opposed to what Sekali has made up around it.
+/// Says which part of an imported event's body is the object, and which is the envelope that Sekali has put around it.
 #[derive(Clone, Debug, Default)]
 pub struct ObjectForm {
     /// The pointer to the object.
     pub at: String,
-    /// The pointers of the fields that differ anyway.
+    /// The pointers of the fields that may differ between two reads of the same state.
     pub volatile: Vec<String>,
-    /// The pointers of the envelope's other members. Those that are not volatile follow from the object, as its tenant does.
+    /// The pointers of the envelope's other members. Those that are not volatile are derived from the object, such as its tenant.
     pub members: Vec<String>,
-    /// Whether the event's type follows from the object, as one of its fields or as its deletion.
+    /// Whether the event's type is derived from the object: from one of its fields, or from its deletion.
     pub has_type: bool,
 }
 
@@ -78,7 +83,7 @@ impl ObjectForm {
             })
     }
 
-    /// Returns whether a value may be another in each read.
+    /// Returns whether a value may differ each time the object is read.
     pub fn varies(&self, value: &ValueDefinition) -> bool {
         value.from.0.iter().any(|path| match path {
             ValuePath::Field(FieldRef::Event(field)) => is_of_one_event(*field),
@@ -105,7 +110,7 @@ impl ObjectForm {
 }
 
 impl ValueDefinition {
-    /// Returns whether it is a literal, so that only an event's type decides it.
+    /// Returns whether the value is a literal. Only an event's type then decides whether it is written.
     pub fn is_constant(&self) -> bool {
         matches!(
             self.from.0.first().and_then(ValuePath::place),
@@ -115,12 +120,17 @@ impl ValueDefinition {
 }
 
 impl ValueReader<'_, '_> {
-    /// Returns whether an imported object has none of the fields that a value's filter reads. For jq, a missing field is null.
+    /// Returns whether the event is an imported object that has none of the fields that the value's jq filter reads.
+    ///
+    /// For jq, a missing field is null. So the filter's output cannot show whether the field was cleared, or is not in the object.
     pub(super) fn lacks_input(&self, value: &ValueDefinition) -> bool {
-        let ([ValuePath::Jq(filter)], true) = (&value.from.0[..], self.event.position.is_import())
-        else {
+        let [ValuePath::Jq(filter)] = &value.from.0[..] else {
             return false;
         };
+        if !self.event.position.is_import() {
+            return false;
+        }
+
         let is_missing = |path: &str| {
             let (document, steps) = match path.strip_prefix("$item") {
                 Some(steps) => (self.item.map(|item| item.json), steps),
@@ -135,6 +145,7 @@ impl ValueReader<'_, '_> {
                 )
             })
         };
+
         // In `.data.object | .email`, the first stage says where the paths of the next one start.
         let mut start = String::new();
         for stage in filter.text().split('|') {
@@ -146,6 +157,8 @@ impl ValueReader<'_, '_> {
             if !paths.is_empty() && paths.iter().all(|path| is_missing(&whole(path))) {
                 return true;
             }
+
+            // The next stage can be followed only if this one is nothing but a path.
             if paths != [stage.trim()] {
                 break;
             }
@@ -174,6 +187,7 @@ fn is_within(inner: &str, outer: &str) -> bool {
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
+/// Returns whether a field differs from one event to the next, even if both show the same state.
 fn is_of_one_event(field: EventField) -> bool {
     matches!(
         field,
@@ -182,7 +196,9 @@ fn is_of_one_event(field: EventField) -> bool {
 }
 
 impl Effect {
-    /// Returns whether an imported object runs it. A table with a row for each event is a log, which gets none.
+    /// Returns whether the effect runs for an imported object.
+    ///
+    /// Only an ordered row effect does. If its key names the event, the table is a log with a row for each event, and is not written.
     ///
     /// `event_id` has the paths of an event's id.
     #[doc(hidden)]
@@ -197,7 +213,8 @@ impl Effect {
             .into_iter()
             .chain(parent)
             .flat_map(|key| key.values());
-        // An object does not say what has changed.
+
+        // An object shows only its present state, so it cannot meet a condition on what has changed.
         let asks_for_change = self
             .condition()
             .is_some_and(|text| text.contains("previous_attributes"));
@@ -206,7 +223,7 @@ impl Effect {
             && !values.any(|value| value.paths().any(names_event))
     }
 
-    /// Returns whether it acts only if it changes a row itself. After an import has made that change, it would do nothing.
+    /// Returns whether the effect acts only if it changes a row itself. If an import has made that change, the effect does nothing.
     #[doc(hidden)]
     pub fn acts_on_change(&self) -> bool {
         self.transition().is_some()
@@ -215,9 +232,10 @@ impl Effect {
                 .is_some_and(|statements| statements.all().len() > 1)
     }
 
-    /// Finds the column that gets an object's id, which is at `path`. The search also has the literals of the key, which are returned.
+    /// Finds the column that gets an object's id, which is at `path`. `is_entity` says whether that id is also the entity's id.
     ///
-    /// `is_entity` says whether that id is the entity's.
+    /// Returns a finder for the object's row, and the literals of the effect's key.
+    /// The finder takes those literals, followed by the id.
     #[doc(hidden)]
     pub fn id_column(&self, path: &str, is_entity: bool) -> Option<(RowFinder, Vec<Cell>)> {
         let row = self.row()?;
@@ -225,13 +243,14 @@ impl Effect {
             value.lookup.is_none()
                 && match value.from.0.first() {
                     Some(ValuePath::Field(FieldRef::Event(EventField::EntityId))) => is_entity,
-                    other => other.is_some_and(|own| own.to_string() == path),
+                    first => first.is_some_and(|first| first.to_string() == path),
                 }
         };
         let (id, _) = row
             .names()
             .zip(row.columns())
             .find(|(_, value)| is_id(value))?;
+
         let mut names = Vec::new();
         let mut literals = Vec::new();
         for (name, value) in &row.key.columns {
@@ -242,6 +261,7 @@ impl Effect {
                 literals.push(Cell::Text(text.clone()));
             }
         }
+
         let keys = names
             .into_iter()
             .chain([id])
@@ -252,7 +272,7 @@ impl Effect {
         ))
     }
 
-    /// Returns whether an event may run it, whatever its type.
+    /// Returns whether the event's `allowed_effects` let this effect run. It does not check the event's type.
     pub(crate) fn is_allowed(&self, event: &ClaimedEvent, event_id: &[ValueSource]) -> bool {
         let is_skipped = || {
             self.key().is_some_and(|key| {

@@ -1,4 +1,6 @@
-//! The identity of a row: its table and the values of a key. It is known before any lookup.
+//! Keys and lookups, by which an effect identifies a row.
+//!
+//! A row's identity is its table and the values that the event has for the key. So it is known before any lookup has run.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -40,17 +42,17 @@ impl ColumnLookup {
         })))
     }
 
-    /// Returns the table that it searches.
+    /// Returns the table that the lookup searches.
     pub fn table(&self) -> &str {
         self.finder.key().table()
     }
 
-    /// Returns the column by which it searches.
+    /// Returns the column that is compared with the value.
     pub fn by(&self) -> &str {
         &self.finder.key().columns().keys[0]
     }
 
-    /// Returns the row that it would find for a value.
+    /// Returns the identity of the row that the lookup would find for a value.
     pub async fn identify(
         &self,
         conn: &mut Conn<'_>,
@@ -63,7 +65,7 @@ impl ColumnLookup {
         })
     }
 
-    /// Returns the one spelling of a value that is looked up.
+    /// Returns the canonical text of a value that is looked up, so that two spellings of one value identify the same row.
     pub(super) async fn spell(
         &self,
         conn: &mut Conn<'_>,
@@ -78,16 +80,16 @@ impl ColumnLookup {
             .spell(0, value))
     }
 
-    /// Says which row a value names, for messages.
+    /// Describes the row that a value identifies, for messages.
     pub fn describe(&self, value: &Cell) -> String {
         format!("row in {} whose {} is {value}", self.table(), self.by())
     }
 }
 
-/// The lookup of each of some values, if it has one.
+/// For each value of a row or a statement, its lookup if it has one.
 pub(crate) type ColumnLookups = [Option<Arc<ColumnLookup>>];
 
-/// Lists the checks of lookups, each with the path of its setting. `names` has the path of each value.
+/// Lists the schema checks of lookups, each with the path of its setting. `names` has the setting of each value.
 pub(super) fn lookup_checks(
     names: impl Iterator<Item = String>,
     lookups: &ColumnLookups,
@@ -101,7 +103,7 @@ pub(super) fn lookup_checks(
 }
 
 impl ValueDefinition {
-    /// Returns whether every event has the same value for it.
+    /// Returns whether the value is a literal, and so the same for every event.
     pub(super) fn is_literal(&self) -> bool {
         matches!(
             self.from.0[..],
@@ -113,12 +115,12 @@ impl ValueDefinition {
 /// The key by which an effect names a row.
 #[derive(Clone, Debug)]
 pub struct RowKey {
-    /// Its shape.
+    /// The table and the column names, in a normalized form.
     pub shape: Arc<KeyShape>,
-    /// Its columns, in the order of an event's values.
+    /// The key's columns, in the order in which an event's values are read.
     pub columns: Vec<(String, ValueDefinition)>,
     pub(crate) lookups: Vec<Option<Arc<ColumnLookup>>>,
-    /// The index of each column of the shape.
+    /// For each column of the shape, which sorts them by name, its index in `columns`.
     sorted: Vec<usize>,
     /// See [`EffectKey::constants`].
     constants: Option<Vec<bool>>,
@@ -140,10 +142,13 @@ impl RowKey {
                 "{name}: a new UUID never finds a row; name the row by a value of the event, and fill {name} in columns, with insert_only = true"
             ));
         }
+
         let lookups: Vec<_> = columns
             .iter()
             .map(|(_, value)| ColumnLookup::of(value))
             .collect::<Result<_, _>>()?;
+
+        // The shape sorts the columns by name, so that two effects with the same columns have the same shape.
         let mut sorted: Vec<usize> = (0..columns.len()).collect();
         sorted.sort_by_key(|index| columns[*index].0.to_ascii_lowercase());
         let names = sorted
@@ -153,6 +158,7 @@ impl RowKey {
             value.lookup.is_none() && !value.paths().any(ValuePath::reads_item)
         };
         let constants = sorted.iter().map(|index| columns[*index].1.is_literal());
+
         Ok(Self {
             constants: columns.iter().all(is_plain).then(|| constants.collect()),
             shape: Arc::new(KeyShape {
@@ -166,7 +172,7 @@ impl RowKey {
         })
     }
 
-    /// Validates the `table` and `key` of an effect that has no write of its own. Also returns what finds the row.
+    /// Validates the `table` and `key` of an effect that generates no write, such as `sql`. Also returns a finder for the row.
     pub(super) fn with_finder(
         table: &str,
         key: &BTreeMap<String, ValueDefinition>,
@@ -207,7 +213,7 @@ impl RowKey {
         )
     }
 
-    /// Identifies the row whose key starts `cells`. Returns `None` if the whole key is null, since that names no row.
+    /// Identifies the row whose key is at the start of `cells`. Returns `None` if the whole key is null, since that names no row.
     pub async fn identify(
         &self,
         conn: &mut Conn<'_>,
@@ -238,7 +244,7 @@ impl RowKey {
         cells
     }
 
-    /// Returns it as the order sees it.
+    /// Returns the key in the form that `sekali_order` takes.
     pub(crate) fn for_order(&self) -> EffectKey<'_> {
         EffectKey {
             table: self.table(),
@@ -248,14 +254,19 @@ impl RowKey {
         }
     }
 
-    /// Returns whether it has one column, and that is read from `value`'s path. `entity_id` lists the paths of the entity's id.
+    /// Returns whether the key has one column, which is read from the same path as `value`.
+    ///
+    /// `entity_id` lists the paths of the entity's id. Each of them counts as the same path as `event:entity_id`.
     pub(crate) fn is_read_like(&self, value: &ValueDefinition, entity_id: &[ValueSource]) -> bool {
         let is_entity_id = |value: &ValueDefinition| match &value.from.0[..] {
             [ValuePath::Field(FieldRef::Event(field))] => *field == EventField::EntityId,
             [ValuePath::Field(FieldRef::Place(place))] => entity_id.contains(place),
             _ => false,
         };
-        matches!(&self.columns[..], [(_, own)] if own.from == value.from || (is_entity_id(own) && is_entity_id(value)))
+        let [(_, key)] = &self.columns[..] else {
+            return false;
+        };
+        key.from == value.from || (is_entity_id(key) && is_entity_id(value))
     }
 }
 

@@ -45,7 +45,7 @@ pub struct PlannedMessage {
     pub(crate) body: Option<Vec<u8>>,
     /// Why the message can never be sent. Its event is still applied.
     pub(crate) problem: Option<String>,
-    /// What the event reports, if the destination's handlers follow its states.
+    /// The event's payment update, if the destination's handlers follow states.
     pub(crate) followed: Option<HandlerStateUpdate>,
 }
 
@@ -93,20 +93,20 @@ impl MessageEffect {
         self.transform.is_some() || paths.any(|path| path.place().is_some())
     }
 
-    /// Names a key that has no meaning for an application's handlers, if it has one.
-    pub(super) fn key_unfit_for_app(&self) -> Option<&'static str> {
+    /// Returns the name of a key that is set, but does not apply to a destination with `kind = "app"`.
+    pub(super) fn key_unsupported_by_app(&self) -> Option<&'static str> {
         let transform = self.transform.as_ref().map(|_| "transform");
         transform.or(self.topic.as_ref().map(|_| "topic"))
     }
 
-    /// Lists the values that it reads.
+    /// Lists the values that the effect reads.
     pub(super) fn values(&self) -> impl Iterator<Item = &ValueDefinition> {
         let of_states = self.followed.iter().flat_map(FollowedObject::values);
         self.topic_values().chain(of_states)
     }
 
-    /// Reads what an event reports about the first followed object that it carries.
-    pub(super) fn report(
+    /// Reads an event's payment update, for the first followed object that the event carries.
+    pub(super) fn payment_update(
         &self,
         reader: &ValueReader<'_, '_>,
     ) -> Result<Option<HandlerStateUpdate>, Failure> {
@@ -163,7 +163,8 @@ impl MessageEffect {
 
 impl Topic {
     fn parse(text: &str) -> Result<Self, String> {
-        let (mut parts, mut rest) = (Vec::new(), text);
+        let mut parts = Vec::new();
+        let mut rest = text;
         while let Some((before, source)) = rest.split_once('{') {
             let (source, after) = source
                 .split_once('}')
@@ -196,6 +197,7 @@ impl Topic {
                 }
             }
         }
+
         if out.contains(char::is_control) {
             return Err("topic: it has control characters".to_owned());
         }

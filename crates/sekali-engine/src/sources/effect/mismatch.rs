@@ -1,6 +1,7 @@
-//! Decides whether an event lacks what its upserts and updates read, although none of them fails. It runs no filter.
+//! Detects a *mismatch*: an event that lacks the fields that its upserts and updates read, although none of them fails.
 //!
-//! A partial update and a payload of another form can look alike, so the words of the event's type decide between them.
+//! That usually means that the payload has another form than the effect expects. But a partial update lacks fields too, so the words
+//! in the event's type decide between the two. No jq filter runs here.
 
 use sekali_db::Cell;
 use sekali_model::event::ClaimedEvent;
@@ -12,7 +13,7 @@ use crate::sources::mapping::FieldReader;
 
 /// An event with one of these words in its type may have only the fields that changed.
 const PARTIAL: [&str; 5] = ["updat", "chang", "edit", "patch", "modif"];
-/// An event with one of these may have only an id.
+/// An event with one of these words in its type may have nothing but an id.
 const BARE: [&str; 7] = [
     "delet", "remov", "destroy", "archiv", "redact", "ping", "test",
 ];
@@ -29,7 +30,7 @@ pub(crate) fn clearly_matches(rows: &EventRows<'_>) -> bool {
         || (!lacks_time(rows) && lacking_states(rows).is_empty() && lacking_fields(rows).is_empty())
 }
 
-/// Returns what the event lacks. Without `has_types`, any event may be a partial update.
+/// Returns what the event lacks, if anything. If the source has no event types (`has_types`), any event may be a partial update.
 pub(crate) fn row_mismatch(
     rows: &EventRows<'_>,
     event: &ClaimedEvent,
@@ -38,10 +39,12 @@ pub(crate) fn row_mismatch(
 ) -> Option<Detail> {
     let may_be_partial = !has_types || has_word(&event.event_type, &PARTIAL);
     let is_missing = |value: &ValueDefinition| {
-        !(value.is_present(event, lookup) || may_be_partial && has_parent(value, lookup))
+        // A partial update may omit a field, but it still has the object that would contain the field.
+        !(value.is_present(event, lookup) || (may_be_partial && has_parent(value, lookup)))
     };
     let all_missing =
         |values: Vec<&ValueDefinition>| !values.is_empty() && values.into_iter().all(is_missing);
+
     if has_word(&event.event_type, &BARE) {
         None
     } else if all_missing(lacking_states(rows)) {
@@ -63,7 +66,7 @@ pub(crate) fn payment_fields(effects: &[Effect]) -> Vec<&ValueDefinition> {
         .collect()
 }
 
-/// Lists the columns that every event writes, with their values.
+/// Lists the columns that follow the order of events, with their planned values.
 fn columns(row: &PlannedRow) -> impl Iterator<Item = (&ValueDefinition, &Cell)> {
     let all = row.effect.columns.iter().zip(&row.cells);
     all.filter(|((_, column), _)| column.policy.follows_order())
@@ -82,7 +85,7 @@ fn lacks_time(rows: &EventRows<'_>) -> bool {
     })
 }
 
-/// Lists the fields with the states of payments, unless a row has got a state.
+/// Lists the fields that should have had a payment's state. The list is empty if any row got a state.
 fn lacking_states<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
     if rows
         .iter()
@@ -97,12 +100,12 @@ fn lacking_states<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
         .collect()
 }
 
-/// Lists the fields that the columns read, unless a column has learned something from the event.
+/// Lists the fields that the columns read. The list is empty if any column got information from the event.
 fn lacking_fields<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
-    let has_news = |(effect, row): &(&Effect, &PlannedRow)| {
-        columns(row).any(|(value, cell)| is_news(effect, value, cell))
+    let has_information = |(effect, row): &(&Effect, &PlannedRow)| {
+        columns(row).any(|(value, cell)| is_informative(effect, value, cell))
     };
-    if rows.iter().any(has_news) {
+    if rows.iter().any(has_information) {
         return Vec::new();
     }
     let all = rows.iter().flat_map(|(_, row)| columns(row));
@@ -111,12 +114,13 @@ fn lacking_fields<'r>(rows: &EventRows<'r>) -> Vec<&'r ValueDefinition> {
         .collect()
 }
 
-fn is_news(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool {
+/// Returns whether a planned value shows that the event is one that the effect was written for.
+fn is_informative(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool {
     match (&value.from.0[..], cell) {
-        // A comparison is false for any foreign payload.
+        // `false` from a filter shows nothing, because a comparison is also false if the payload lacks the field.
         (_, Cell::Keep | Cell::Null) | ([ValuePath::Jq(_)], Cell::Bool(false)) => false,
         ([ValuePath::Jq(_)], _) => true,
-        // With `when = ["order.paid"]`, the type itself is the news.
+        // With `when = ["order.paid"]`, the event's type is the information, even if the column only gets a literal.
         (
             [
                 ValuePath::Field(
@@ -129,7 +133,7 @@ fn is_news(effect: &Effect, value: &ValueDefinition, cell: &Cell) -> bool {
     }
 }
 
-/// Returns whether a value is a part of the body. Every event has the whole body.
+/// Returns whether a value is a part of the body. The whole body does not count, because every event has it.
 fn is_field(value: &ValueDefinition) -> bool {
     value.reads_body() && !pointers(value).any(|pointer| pointer.tokens().is_empty())
 }
@@ -141,7 +145,7 @@ fn pointers(value: &ValueDefinition) -> impl Iterator<Item = &Pointer> {
     })
 }
 
-/// Returns whether the event has the object that would hold a field. If no JSON pointer names the field, that is assumed.
+/// Returns whether the event has the object that would contain a field. Assumes so if the field's path is no JSON pointer.
 fn has_parent(value: &ValueDefinition, lookup: &FieldReader<'_>) -> bool {
     let parent = |pointer: &Pointer| {
         let parent = pointer.as_str().rsplit_once('/')?.0.parse().ok()?;

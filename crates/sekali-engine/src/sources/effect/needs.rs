@@ -1,4 +1,4 @@
-//! Refuses effects that would wait for ever: for a row that their own event creates later, or for each other.
+//! Refuses effects that would wait for ever: for a row that their own event creates later, or for each other's rows.
 
 use std::collections::BTreeSet;
 
@@ -17,26 +17,32 @@ pub(crate) struct SourceEffects<'s> {
     pub(crate) entity_id: &'s [ValueSource],
 }
 
-/// The effects that run together for some events, each with its index. If one of them waits, they all do.
+/// The effects that run together for events of one type and condition, each with its index in the source.
+///
+/// They run in one transaction, so if one of them waits, they all do.
 struct EventKind<'s> {
     source: &'s SourceEffects<'s>,
     effects: Vec<(usize, &'s Effect)>,
 }
 
-/// Checks the effects of all sources.
-pub(crate) fn check_needs(sources: &[SourceEffects<'_>]) -> Result<()> {
+/// Checks that no effect of any source waits for a row that can never be created.
+pub(crate) fn check_row_dependencies(sources: &[SourceEffects<'_>]) -> Result<()> {
     let mut blocked: Vec<EventKind<'_>> = sources.iter().flat_map(event_kinds).collect();
     blocked.iter().try_for_each(EventKind::check_sequence)?;
-    // A table that no effect creates rows in is filled by the application.
+
+    // `pending` has the tables that only blocked events create rows in. A table in which no effect creates rows is filled by the
+    // application, so it is never pending. A kind of event that needs no pending table can be applied, and its tables stop being
+    // pending. What remains at the end waits in a cycle, or behind one.
     let mut pending: BTreeSet<&str> = blocked.iter().flat_map(EventKind::created).collect();
     while let Some(index) = blocked
         .iter()
         .position(|kind| kind.first_unmet(&pending).is_none())
     {
         let created: Vec<&str> = blocked.swap_remove(index).created().collect();
-        pending.retain(|table| !created.iter().any(|own| is_same_table(own, table)));
+        pending.retain(|table| !created.iter().any(|created| is_same_table(created, table)));
     }
-    // Other events may wait behind the cycle. The first that creates a missing row is named.
+
+    // The error is about the cycle, not about what waits behind it. So it names the first kind that creates a missing row.
     let mut waits = blocked
         .iter()
         .filter(|kind| kind.created().any(|table| pending.contains(table)))
@@ -44,6 +50,7 @@ pub(crate) fn check_needs(sources: &[SourceEffects<'_>]) -> Result<()> {
     let Some((kind, (index, effect, table))) = waits.next() else {
         return Ok(());
     };
+
     let others: BTreeSet<String> = waits
         .filter(|(_, (_, other, _))| !std::ptr::eq(*other, effect))
         .map(|(_, (_, effect, table))| format!(", and {} for one in {table}", effect.name()))
@@ -66,7 +73,7 @@ fn event_kinds<'s>(source: &'s SourceEffects<'s>) -> Vec<EventKind<'s>> {
                 other.matches(pattern)
                     && other
                         .condition()
-                        .is_none_or(|own| Some(own) == effect.condition())
+                        .is_none_or(|condition| Some(condition) == effect.condition())
             };
             let effects = source.effects.iter().enumerate().filter(runs_too).collect();
             kinds.push(EventKind { source, effects });
@@ -80,21 +87,22 @@ impl<'s> EventKind<'s> {
         self.effects.iter().flat_map(|(_, effect)| created(effect))
     }
 
-    /// Finds the first effect that needs a row in one of these tables. A table that the event writes itself does not count,
-    /// because its rows may form a tree.
+    /// Finds the first effect that needs a row in one of the `pending` tables. Returns its index, the effect and the table.
+    ///
+    /// A table in which this kind of event creates rows does not count. Its rows may form a tree, whose root needs no other row.
     fn first_unmet(&self, pending: &BTreeSet<&str>) -> Option<(usize, &'s Effect, &'s str)> {
         self.effects.iter().find_map(|(index, effect)| {
             let (table, _) = needed(effect).into_iter().find(|(table, _)| {
-                let is_it = |other: &str| is_same_table(other, table);
-                pending.iter().copied().any(is_it) && !self.created().any(is_it)
+                let is_needed_table = |other: &str| is_same_table(other, table);
+                pending.iter().copied().any(is_needed_table) && !self.created().any(is_needed_table)
             })?;
             Some((*index, *effect, table))
         })
     }
 
-    /// Refuses an effect that needs the very row that only a later one creates.
+    /// Refuses an effect that needs a row which only a later effect of the same event creates.
     fn check_sequence(&self) -> Result<()> {
-        for (place, (index, effect)) in self.effects.iter().enumerate() {
+        for (position, (index, effect)) in self.effects.iter().enumerate() {
             for (table, value) in needed(effect) {
                 let creates_it = |(_, other): &&(usize, &Effect)| {
                     other.row().is_some_and(|row| {
@@ -106,7 +114,7 @@ impl<'s> EventKind<'s> {
                     })
                 };
                 if let Some((first, creator)) = self.effects.iter().find(creates_it)
-                    && self.effects[..place]
+                    && self.effects[..position]
                         .iter()
                         .all(|(earlier, _)| earlier != first)
                 {
@@ -144,12 +152,13 @@ fn created(effect: &Effect) -> Vec<&str> {
         .collect()
 }
 
-/// Lists the tables in which an effect waits for a row, each with the value that names the row if that is one value.
+/// Lists the tables in which an effect waits for a row. Each comes with the value that identifies the row, if a single value does.
 fn needed(effect: &Effect) -> Vec<(&str, Option<&ValueDefinition>)> {
     let values = effect.values().into_iter();
     let mut needed: Vec<_> = values
         .filter_map(|value| Some((&*value.lookup.as_ref()?.table, Some(value))))
         .collect();
+
     let waits = match effect.action() {
         EffectAction::Row(row) => {
             row.write.kind() == sekali_db::WriteKind::Update && row.no_row == NoRow::Wait

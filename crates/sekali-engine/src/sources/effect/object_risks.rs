@@ -1,4 +1,6 @@
-//! Finds effects that mistake what the provider's events report: which object, which payment, or which state.
+//! Finds effects that misread the provider's events: which object, which payment or which state they are about.
+//!
+//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does not have that risk.
 
 use sekali_db::ChangeKind;
 use sekali_order::RowChange;
@@ -12,7 +14,7 @@ impl Effect {
         self.row().filter(|row| row.change() == RowChange::Upsert)
     }
 
-    /// Returns whether it writes a row for each event.
+    /// Returns whether the effect writes a row for each event.
     #[doc(hidden)]
     pub fn keeps_log(&self, mapping: &Mapping) -> bool {
         self.key()
@@ -37,6 +39,7 @@ impl Effect {
                     })
                 })
         };
+
         let converted = self
             .values()
             .into_iter()
@@ -62,22 +65,29 @@ impl Effect {
         {
             return None;
         }
+
         let objects: Vec<_> = payloads
             .objects
             .iter()
             .filter(|(_, object)| row.key.values().any(|key| is_id_of(key, object)))
             .filter(|(_, object)| !self.types_of(object).is_empty())
             .collect();
+
+        // The intended object is the one that the table is named after. Look for an event type that carries another one at its path.
         let (name, meant) = objects
             .iter()
             .find(|(name, _)| is_named_for(row, name))
             .or(objects.first())?;
         let (other, stray) = objects.iter().find_map(|(other, object)| {
             let mut types = self.types_of(object).into_iter();
-            let stray =
-                types.find(|types| !meant.types().any(|own| super::matches_pattern(own, types)))?;
+            let stray = types.find(|types| {
+                !meant
+                    .types()
+                    .any(|pattern| super::matches_pattern(pattern, types))
+            })?;
             (object.at == meant.at).then_some((other, stray))
         })?;
+
         Some(format!(
             "also takes {stray}, so {} gets a row for each {other} as well as for each {name}; for the {name} alone, write when = {:?}",
             row.key.table(),
@@ -89,10 +99,12 @@ impl Effect {
     pub(super) fn event_id_as_key(&self, mapping: &Mapping, payloads: &Payloads) -> Option<String> {
         let row = self.upsert()?;
         let key = row.key.values().find(|key| is_event_id(key, mapping))?;
-        // An object is created or paid once, so one such type gives it one row.
+
+        // An object is created or paid only once. So if the effect handles a single type like that, each object gets one row.
         if matches!(&self.when[..], [only] if !only.contains('*') && !only.contains("update")) {
             return None;
         }
+
         let described = payloads
             .objects
             .iter()
@@ -105,6 +117,7 @@ impl Effect {
         let name = described
             .chain(in_types)
             .find(|name| is_named_for(row, name) && !name.ends_with("event"))?;
+
         Some(format!(
             "has the event's id ({}) as its key, so each change of a {name} adds another row; use the id of the {name}, such as event:entity_id",
             key.from
@@ -132,11 +145,14 @@ impl Effect {
         if !overwrites || self.states().is_some() || types.is_empty() {
             return None;
         }
+
         let is_status = |path: &&ValuePath| {
             let text = path.as_in_preset();
             known.state.contains(&text) || text.strip_prefix(&object.at) == Some("status")
         };
         let status = self.paths().into_iter().find(is_status)?;
+
+        // There is no risk if all of the effect's events have the same state, or if competing states never share a row.
         let has_one_state = matches!(types[..], [only] if !only.contains('*'))
             && (object.changed.len() != 1 || known.failed.is_empty());
         let id = format!("{}{}", object.at, object.id);
@@ -150,6 +166,7 @@ impl Effect {
         if has_one_state || self.key().is_some_and(|key| key.values().any(is_safe_key)) {
             return None;
         }
+
         Some(format!(
             "writes a payment's status from {status} without states, so an attempt that fails or expires later, or an earlier state \
              with the same time, can overwrite a payment; use an upsert or update with states, as `sekali init` writes it"
@@ -166,13 +183,14 @@ impl Effect {
                 .unwrap_or_default()
                 .to_owned()
         };
-        let own = &self.states()?.states.paid;
+        let configured = &self.states()?.states.paid;
         let (listed, unlisted): (Vec<_>, Vec<_>) = (object.states.as_ref()?.paid.iter())
             .map(|state| type_of(state))
             .filter(|paid| object.changed.contains(paid) && self.matches(paid))
             .partition(|paid| {
-                own.iter()
-                    .any(|own| type_of(own) == *paid || super::matches_pattern(own, paid))
+                configured
+                    .iter()
+                    .any(|state| type_of(state) == *paid || super::matches_pattern(state, paid))
             });
         Some(format!(
             "has {} in states.paid, but not {}, which is a payment too, so another attempt can overwrite it; \
@@ -190,12 +208,14 @@ impl Effect {
     ) -> Option<String> {
         let sum = self.unguarded_sum()?;
         let paid = || payloads.paid_types.iter();
-        let own = paid().find(|own| self.matches(own))?;
-        // A condition can keep two kinds of object apart, but it sees the same object in two types of one family.
+        let handled_type = paid().find(|paid_type| self.matches(paid_type))?;
+
+        // A condition can keep two kinds of object apart. But two types of one family, such as `invoice.paid` and
+        // `invoice.payment_succeeded`, carry the same object, so only a condition on the type or the status separates them.
         let family = |event_type: &'p str| event_type.rsplit_once('.').map(|(family, _)| family);
         let also_adds = |effect: &Self, other: &'p str| {
             let is_alike = |condition: &str| {
-                family(own) == family(other)
+                family(handled_type) == family(other)
                     && !condition.contains(".type")
                     && !condition.contains("status")
             };
@@ -204,24 +224,25 @@ impl Effect {
                 && effect.condition() == self.condition()
                 && self.condition().is_none_or(is_alike)
         };
+
         let other = paid().find(|other| {
-            *other != own
+            *other != handled_type
                 && earlier
                     .iter()
                     .chain([self])
                     .any(|effect| also_adds(effect, other))
         })?;
         Some(format!(
-            "adds to {} for {own}, and {other} does too. The provider sends both for one payment, so it counts twice; keep one type, \
+            "adds to {} for {handled_type}, and {other} does too. The provider sends both for one payment, so it counts twice; keep one type, \
              or first insert the payment's id into a ledger, with only_if_changed = true",
             sum.0
         ))
     }
 
-    /// Returns the table to which it adds for every event, and how.
+    /// Returns the table and the change if the effect adds to a column for every event, with nothing to stop a second addition.
     fn unguarded_sum(&self) -> Option<(&str, &ChangeKind)> {
         let statements = self.statements()?;
-        // A statement before the sum may be the ledger that guards it.
+        // Only the first change counts. If another comes before the sum, that may be the ledger that guards it.
         let change = statements.changes().next()?;
         let tells_types_apart = self.reads(EventField::Type)
             || self

@@ -35,7 +35,9 @@ impl ParameterDefinition {
             && cell.to_text().is_some_and(|text| text.is_empty());
         if cell == Cell::Null || is_blank {
             return Ok(Cell::Null);
-        } else if self.kind.is_none() && self.value.lookup.is_some() {
+        }
+        // A looked-up value without a declared type has the type of the column that it came from.
+        if self.kind.is_none() && self.value.lookup.is_some() {
             return Ok(cell);
         }
         typed(&cell, kind, time_offset).ok_or_else(|| {

@@ -1,5 +1,5 @@
-//! The paths by which an effect names a value. Besides the stored request and the event's fields, they can read an element of
-//! a list, a value beside a batch element, a new UUID or the output of a filter.
+//! The paths by which an effect names a value. Besides the stored request and the event's fields, a path can read an element of
+//! a list, a field outside of a batch element, a new UUID or the output of a filter.
 
 use std::fmt;
 use std::str::FromStr;
@@ -17,7 +17,7 @@ pub enum ValuePath {
     Field(FieldRef),
     /// `item:/path`, a value in the element of a list. `item:` is the element itself.
     Item(Path),
-    /// `item:index`, the element's place in its list, from 0.
+    /// `item:index`, the element's index in its list, from 0.
     ItemIndex,
     /// `uuid:v4`, a random UUID.
     RandomUuid,
@@ -28,7 +28,7 @@ pub enum ValuePath {
 }
 
 impl ValuePath {
-    /// Returns the place in the request that it reads.
+    /// Returns the place in the request that the path reads.
     pub(crate) fn place(&self) -> Option<&ValueSource> {
         match self {
             Self::Field(FieldRef::Place(place)) => Some(place),
@@ -36,13 +36,13 @@ impl ValuePath {
         }
     }
 
-    /// Lists the places that it reads, also within a template or a hash.
+    /// Lists the places that the path reads, including those within a template or a hash.
     pub(crate) fn places(&self) -> Vec<ValueSource> {
         let outer = ValueSources(self.place().cloned().into_iter().collect());
         outer.all().cloned().collect()
     }
 
-    /// Spells it as the payloads of a preset do.
+    /// Formats the path as the `payloads` of a preset write it, so that the two can be compared.
     pub(super) fn as_in_preset(&self) -> String {
         match self {
             Self::Jq(computed) => computed.text().to_owned(),
@@ -50,7 +50,7 @@ impl ValuePath {
         }
     }
 
-    /// Returns whether it reads an element of a list.
+    /// Returns whether the path reads an element of a list.
     pub(super) fn reads_item(&self) -> bool {
         match self {
             Self::Item(_) | Self::ItemIndex => true,
@@ -59,7 +59,7 @@ impl ValuePath {
         }
     }
 
-    /// Returns whether it gives another value each time it is read.
+    /// Returns whether the path gives a different value each time it is read.
     pub(super) fn is_random(&self) -> bool {
         matches!(self, Self::RandomUuid | Self::TimeUuid)
     }

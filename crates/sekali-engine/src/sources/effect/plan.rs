@@ -14,7 +14,7 @@ use super::statements::PlannedStatements;
 use super::transition::PlannedTransition;
 use crate::sources::handler::ErasedHandler;
 
-/// An effect with its values, ready to run. It holds its own action, so it cannot be run with another effect's.
+/// An effect with its values, ready to run. Each plan holds its own action, so the values cannot be used with another effect.
 #[derive(Clone, Debug)]
 pub enum EffectPlan {
     /// One row.
@@ -32,7 +32,7 @@ pub enum EffectPlan {
 }
 
 impl EffectPlan {
-    /// Returns the one row that it names, with cells that start with the values of its key.
+    /// Returns the key of the single row that the plan names, and cells that start with the values of that key.
     pub fn named_row(&self) -> Option<(&RowKey, &[Cell])> {
         match self {
             Self::Row(row) => Some((&row.effect.key, &row.cells)),
@@ -46,7 +46,7 @@ impl EffectPlan {
         }
     }
 
-    /// Lists the values by which it finds rows, each with its definition. The rows of a list are found by their parent.
+    /// Lists the values by which the plan finds rows, each with its definition. The rows of a list are found by their parent.
     pub(crate) fn key_values(&self) -> Vec<(&ValueDefinition, &Cell)> {
         let (key, cells) = match (self, self.named_row()) {
             (_, Some(named)) => named,
@@ -63,7 +63,7 @@ impl EffectPlan {
             .collect()
     }
 
-    /// Returns how many rows it may write, for time limits.
+    /// Returns how many rows the plan may write, for time limits.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::List(list) => list.rows.len(),
@@ -75,7 +75,7 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the row that it upserts, updates or deletes.
+    /// Returns the plan of an upsert, update or delete of one row.
     pub(crate) fn row(&self) -> Option<&PlannedRow> {
         match self {
             Self::Row(row) => Some(row),
@@ -87,7 +87,7 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the list that it has.
+    /// Returns the plan of an upsert with `each`.
     pub(crate) fn list(&self) -> Option<&PlannedList> {
         if let Self::List(list) = self {
             Some(list)
@@ -96,7 +96,7 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the statements that it runs.
+    /// Returns the plan of an `sql` effect.
     pub(crate) fn statements(&self) -> Option<&PlannedStatements> {
         if let Self::Statements(statements) = self {
             Some(statements)
@@ -105,7 +105,7 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the effect and the cells of its row, or of an element of its list. `shape` is the key that the rows have.
+    /// Returns the effect and the cells of the plan's row, or of one element of its list. `shape` selects the list's form of key.
     pub(crate) fn row_values(
         &self,
         shape: &KeyShape,
@@ -120,7 +120,7 @@ impl EffectPlan {
         self.row().map(|row| (&*row.effect, &row.cells[..]))
     }
 
-    /// Returns the transition that it requests.
+    /// Returns the plan of a `transition` effect.
     pub(crate) fn transition(&self) -> Option<&PlannedTransition> {
         match self {
             Self::Transition(transition) => Some(transition),
@@ -132,7 +132,7 @@ impl EffectPlan {
         }
     }
 
-    /// Returns the message that it queues.
+    /// Returns the plan of a `message` effect.
     pub(crate) fn message(&self) -> Option<&PlannedMessage> {
         match self {
             Self::Message(message) => Some(message),

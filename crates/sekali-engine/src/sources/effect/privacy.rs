@@ -10,13 +10,13 @@ use super::{ValueDefinition, ValuePath};
 use crate::sources::source::Source;
 
 impl ValueDefinition {
-    /// Returns whether it reads beside a batch element.
+    /// Returns whether the value is read from outside of a batch element, as `../../shop` is.
     pub fn reads_context(&self) -> bool {
         let mut places = self.paths().flat_map(ValuePath::places);
         places.any(|place| matches!(place, ValueSource::Above(..)))
     }
 
-    /// Returns whether its value may contain a private one, or be a part of one. If that is unknown, it returns true.
+    /// Returns whether the value may contain a private value, or be a part of one. Returns true if that is unknown.
     pub fn may_read(&self, private: &[Pointer]) -> bool {
         let may_read = |path: &ValuePath| match path {
             ValuePath::Item(_) | ValuePath::Jq(_) => true,
@@ -29,6 +29,7 @@ impl ValueDefinition {
     }
 }
 
+/// Returns whether the value at `place` may contain the private value at `hidden`, or be a part of it.
 fn overlaps(place: &ValueSource, hidden: &Pointer) -> bool {
     match place {
         ValueSource::Header(_)
@@ -36,8 +37,12 @@ fn overlaps(place: &ValueSource, hidden: &Pointer) -> bool {
         | ValueSource::Literal(_)
         | ValueSource::Nonce => false,
         ValueSource::Body(path) => path.pointer().is_none_or(|read| {
-            let (hidden, read) = (hidden.tokens(), read.tokens());
-            // A former value is below such a member, which stands for its parent or for its sibling.
+            let hidden = hidden.tokens();
+            let read = read.tokens();
+
+            // Providers send the values from before a change below a member such as `previous_attributes`, and those are private
+            // too. The member mirrors either its parent or one of its siblings. So if `/data/object/email` is private, so are
+            // `/data/object/old/email` and `/data/previous_attributes/email`.
             let former = read.iter().position(|name| holds_former_values(name));
             starts_alike(hidden, read)
                 || former.is_some_and(|at| {
@@ -81,6 +86,7 @@ impl Source {
                 .flat_map(|places| places.0.clone())
                 .collect::<Vec<_>>()
         };
+
         let ids = [
             (
                 "event id",
@@ -92,12 +98,18 @@ impl Source {
             ),
             ("tenant", mapping.scope.clone()),
         ];
+
         ids.into_iter().filter_map(|(id, mut places)| {
+            // A hash does not reveal the value.
             places.retain(|place| !matches!(place, ValueSource::Hash(_)));
             let places = ValueSources(places);
-            let hidden = self.private.iter().find(|hidden| places.all().any(|place| is_within(place, hidden)))?;
+            let hidden = self
+                .private
+                .iter()
+                .find(|hidden| places.all().any(|place| is_within(place, hidden)))?;
             let message = format!(
-                "the private path {hidden} is part of the {id}, which the console, the API and the logs show; map another field, or accept this"
+                "the private path {hidden} is part of the {id}, which the console, the API and \
+                 the logs show; map another field, or accept this"
             );
             Some(Warning::new(WarningCode::PrivateInId, message))
         })

@@ -7,13 +7,14 @@ use super::{Effect, EventField, FieldRef, ValuePath, context, money};
 use crate::sources::mapping::Mapping;
 
 impl Effect {
-    /// Describes each of its paths that can never have a value.
+    /// Describes each of the effect's paths that can never have a value.
     pub(crate) fn unreadable_paths(&self, mapping: &Mapping, kept: &KeptHeaders) -> Vec<String> {
         let describe = |path: &ValuePath| {
             let why = context::never_stored(path, kept).or_else(|| never_mapped(path, mapping))?;
             Some(format!("{path} never has a value, because {why}"))
         };
         let mut problems: Vec<String> = self.paths().into_iter().filter_map(describe).collect();
+
         let currencies = self
             .values()
             .into_iter()
@@ -31,6 +32,7 @@ impl Effect {
     }
 }
 
+/// Returns why the source's mapping never provides a value for a path, or `None` if it may.
 fn never_mapped(path: &ValuePath, mapping: &Mapping) -> Option<&'static str> {
     let is_ordered_by_rules = mapping.rules.provide_order() || mapping.rules.have_untimed();
     let is_xml = mapping
@@ -44,6 +46,7 @@ fn never_mapped(path: &ValuePath, mapping: &Mapping) -> Option<&'static str> {
         ValueSource::Xml(_) if !is_xml => Some("map.document names no XML"),
         _ => None,
     };
+
     match path {
         ValuePath::Field(FieldRef::Event(field)) => match field {
             EventField::Version if mapping.version.is_empty() && !is_ordered_by_rules => {

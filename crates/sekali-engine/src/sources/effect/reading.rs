@@ -1,4 +1,4 @@
-//! What an effect finds in one event, without running it. `sekali test` and `sekali init` ask for that.
+//! Inspects what an effect finds in one event, without running the effect. `sekali test` and `sekali init` use this.
 
 use sekali_db::Cell;
 use sekali_model::event::ClaimedEvent;
@@ -17,11 +17,11 @@ use crate::sources::mapping::FieldReader;
 /// What an effect finds in an event of one of its types.
 #[derive(Clone, Debug)]
 pub struct EffectValues {
-    /// Whether its condition holds, or it has none.
+    /// Whether the effect's condition holds. True if it has none.
     pub is_taken: bool,
     /// The paths of each value in the body, and whether the event has that value.
     pub values: Vec<(String, bool)>,
-    /// The rows that it updates or looks up.
+    /// The rows that the effect updates or looks up.
     pub needed_rows: Vec<NeededRow>,
 }
 
@@ -35,7 +35,7 @@ pub struct NeededRow {
 }
 
 impl Effect {
-    pub(crate) fn reading(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> EffectValues {
+    pub(crate) fn inspect(&self, event: &ClaimedEvent, lookup: &FieldReader<'_>) -> EffectValues {
         let reader = ValueReader::new(event, lookup);
         let list = self
             .list()
@@ -47,15 +47,20 @@ impl Effect {
             Some(Ok(Json::Array(elements))) => elements,
             _ => Vec::new(),
         };
+
         let search = |value: &ValueDefinition| {
             Some((value.from.to_string(), is_found(value, &reader, &elements)?))
         };
         EffectValues {
-            // A condition that fails makes a dead letter, which is reported as such.
+            // If the condition fails, the event becomes a dead letter. That is reported elsewhere, so it does not count as skipped.
             is_taken: self
                 .matches_condition(lookup.view.document())
                 .unwrap_or(true),
-            values: self.own_values().into_iter().filter_map(search).collect(),
+            values: self
+                .configured_values()
+                .into_iter()
+                .filter_map(search)
+                .collect(),
             needed_rows: self.needed_rows(event, lookup),
         }
     }
@@ -66,6 +71,7 @@ impl Effect {
             Ok(EffectPlan::List(planned)) => (planned.effect.row().clone(), planned.rows),
             _ => return Vec::new(),
         };
+
         let named =
             |(name, cell): (&str, &Cell)| Some((name.to_owned(), cell.clone().into_text()?));
         let mut needed = Vec::new();
@@ -87,7 +93,7 @@ impl Effect {
         needed
     }
 
-    /// Returns whether it writes the newest state of something, so that running it again changes nothing.
+    /// Returns whether the effect writes the newest state of something, so that running it again changes nothing.
     #[doc(hidden)]
     pub fn mirrors_state(&self) -> bool {
         let only_sets = self.statements().is_some_and(|statements| {
@@ -97,7 +103,8 @@ impl Effect {
         self.is_ordered() && (self.any_row().is_some() || only_sets)
     }
 
-    /// Returns whether it may give a column something other than the object's state: a time of the event, the source, or a random value.
+    /// Returns whether the effect may write something other than the object's state to a column: the event's time,
+    /// its source, or a UUID.
     #[doc(hidden)]
     pub fn gives_circumstance(&self, column: &str) -> bool {
         let varies = |path: &ValuePath| {
@@ -110,14 +117,14 @@ impl Effect {
                 )
         };
         match self.any_row() {
-            Some(row) => row.columns.iter().any(|(name, own)| {
-                name.eq_ignore_ascii_case(column) && own.value.paths().any(varies)
+            Some(row) => row.columns.iter().any(|(name, definition)| {
+                name.eq_ignore_ascii_case(column) && definition.value.paths().any(varies)
             }),
             None => self.paths().into_iter().any(varies),
         }
     }
 
-    /// Lists the columns whose stored value can stop its write.
+    /// Lists the columns whose stored value can stop the effect's write.
     #[doc(hidden)]
     pub fn guarding_columns(&self) -> impl Iterator<Item = &String> {
         let version = self
@@ -129,7 +136,7 @@ impl Effect {
             .chain(version)
     }
 
-    /// Returns whether a value is one of the sender's states that never guard a row.
+    /// Returns whether a value is one of the sender's states, and is not in `paid`, `refunded` or `keep`. It then never guards a row.
     #[doc(hidden)]
     pub fn is_unpaid_state(&self, value: &str) -> bool {
         let is_in = |patterns: &[String]| {
@@ -143,7 +150,9 @@ impl Effect {
         })
     }
 
-    /// Returns whether its condition reads a status that it also writes. That column keeps the last status that passed.
+    /// Returns whether the effect's condition reads a status that the effect also writes.
+    ///
+    /// The column then keeps the last status that met the condition.
     #[doc(hidden)]
     pub fn filters_own_status(&self) -> bool {
         let written: Vec<String> = self.paths().iter().map(ToString::to_string).collect();
@@ -156,7 +165,7 @@ impl Effect {
     }
 }
 
-/// Returns `None` if the event cannot show it, as for the field of an element if the list is empty.
+/// Returns whether the event has a value. Returns `None` if that cannot be known, as for the field of an element of an empty list.
 fn is_found(
     value: &ValueDefinition,
     reader: &ValueReader<'_, '_>,
@@ -184,7 +193,7 @@ fn is_found(
 }
 
 impl EffectDefinition {
-    /// Returns the effect without anything that could keep an event of its types from writing.
+    /// Returns a copy of the effect without the settings that could stop an event of its types from writing.
     #[doc(hidden)]
     #[must_use]
     pub fn forced(&self) -> Self {

@@ -10,25 +10,27 @@ use super::{Effect, NoRow, Statements};
 pub struct OrderDifference<'c> {
     /// The column that differs, or `None` if a row is missing in one order.
     pub column: Option<&'c str>,
-    /// Whether an event of this effect changed no row in one of the orders.
+    /// Whether an event of the effect changed no row in one of the orders.
     pub has_missed_row: bool,
-    /// Whether its events are about different entities.
+    /// Whether the effect's events are about different entities.
     pub has_several_entities: bool,
 }
 
 impl Effect {
-    /// Returns the change to this effect that most likely makes every order end alike, if one is known.
+    /// Returns the change to this effect that most likely makes all orders of arrival end with the same rows, if one is known.
     #[doc(hidden)]
     pub fn remedy(&self, seen: OrderDifference<'_>) -> Option<&'static str> {
         if let Some(statements) = self.statements() {
             return statements.remedy(self.order, seen);
-        } else if self.transition().is_some() {
+        }
+        if self.transition().is_some() {
             return Some(if self.order == EffectOrder::LatestWins {
                 "remove order = \"latest_wins\", so that a late step is still taken"
             } else {
                 "the first of two states to arrive wins; let one follow the other in transitions, so that both orders reach the same state"
             });
         }
+
         let row = self.any_row()?;
         let only_fills_new_row = |column: &str| {
             row.write
@@ -36,6 +38,7 @@ impl Effect {
                 .only_for_new_row()
                 .any(|name| name.eq_ignore_ascii_case(column))
         };
+
         if seen.has_missed_row && row.no_row == NoRow::Skip {
             Some("write no_row = \"wait\", so that an event that comes before its row waits for it")
         } else if seen.column.is_some_and(only_fills_new_row) {
@@ -56,6 +59,7 @@ impl Statements {
     fn remedy(&self, order: EffectOrder, seen: OrderDifference<'_>) -> Option<&'static str> {
         let adds = self.changes().any(|change| change.adds_to_a_column) || self.has_adding_merge();
         let has = |kind: ChangeKind| self.changes().any(|change| change.kind == kind);
+
         if has(ChangeKind::Delete) && has(ChangeKind::Insert) {
             Some(
                 "keep the list with kind = \"upsert\" and each, which takes the newest event's elements",

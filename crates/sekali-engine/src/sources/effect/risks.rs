@@ -8,16 +8,16 @@ use sekali_order::RowChange;
 use super::row::NoRow;
 use super::{Effect, Statements};
 
-/// How to choose `order`. It follows the words "has no order".
+/// The advice on how to choose `order`. It ends an error or a warning about a missing `order`.
 pub(super) const ORDER_ADVICE: &str = "write order = \"none\" if it must run for every event, as a ledger's `set credits = credits + :amount` \
     must, or order = \"latest_wins\" if a late event must not undo a newer one, as with `set status = :status`";
 
-/// How to choose `no_row`.
+/// The advice on how to choose `no_row`.
 pub(super) const NO_ROW_ADVICE: &str = "write no_row = \"wait\" if the row may still come, as a customer may after its purchase, or \
     no_row = \"skip\" if there may be nothing to change, as with `delete from items where order_id = :order`";
 
 impl Effect {
-    /// Creates a warning about it. `problem` follows its name.
+    /// Creates a warning about this effect. The message is the effect's name, followed by `problem`.
     pub(super) fn warning(&self, code: WarningCode, problem: &str) -> Warning {
         Warning::new(code, format!("{} {problem}", self.name)).about(&self.name)
     }
@@ -27,6 +27,7 @@ impl Effect {
     pub fn risks(&self) -> Vec<Warning> {
         let mut risks = Vec::new();
         let mut warn = |code, message: String| risks.push(self.warning(code, &message));
+
         let adds = self
             .statements()
             .is_some_and(|sql| sql.changes().any(|change| change.adds_to_a_column));
@@ -41,11 +42,13 @@ impl Effect {
                 format!("has order = \"latest_wins\", so late events skip this effect{loss}"),
             );
         } else if self.is_ordered() && self.statements().is_some_and(Statements::has_adding_merge) {
-            // `check --strict` fails for the code above, so a file with a merge that passed it needs another.
+            // A merge has its own warning code. `check --strict` fails for the code above, and has to keep passing for files
+            // with such a merge.
             let message = "has order = \"latest_wins\", so late events skip its merge, and what they would add to a column is lost; \
                 write order = \"none\"";
             warn(WarningCode::LateMergeSkipped, message.to_owned());
         }
+
         if let Some(list) = self.list()
             && let Some(column) = list.unscoped_key_column()
         {
@@ -58,6 +61,7 @@ impl Effect {
         if let Some(problem) = self.states().and_then(|rule| rule.blind_spot.clone()) {
             warn(WarningCode::UnguardedState, problem);
         }
+
         let Some(statements) = self.statements() else {
             return risks;
         };
@@ -73,6 +77,8 @@ impl Effect {
                 format!("has no no_row, so it is lost if it finds no row; {NO_ROW_ADVICE}"),
             );
         }
+
+        // A statement such as `update … set status = 'PAID' where status <> 'PAID'` changes no row the second time either.
         let first = statements
             .all()
             .first()
@@ -97,7 +103,7 @@ impl Statements {
     }
 }
 
-/// Finds a risk of two effects together. `is_same_source` says whether they belong to one source.
+/// Finds a risk that only two effects together have. `is_same_source` says whether they belong to one source.
 pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Option<Warning> {
     let within_source = || {
         overlapping(one, other)
@@ -111,7 +117,7 @@ pub(crate) fn between(one: &Effect, other: &Effect, is_same_source: bool) -> Opt
         .or_else(|| moved_by_update(other, one))
 }
 
-/// Finds an update that gives a list's row another parent. Only an upsert shows a list that a row is there.
+/// Finds an update that gives a list's row another parent. The lists learn of such a move only from an upsert.
 fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
     let list = of_list.list()?;
     let sets = |column: &str| match update.row() {
@@ -130,6 +136,7 @@ fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
                     .any(|name| name.eq_ignore_ascii_case(column))
             }),
     };
+
     let (column, _) = list.parent_columns().find(|(column, _)| sets(column))?;
     let message = format!(
         "{} sets {column}, the parent of the list of {}, so a list can delete a row that has moved; move rows with an upsert, or \
@@ -139,21 +146,24 @@ fn moved_by_update(update: &Effect, of_list: &Effect) -> Option<Warning> {
     Some(Warning::new(WarningCode::MovedByUpdate, message).about(&update.name))
 }
 
-/// Finds two lists of one parent whose rows nothing keeps apart.
+/// Finds two lists of one parent that differ only in their paths, so that nothing keeps their rows apart.
 fn twin_lists(one: &Effect, other: &Effect) -> Option<Warning> {
-    let (own, theirs) = one
-        .list()
-        .zip(other.list())
-        .filter(|(own, theirs)| own.is_twin_of(theirs))?;
-    let (own_path, their_path) = (&own.from().from, &theirs.from().from);
+    let list = one.list()?;
+    let other_list = other.list()?;
+    if !list.is_twin_of(other_list) {
+        return None;
+    }
+
+    let path = &list.from().from;
+    let other_path = &other_list.from().from;
     let message = format!(
-        "{} and {} keep the lists {own_path} and {their_path} of one parent in {}. A row belongs to the list that wrote it last, and is \
+        "{} and {} keep the lists {path} and {other_path} of one parent in {}. A row belongs to the list that wrote it last, and is \
          deleted when it leaves that one, even if the other still has it. If they are one list, give both effects both paths in each. If not, \
          add a column with a different literal to each one's key, such as key.role = \"literal:author\". Run sekali rebuild after \
          you add, remove or edit either",
         one.name,
         other.name,
-        own.row().write.table()
+        list.row().write.table()
     );
     Some(Warning::new(WarningCode::OverlappingLists, message).about(&other.name))
 }
@@ -166,18 +176,20 @@ fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
         .column
         .as_ref()
         .zip(transition.key())?;
+
     let any = upsert.when.is_empty().then_some("*");
     let mut patterns = upsert.when.iter().map(String::as_str).chain(any);
     let always_runs = patterns.all(|pattern| transition.matches(pattern))
         && transition
             .condition()
-            .is_none_or(|own| Some(own) == upsert.condition());
+            .is_none_or(|condition| Some(condition) == upsert.condition());
     let is_same_row = row.key.shape == key.shape
         && row
             .key
             .values()
             .zip(key.values())
             .all(|(one, other)| one.from == other.from);
+
     let message = format!(
         "{} never creates its row, because {} reads {}.{} before any effect runs, and waits while the row is absent. Create the row \
          with an event that takes no transition, or write kind = \"update\" if your application creates it",
@@ -190,8 +202,9 @@ fn own_row_awaited(upsert: &Effect, transition: &Effect) -> Option<Warning> {
         .then(|| Warning::new(WarningCode::OwnRowAwaited, message).about(&upsert.name))
 }
 
+/// Finds two effects that write the same column through different keys. Sekali then cannot know that they write the same row.
 fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
-    let (own_key, other_key) = one.key().zip(other.key())?;
+    let (key, other_key) = one.key().zip(other.key())?;
     let shapes = |effect: &Effect| match effect.list() {
         Some(list) => list
             .forms()
@@ -200,38 +213,46 @@ fn different_keys(one: &Effect, other: &Effect) -> Option<Warning> {
             .collect(),
         None => Vec::from_iter(effect.key().map(|key| key.shape.clone())),
     };
-    if own_key.shape.table != other_key.shape.table
+    if key.shape.table != other_key.shape.table
         || shapes(one)
             .iter()
             .any(|shape| shapes(other).contains(shape))
     {
         return None;
     }
-    let subject = match (written(one)?, written(other)?) {
-        (Some(own), Some(theirs)) => format!(
+
+    // An effect that writes all columns conflicts with any other. Otherwise both must have a column in common.
+    let subject = match (written_columns(one)?, written_columns(other)?) {
+        (Some(columns), Some(other_columns)) => format!(
             ".{}",
-            own.into_iter().find(|column| theirs.contains(column))?
+            columns
+                .into_iter()
+                .find(|column| other_columns.contains(column))?
         ),
         _ => String::new(),
     };
+
     let message = format!(
         "{} and {} write {}{subject} through different keys ({}, and {}), so a late event of another entity can overwrite a newer \
          one; give both the same key",
         one.name,
         other.name,
-        own_key.table(),
-        own_key.shape.columns,
+        key.table(),
+        key.shape.columns,
         other_key.shape.columns
     );
     Some(Warning::new(WarningCode::DifferentKeys, message).about(&other.name))
 }
 
-/// Lists the columns that an effect sets in the row that it names, if their order matters. The inner `None` stands for all.
-fn written(effect: &Effect) -> Option<Option<Vec<String>>> {
+/// Lists the ordered columns that an effect sets in the row that it names.
+///
+/// Returns `None` if the effect writes no named row, and `Some(None)` if it writes all columns, as a delete does.
+fn written_columns(effect: &Effect) -> Option<Option<Vec<String>>> {
     if let Some(row) = effect.any_row() {
         let columns = row.ordered_columns().map(str::to_ascii_lowercase);
         return Some((!row.write.kind().deletes()).then(|| columns.collect()));
-    } else if let Some(state) = effect
+    }
+    if let Some(state) = effect
         .transition()
         .and_then(|transition| transition.column.as_ref())
     {
@@ -241,12 +262,15 @@ fn written(effect: &Effect) -> Option<Option<Vec<String>>> {
     Some((write.change == RowChange::Update).then_some(write.columns))
 }
 
-/// Finds two ordered statements of which one is skipped as a whole although the other sets only some of its columns.
+/// Finds two ordered `sql` effects that have some of their columns in common, but not all.
+///
+/// Statements are skipped as a whole. So a late event also loses the columns that the newer event did not set.
 fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
     let columns = |effect: &Effect| -> Option<Vec<String>> {
-        let statements = effect
-            .statements()
-            .filter(|_| effect.order == EffectOrder::LatestWins)?;
+        let statements = effect.statements()?;
+        if !effect.is_ordered() {
+            return None;
+        }
         let updates = statements
             .changes()
             .filter_map(|change| match &change.kind {
@@ -260,12 +284,14 @@ fn overlapping(one: &Effect, other: &Effect) -> Option<Warning> {
         (statements.compares_columns || statements.row.is_some())
             .then(|| updates.flatten().collect())
     };
-    let (own, theirs) = (columns(one)?, columns(other)?);
-    let shared = own.iter().find(|column| theirs.contains(column))?;
-    let lost = own
+
+    let first = columns(one)?;
+    let second = columns(other)?;
+    let shared = first.iter().find(|column| second.contains(column))?;
+    let lost = first
         .iter()
-        .chain(&theirs)
-        .find(|column| !own.contains(column) || !theirs.contains(column))?;
+        .chain(&second)
+        .find(|column| !first.contains(column) || !second.contains(column))?;
     let message = format!(
         "{} and {} both set {shared}, but only one sets {lost}, so a late event that is skipped loses that value; use kind = \"update\", \
          which decides column by column, or split the statements",

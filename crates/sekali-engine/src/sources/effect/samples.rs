@@ -12,9 +12,11 @@ const UUID: &str = "0000000a-0000-4000-8000-00000000000b";
 pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> Vec<ExpectedValue> {
     if column.lookup.is_some() {
         return Vec::new();
-    } else if column.minor_units.is_some() {
+    }
+    if column.minor_units.is_some() {
         return vec![ExpectedValue::Like(Cell::Raw("0.01".into()))];
     }
+
     let by_source: Vec<_> = column
         .from
         .0
@@ -33,6 +35,7 @@ pub(super) fn samples(column: &ValueDefinition, payloads: Option<&Payloads>) -> 
     } else {
         by_source.concat()
     };
+
     if payloads.is_some_and(|payloads| {
         column
             .from
@@ -51,7 +54,7 @@ fn is_in_minor_units(path: &ValuePath, payloads: &Payloads) -> bool {
     let is_amount = steps
         .next()
         .is_some_and(|name| payloads.minor_units.iter().any(|amount| amount == name));
-    // The merchant chooses the units of what it stores at the provider.
+    // In these free-form fields the merchant chooses the units, so the preset cannot know them.
     is_amount
         && !steps.any(|step| ["metadata", "meta_data", "custom_data", "notes"].contains(&step))
 }

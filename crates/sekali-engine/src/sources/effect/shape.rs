@@ -1,4 +1,4 @@
-//! Tells whether an event has a plain value, an object or a list at a mapped path.
+//! Detects whether an event has a plain value, an object or a list at a mapped path.
 
 use std::fmt;
 

@@ -1,4 +1,6 @@
-//! Finds effects that may write wrong rows because of what their source's events are: their entity, or what the preset knows of them.
+//! Finds effects that may write wrong rows, given their source's entities and what its preset knows about the events.
+//!
+//! A method that "describes" a risk returns the text of its warning, or `None` if the effect does not have that risk.
 
 use std::collections::BTreeSet;
 
@@ -64,6 +66,7 @@ impl Effect {
                 self.counted_twice(earlier, payloads),
             ),
         ];
+
         let unknown = self.unknown_names(payloads).into_iter();
         risks
             .into_iter()
@@ -78,6 +81,7 @@ impl Effect {
         if !self.is_ordered() || statements.row.is_some() {
             return None;
         }
+
         let any = self.when.is_empty().then_some("*");
         let entity_ids: Vec<&ValueSource> = (self.when.iter().map(String::as_str).chain(any))
             .flat_map(|types| mapping.entity_places(types))
@@ -86,14 +90,17 @@ impl Effect {
         let usual_id = entity_ids
             .iter()
             .find(|id| !matches!(id, ValueSource::Literal(_)))?;
+
+        // Find a statement that may choose its row by values which several entities share.
         let names_entity = |indexes: &BTreeSet<usize>| {
             let values = indexes.iter().map(|index| statements.parameter(*index).1);
             let paths: Vec<&ValuePath> = values.flat_map(|value| &value.from.0).collect();
-            paths.iter().any(|path| is_own_to_entity(path))
-                || entity_ids.iter().any(|id| determine(&paths, id))
+            paths.iter().any(|path| is_unique_to_entity(path))
+                || entity_ids.iter().any(|id| cover_place(&paths, id))
         };
         let mut choices = statements.all().iter().flat_map(|sql| sql.row_choices());
         let choice = choices.find(|choice| !names_entity(&choice.always))?;
+
         let parameters: Vec<String> = choice
             .sometimes
             .iter()
@@ -111,7 +118,7 @@ impl Effect {
         ))
     }
 
-    /// Describes a transition that takes the states of all payment attempts for those of their order.
+    /// Describes a transition that treats the state of each payment attempt as the state of the whole order.
     fn ignored_attempts(&self, mapping: &Mapping, object: &PayloadObject) -> Option<String> {
         let transition = self.transition()?;
         let attempt: ValueSource = object.states.as_ref()?.attempt.as_ref()?.parse().ok()?;
@@ -123,13 +130,14 @@ impl Effect {
         let is_attempt = |value: &ValueDefinition| match value.from.0.first() {
             Some(ValuePath::Field(FieldRef::Event(EventField::EntityId))) => entity_is_attempt,
             // A lookup leads from the attempt to another row, such as its order.
-            Some(path) => determine(&[path], &attempt) && value.lookup.is_none(),
+            Some(path) => cover_place(&[path], &attempt) && value.lookup.is_none(),
             None => false,
         };
         let has_state_per_attempt = match &transition.key {
             Some(key) => key.values().any(is_attempt),
             None => entity_is_attempt,
         };
+
         (!types.is_empty() && !has_state_per_attempt).then(|| {
             format!(
                 "knows no payment attempts, but an order can have several ({attempt}), so the failure or refund of one changes an \
@@ -144,7 +152,8 @@ impl Effect {
         if !self.is_for_app() || self.message()?.follow_states.is_some() {
             return None;
         }
-        // Events of one named type all have one state.
+
+        // If the state is the event's type and the effect handles a single type, all of its events have the same state.
         let is_one_type = matches!(&self.when[..], [only] if !only.contains('*'));
         let (name, states) = payloads
             .objects
@@ -156,6 +165,7 @@ impl Effect {
             })
             .filter(|(_, states)| !is_one_type || states.state != ["event:type"])
             .max_by_key(|(_, states)| states.attempt.is_some())?;
+
         let risk = if states.attempt.is_some() {
             "at a failed payment attempt of an order that another has paid".to_owned()
         } else {
@@ -174,15 +184,18 @@ impl Effect {
         if list.incomplete_if.is_some() || self.types_of(object).is_empty() {
             return None;
         }
+
         let paths: Vec<&ValuePath> = list.from().from.0.iter().collect();
         object.incomplete_if.iter().find_map(|(field, condition)| {
             let place: ValueSource = format!("{}{field}", object.at).parse().ok()?;
-            determine(&paths, &place).then(|| {
-                format!(
-                    "deletes the rows that {place} lacks, but the provider sends only a part of a long list, so rows of elements \
-                     that still exist are deleted; write incomplete_if = {condition:?}"
-                )
-            })
+            if !cover_place(&paths, &place) {
+                return None;
+            }
+            Some(format!(
+                "deletes the rows that {place} lacks, but the provider sends only a part of a \
+                 long list, so rows of elements that still exist are deleted; write \
+                 incomplete_if = {condition:?}"
+            ))
         })
     }
 
@@ -193,9 +206,10 @@ impl Effect {
             patterns.iter().map(String::as_str).chain(any)
         };
         let mut types = Vec::new();
-        for own in or_all(&self.when) {
-            let shared = or_all(&object.changed).filter(|theirs| patterns_overlap(own, theirs));
-            types.extend(shared.map(|theirs| if theirs == "*" { own } else { theirs }));
+        for handled in or_all(&self.when) {
+            let shared =
+                or_all(&object.changed).filter(|carrying| patterns_overlap(handled, carrying));
+            types.extend(shared.map(|carrying| if carrying == "*" { handled } else { carrying }));
         }
         types
     }
@@ -215,7 +229,7 @@ fn names_order(object: &PayloadObject, place: &ValueSource, attempt: &ValueSourc
 }
 
 /// Returns whether no two entities share a path's value, whatever the source's mapping is.
-fn is_own_to_entity(path: &ValuePath) -> bool {
+fn is_unique_to_entity(path: &ValuePath) -> bool {
     path.is_random()
         || matches!(
             path,
@@ -223,8 +237,8 @@ fn is_own_to_entity(path: &ValuePath) -> bool {
         )
 }
 
-/// Returns whether some paths together read all that a place is made of. A jq filter counts as reading each field that it names.
-fn determine(paths: &[&ValuePath], place: &ValueSource) -> bool {
+/// Returns whether the paths together read every part of `place`. A jq filter counts as reading each field that it names.
+fn cover_place(paths: &[&ValuePath], place: &ValueSource) -> bool {
     let reads = |path: &ValuePath, part: &ValueSource| match path {
         ValuePath::Jq(computed) => {
             let part = part.to_string();

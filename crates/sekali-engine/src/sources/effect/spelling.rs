@@ -27,7 +27,7 @@ pub struct UnknownName {
 /// The first step of a path that the preset does not know.
 struct UnknownStep {
     problem: String,
-    /// Whether a complete list lacks it. Otherwise it only looks like a slip.
+    /// Whether the step is missing from a list that the preset declares complete. Otherwise it only looks like a typo.
     is_certain: bool,
 }
 
@@ -35,12 +35,12 @@ struct UnknownStep {
 struct CarriedObjects<'p> {
     payloads: &'p Payloads,
     objects: Vec<&'p PayloadObject>,
-    /// Whether the effect takes no event of another shape.
+    /// Whether the preset describes every event type that the effect handles.
     is_complete: bool,
 }
 
 impl Effect {
-    /// Lists the patterns of its `when`, without those that only add a type's actions.
+    /// Lists the patterns of `when` as the user wrote them, without the `name.*` that Sekali adds for a type's actions.
     #[doc(hidden)]
     pub fn written_types(&self) -> impl Iterator<Item = &str> {
         let is_added = |pattern: &str| self.when.iter().any(|bare| is_actions_of(pattern, bare));
@@ -50,7 +50,7 @@ impl Effect {
             .filter(move |pattern| !is_added(pattern))
     }
 
-    /// Returns whether one of its written patterns takes any of these types.
+    /// Returns whether the `written` pattern of `when`, or the pattern that was added for its actions, matches any of these types.
     #[doc(hidden)]
     pub fn takes_by(&self, written: &str, types: &str) -> bool {
         self.when
@@ -59,7 +59,7 @@ impl Effect {
             .any(|pattern| patterns_overlap(pattern, types))
     }
 
-    /// Lists its types and paths that the provider does not have.
+    /// Lists the effect's event types and paths that the provider does not have.
     #[doc(hidden)]
     pub fn unknown_names(&self, payloads: &Payloads) -> Vec<UnknownName> {
         let mut unknown = Vec::new();
@@ -80,6 +80,7 @@ impl Effect {
                 });
             }
         }
+
         let carried = self.carried(payloads);
         let mut add = |written: String, step: UnknownStep, is_required: bool| {
             unknown.push(UnknownName {
@@ -91,8 +92,9 @@ impl Effect {
                 written,
             });
         };
-        for value in self.own_values() {
-            // A fallback may be there for an API version or an event that the preset does not know.
+        for value in self.configured_values() {
+            // A value is reported only if all of its paths are unknown.
+            // A fallback may be meant for an API version or an event that the preset does not know.
             let problems: Option<Vec<UnknownStep>> = value
                 .from
                 .0
@@ -107,6 +109,7 @@ impl Effect {
                 );
             }
         }
+
         if let Some(condition) = self.condition()
             && let Some(problem) = carried.unknown_in_filter(condition)
         {
@@ -115,8 +118,8 @@ impl Effect {
         unknown
     }
 
-    /// Lists the values that its configuration names. Those of a message come from the preset.
-    pub(super) fn own_values(&self) -> Vec<&ValueDefinition> {
+    /// Lists the values that the user has configured. It is empty for a message, whose `follow_states` values come from the preset.
+    pub(super) fn configured_values(&self) -> Vec<&ValueDefinition> {
         if self.message().is_some() {
             Vec::new()
         } else {
@@ -129,7 +132,7 @@ impl Effect {
             ValuePath::Jq(filter) => carried.unknown_in_filter(filter.text()),
             ValuePath::Item(within) => {
                 let list = self.list()?.from().from.to_string();
-                // A wrong list has a warning of its own.
+                // If the list's own path is unknown, that gets its own warning.
                 if carried.unknown_step(&list).is_some() {
                     return None;
                 }
@@ -152,7 +155,8 @@ impl Effect {
             let mut changed = objects.iter().flat_map(|object| &object.changed);
             changed.any(|known| matches_pattern(known, types))
         };
-        // A pattern stands for the provider's types that it matches.
+
+        // A pattern is covered if the preset describes it, or each of the provider's types that it matches.
         let is_covered = |pattern: &String| {
             let mut taken = payloads
                 .types
@@ -160,6 +164,7 @@ impl Effect {
                 .filter(|known| patterns_overlap(pattern, known));
             is_described(pattern) || (!payloads.types.is_empty() && taken.all(is_described))
         };
+
         CarriedObjects {
             is_complete: !self.when.is_empty()
                 && !objects.is_empty()
@@ -194,8 +199,9 @@ impl Effect {
                 .flatten();
             known.extend(states.flat_map(|state| state.split([':', '*'])));
         }
+
         let computed = self
-            .own_values()
+            .configured_values()
             .into_iter()
             .flat_map(ValueDefinition::paths)
             .filter_map(|path| match path {
@@ -205,7 +211,7 @@ impl Effect {
         let mut words = computed.chain(self.condition()).flat_map(compared_states);
         words.find_map(|word| {
             let near = nearest(word, known.iter().copied())?;
-            (!known.contains(&word) && is_slip(word, near)).then(|| {
+            (!known.contains(&word) && looks_like_typo(word, near)).then(|| {
                 format!("compares a status with {word}, but the provider spells it {near}")
             })
         })
@@ -218,7 +224,8 @@ impl Effect {
         if self.types_of(object).is_empty() || !rule.state.from.0.iter().any(is_providers) {
             return None;
         }
-        let theirs = || {
+
+        let provider_states = || {
             known
                 .order
                 .iter()
@@ -226,23 +233,23 @@ impl Effect {
                 .chain(&known.refunded)
                 .chain(&known.failed)
         };
-        let own = &rule.states;
+        let configured = &rule.states;
         for (key, list) in [
-            ("order", &own.order),
-            ("paid", &own.paid),
-            ("refunded", &own.refunded),
-            ("failed", &own.failed),
+            ("order", &configured.order),
+            ("paid", &configured.paid),
+            ("refunded", &configured.refunded),
+            ("failed", &configured.failed),
         ] {
             let lacking = || {
-                theirs()
+                provider_states()
                     .map(|state| state.trim_end_matches('*'))
-                    .filter(|state| !list.iter().any(|own| patterns_overlap(own, state)))
+                    .filter(|state| !list.iter().any(|listed| patterns_overlap(listed, state)))
             };
             for state in list {
                 let bare = state.trim_end_matches('*');
-                // The preset's `expire*` also matches the mistake `expired`.
-                let is_known =
-                    theirs().any(|known| matches_pattern(state, known.trim_end_matches('*')));
+                // The preset's states are compared without their `*`, because `expire*` would also match the mistake `expired`.
+                let is_known = provider_states()
+                    .any(|known| matches_pattern(state, known.trim_end_matches('*')));
                 if !is_known
                     && let Some(near) = nearest(bare, lacking())
                     && typos(bare, near) <= MAX_TYPOS
@@ -263,18 +270,21 @@ impl CarriedObjects<'_> {
         let (start, steps) = path.split_at(path.find(['/', ':'])? + 1);
         let mut prefix = start.to_owned();
         for step in steps.split('/') {
+            // A preset writes every index of a list as 0.
             let step = if step.parse::<i64>().is_ok() {
                 "0"
             } else {
                 step
             };
-            let (members, described) = (self.members(&prefix), self.described(&prefix));
+            let members = self.members(&prefix);
+            let described = self.described(&prefix);
             let known = || {
                 described
                     .iter()
                     .map(String::as_str)
                     .chain(members.iter().copied())
             };
+
             if step != "*" && !known().any(|name| matches_pattern(name, step)) {
                 let near = nearest(step, known())?;
                 let is_certain = self.is_complete && !members.is_empty();
@@ -286,8 +296,9 @@ impl CarriedObjects<'_> {
                 let meant = self.elsewhere(path).unwrap_or(format!("{prefix}{near}"));
                 let problem =
                     format!("{lacks} no {prefix}{step} in these events; did you mean {meant}?");
-                let is_suspect = is_certain || (!self.objects.is_empty() && is_slip(step, near));
-                return is_suspect.then_some(UnknownStep {
+                let is_worth_warning =
+                    is_certain || (!self.objects.is_empty() && looks_like_typo(step, near));
+                return is_worth_warning.then_some(UnknownStep {
                     problem,
                     is_certain,
                 });
@@ -312,7 +323,7 @@ impl CarriedObjects<'_> {
             .collect()
     }
 
-    /// Finds a described field that a path only fails to reach, as `/data/status` fails to reach `/data/object/status`.
+    /// Finds a described field with the same name at another depth, such as `/data/object/status` for the path `/data/status`.
     fn elsewhere(&self, path: &str) -> Option<String> {
         let name = path.rsplit('/').next()?;
         self.objects.iter().find_map(|object| {
@@ -369,8 +380,10 @@ pub(super) fn paths_in_filter(filter: &str) -> impl Iterator<Item = String> {
         .map(|path| path.trim_end_matches('.').replace('.', "/"))
 }
 
-/// Returns whether a name is a known one in another spelling, or with one wrong letter. `line2` and `refunds` are other fields than `line1` and `refund`.
-fn is_slip(name: &str, known: &str) -> bool {
+/// Returns whether a name is a known one in another spelling, or with one wrong letter.
+///
+/// A different final digit or `s` is no typo: `line2` and `refunds` are other fields than `line1` and `refund`.
+fn looks_like_typo(name: &str, known: &str) -> bool {
     const MIN_LEN: usize = 5;
     let stem = |text: &str| {
         text.trim_end_matches(|last: char| last == 's' || last.is_ascii_digit())
@@ -383,11 +396,14 @@ fn is_slip(name: &str, known: &str) -> bool {
     }
 }
 
+/// Returns whether `pattern` matches all actions of the type `bare`, as `issues.*` does for `issues`.
 fn is_actions_of(pattern: &str, bare: &str) -> bool {
     !bare.contains('.') && pattern.strip_suffix(".*") == Some(bare)
 }
 
-/// Prefers a type that only has more in front, as `customer.subscription.updated` has for `subscription.updated`.
+/// Finds the known type that the user probably meant.
+///
+/// It prefers a type that only has a longer prefix, such as `customer.subscription.updated` for `subscription.updated`.
 fn nearest_type<'k>(pattern: &str, known: &'k [String]) -> Option<&'k str> {
     let all = || known.iter().map(String::as_str);
     let longer = format!("*.{pattern}");

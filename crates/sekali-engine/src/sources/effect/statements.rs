@@ -41,9 +41,10 @@ pub struct Statements {
     pub(crate) statement_batch: StatementBatch,
     /// `None` if the configuration does not say, which acts as `skip`.
     pub(crate) no_row: Option<NoRow>,
-    /// The row that they write, if the configuration names it, and what finds that row.
+    /// The key of the row that the statements write, and a finder for it. Set if the configuration has `table` and `key`.
     pub row: Option<(RowKey, RowFinder)>,
-    /// Whether `latest_wins` compares the columns that they write. Otherwise any newer event of the entity skips them.
+    /// Whether `latest_wins` skips the statements only if a newer event wrote one of their columns. Otherwise any newer event of the
+    /// entity makes it skip them.
     pub(crate) compares_columns: bool,
 }
 
@@ -54,12 +55,12 @@ pub struct PlannedStatements {
     pub statements: Arc<Statements>,
     /// The value of each parameter.
     pub cells: Vec<Cell>,
-    /// The key of the row that they write. Empty if they name none.
+    /// The key of the row that the statements write. Empty if they name none.
     pub key: Vec<Cell>,
 }
 
 impl PlannedStatements {
-    /// Lists the texts and integers by which its statements choose rows.
+    /// Lists the text and integer parameters by which the statements choose rows, each with its value.
     pub(super) fn compared(&self) -> impl Iterator<Item = (&ValueDefinition, &Cell)> {
         let Statements {
             parameters,
@@ -94,9 +95,14 @@ impl Statements {
         let mut statements = Self::parse("statements", config)?;
         check_used(&config.parameters, &[&statements])?;
         statements.compares_columns = edition >= Edition::Second;
+
         if config.only_if_changed && config.no_row == Some(NoRow::Wait) && statements.row.is_none()
         {
-            return Err("only_if_changed with no_row = \"wait\" needs table and key, to tell a missing row from a row that needs no change".into());
+            return Err(
+                "only_if_changed with no_row = \"wait\" needs table and key, to tell a missing \
+                 row from a row that needs no change"
+                    .into(),
+            );
         }
         Ok(statements)
     }
@@ -108,6 +114,8 @@ impl Statements {
             .iter()
             .map(|(_, parameter)| ColumnLookup::of(&parameter.value));
         let lookups = lookups.collect::<Result<_, _>>()?;
+
+        // A looked-up parameter without a declared type gets the type of the column that the lookup takes.
         let kinds: Vec<_> = parameters
             .iter()
             .map(|(name, parameter)| (name.clone(), parameter.kind()))
@@ -123,6 +131,7 @@ impl Statements {
             })
             .map(|lookup| lookup.map(|lookup| (&*lookup.table, &*lookup.take)))
             .collect();
+
         let paths: Vec<String> = (0..config.statements.len())
             .map(|index| format!("{path}[{index}]"))
             .collect();
@@ -134,6 +143,7 @@ impl Statements {
             .zip(&config.statements)
             .map(parse)
             .collect::<Result<_, String>>()?;
+
         let row = match (&config.table, config.key.is_empty()) {
             (None, true) => None,
             (Some(table), false) => Some(RowKey::with_finder(table, &config.key)?),
@@ -142,6 +152,7 @@ impl Statements {
                     .into(),
             ),
         };
+
         // If the event is going to wait, a later statement could only fail in a misleading way.
         let stops = config.only_if_changed || (config.no_row == Some(NoRow::Wait) && row.is_none());
         Ok(Self {
@@ -167,7 +178,7 @@ impl Statements {
         self.all().iter().filter_map(Sql::changes).flatten()
     }
 
-    /// Returns whether one of them is a merge that adds to a column.
+    /// Returns whether one of the statements is a merge that adds to a column.
     pub(super) fn has_adding_merge(&self) -> bool {
         self.all().iter().any(Sql::has_adding_merge)
     }
@@ -190,7 +201,9 @@ impl Statements {
         self.all().first().is_some_and(Sql::needs_existing_rows)
     }
 
-    /// Returns what they do to a table, if they may write it. A statement that cannot be parsed may write what it names.
+    /// Returns what the statements do to a table, or `None` if they do not write it.
+    ///
+    /// A statement that cannot be parsed counts as doing anything to every table that it names.
     pub fn write_to(&self, table: &str) -> Option<TableWrite> {
         if self
             .all()
@@ -199,6 +212,7 @@ impl Statements {
         {
             return Some(TableWrite::ANYTHING);
         }
+
         let mut write = None;
         for change in self.changes().filter(|change| change.is_of(table)) {
             let write = write.get_or_insert(TableWrite {
@@ -214,13 +228,13 @@ impl Statements {
         write
     }
 
-    /// Returns whether one of them cannot be parsed, or only calls a function.
+    /// Returns whether one of the statements cannot be parsed, or only calls a function.
     pub(crate) fn has_unknown_writes(&self) -> bool {
         let mut all = self.all().iter();
         all.any(|sql| sql.changes().is_none_or(<[_]>::is_empty))
     }
 
-    /// Returns the row that they name, and what they do to it. A function that they call may do anything.
+    /// Returns the key of the row that the statements name, and what they do to that row. A function that they call may do anything.
     pub fn keyed_write(&self) -> Option<(&RowKey, TableWrite)> {
         let (key, _) = self.row.as_ref()?;
         let is_opaque = self.has_unknown_writes();

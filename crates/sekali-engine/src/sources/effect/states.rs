@@ -1,4 +1,6 @@
-//! The `states` of an upsert or update, as written in the config file. The rule itself is [`States`].
+//! Validates the `states` of an upsert or update, and reads an event's payment attempt and state.
+//!
+//! The rules that choose between attempts and states are not here. They are in `sekali_order`, starting at [`States`].
 
 use std::collections::BTreeMap;
 
@@ -10,15 +12,16 @@ use super::state_column::{blind_spot, columns_of};
 use super::value::ValueReader;
 use super::{ColumnDefinition, ValueDefinition};
 
-/// A longer text is no state, and is not stored with the row's origins.
+/// A longer text does not count as a state. This bounds what a sender can get stored with the row's origins.
 const MAX_STATE_BYTES: usize = 64;
 
+/// The `states` table in the config file. [`States`] documents `order`, `paid`, `refunded` and `failed`.
 #[derive(Clone, Debug, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StatesDefinition {
     /// Where an event has its state.
     state: ValueDefinition,
-    /// Where it has the id of its payment attempt, if a row can have several.
+    /// Where an event has the id of its payment attempt, if a row can have several.
     attempt: Option<ValueDefinition>,
     order: Vec<String>,
     #[serde(default)]
@@ -27,7 +30,7 @@ pub(crate) struct StatesDefinition {
     refunded: Vec<String>,
     #[serde(default)]
     failed: Vec<String>,
-    /// The application's own values in the state's column.
+    /// The application's own values in the state's column, such as SHIPPED.
     #[serde(default)]
     keep: Vec<String>,
 }
@@ -39,11 +42,59 @@ pub struct StateRule {
     attempt: Option<ValueDefinition>,
     /// The sender's states.
     pub states: States,
-    /// The columns that the effect fills from the state, if their stored values can stop a write.
+    /// The columns that the effect fills from the state, and whose stored values can stop a write. See [`super::state_column`].
     pub(super) guarded_columns: Vec<String>,
     pub(super) keep: Vec<String>,
-    /// Why the guard may not work, as the end of a warning.
+    /// Why the guard may not work. The text follows the effect's name in a warning.
     pub(super) blind_spot: Option<String>,
+}
+
+impl StatesDefinition {
+    /// Validates the settings. `state_columns` are the columns that the effect fills from the state.
+    fn validate(&self, state_columns: &[String]) -> Result<(), String> {
+        if self.order.is_empty() {
+            return Err(
+                "states.order is empty; list the states in the order in which they can \
+                 follow each other"
+                    .into(),
+            );
+        }
+
+        // Without paid states, nothing would rank a payment above a newer attempt that is still pending.
+        //
+        // Example: `a` is paid, and then `b` is opened. Both would count as pending, and the row would show the newer `b`.
+        if self.attempt.is_some() && self.paid.is_empty() {
+            return Err(
+                "states.attempt needs states.paid, which says which payment attempt the row shows"
+                    .into(),
+            );
+        }
+
+        if state_columns.is_empty() && !self.keep.is_empty() {
+            return Err(format!(
+                "states.keep needs a column that is filled from the state, but none reads {}",
+                self.state.from
+            ));
+        }
+
+        let is_converted =
+            |value: &ValueDefinition| value.lookup.is_some() || value.minor_units.is_some();
+        if is_converted(&self.state) || self.attempt.as_ref().is_some_and(is_converted) {
+            return Err("states.state and states.attempt take no lookup and no minor_units".into());
+        }
+
+        // Each state has exactly one payment rank.
+        let ranked_states = || self.paid.iter().chain(&self.refunded).chain(&self.failed);
+        for state in ranked_states() {
+            let times_listed = ranked_states().filter(|other| *other == state).count();
+            if times_listed > 1 {
+                return Err(format!(
+                    "the state {state} is listed twice in paid, refunded and failed"
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 impl StateRule {
@@ -52,6 +103,9 @@ impl StateRule {
         config: StatesDefinition,
         columns: &BTreeMap<String, ColumnDefinition>,
     ) -> Result<Self, String> {
+        let state_columns = columns_of(&config.state, columns);
+        config.validate(&state_columns)?;
+
         let StatesDefinition {
             state,
             attempt,
@@ -61,39 +115,23 @@ impl StateRule {
             failed,
             keep,
         } = config;
-        let guarded = columns_of(&state, columns);
-        let classes = || paid.iter().chain(&refunded).chain(&failed);
-        if order.is_empty() {
-            return Err("states.order is empty; list the states in the order in which they can follow each other".into());
-        } else if attempt.is_some() && paid.is_empty() {
-            return Err(
-                "states.attempt needs states.paid, which says which payment attempt the row shows"
-                    .into(),
-            );
-        } else if guarded.is_empty() && !keep.is_empty() {
-            return Err(format!(
-                "states.keep needs a column that is filled from the state, but none reads {}",
-                state.from
-            ));
-        } else if attempt
-            .iter()
-            .chain([&state])
-            .any(|value| value.lookup.is_some() || value.minor_units.is_some())
-        {
-            return Err("states.state and states.attempt take no lookup and no minor_units".into());
-        } else if let Some(twice) =
-            classes().find(|name| classes().filter(|other| other == name).count() > 1)
-        {
-            return Err(format!(
-                "the state {twice} is listed twice in paid, refunded and failed"
-            ));
-        }
         let states = States {
             order,
             paid,
             refunded,
             failed,
         };
+
+        // A guard costs a read of the row, and protects only payments and the values of `keep`.
+        //
+        // Example: with only `order = ["sent", "delivered"]`, no stored value can stop a write, so the column is not read.
+        let has_values_to_protect = !states.paid.is_empty() || !keep.is_empty();
+        let guarded_columns = if has_values_to_protect {
+            state_columns
+        } else {
+            Vec::new()
+        };
+
         Ok(Self {
             blind_spot: blind_spot(&state, &states, columns),
             // An event may change other fields and leave the state out.
@@ -102,11 +140,7 @@ impl StateRule {
                 ..state
             },
             attempt,
-            guarded_columns: if states.paid.is_empty() && keep.is_empty() {
-                Vec::new()
-            } else {
-                guarded
-            },
+            guarded_columns,
             keep,
             states,
         })
@@ -121,6 +155,7 @@ impl StateRule {
         self.attempt.iter().chain([&self.state])
     }
 
+    /// Reads an event's state and payment attempt. Without `states.attempt`, all events of a row belong to one attempt.
     pub(super) fn plan(&self, reader: &ValueReader<'_, '_>) -> Result<PlannedState, Failure> {
         let state = reader.setting("states.state", &self.state)?.into_text();
         let attempt = match &self.attempt {
@@ -134,11 +169,16 @@ impl StateRule {
     }
 }
 
-/// Returns what identifies a payment attempt among those of all sources.
+/// Returns a short digest that identifies a payment attempt among those of all sources. It is stored, so it must never change.
+///
+/// The digest covers the source, because two providers may use the same id for attempts at one order.
+///
+/// Example: attempt 1 at one provider is paid, and attempt 1 at another expires later. They are two attempts, so the row stays paid.
 pub(super) fn attempt_digest(reader: &ValueReader<'_, '_>, id: Option<&str>) -> String {
     digest([Some(&*reader.event.source), id])[..16].to_owned()
 }
 
+/// Combines an attempt's digest with its state and the payment rank of that state. A text that is too long counts as no state.
 pub(super) fn planned_state(
     states: &States,
     attempt: String,
@@ -148,8 +188,8 @@ pub(super) fn planned_state(
     PlannedState {
         attempt,
         state: state.map(|state| {
-            let merit = states.rank_of(&state);
-            (state, merit)
+            let rank = states.rank_of(&state);
+            (state, rank)
         }),
     }
 }

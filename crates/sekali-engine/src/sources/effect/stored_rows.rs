@@ -1,6 +1,7 @@
-//! Reads the rows that a user's table really has, under the names that effects give them. It locks nothing.
+//! Reads the rows that a user's table really has, and identifies them as effects do. It locks nothing.
 //!
-//! An effect names a row by the values of an event, and the table has the results of their lookups. This module translates both ways.
+//! If a key column has a lookup, the two differ: an effect identifies a row by the event's value, such as an email address, while the
+//! table stores the lookup's result, such as a customer's id. This module translates in both directions.
 
 use std::sync::Arc;
 
@@ -20,18 +21,18 @@ pub struct ListReader {
     literals: Vec<Cell>,
     /// The lookups of the parent's columns, and then of the literals.
     lookups: Vec<Option<Arc<ColumnLookup>>>,
-    /// For each key column with a lookup, what finds the value that was looked up.
+    /// For each key column with a lookup, the reverse lookup, which finds the event's value from the stored one.
     reversed: Vec<Option<RowFinder>>,
 }
 
-/// A row of a parent.
+/// A stored row that belongs to a parent.
 #[derive(Debug)]
 pub struct StoredChild {
-    /// The index of its parent.
+    /// The index of the row's parent in the `parents` of [`ListReader::rows`].
     pub parent: usize,
-    /// Its key as the table has it, in the order of the list's statements.
+    /// The row's key as the table has it, in the order of the list's statements.
     pub key: Vec<Cell>,
-    /// Its identity. `None` if no event could name it.
+    /// The row's identity. `None` if no event could name the row.
     ///
     /// If the table ignores letter case, an event may have named the same row in another spelling.
     pub id: Option<RowId>,
@@ -40,6 +41,7 @@ pub struct StoredChild {
 impl ListReader {
     /// Prepares the search for the rows that `upsert` writes under a `parent`.
     pub(super) fn new(upsert: Arc<RowEffect>, parent: &RowKey) -> Self {
+        // The search is by the parent's columns and by the literals of the key.
         let mut columns = parent.columns.clone();
         let mut lookups = parent.lookups.clone();
         let mut literals = Vec::new();
@@ -57,6 +59,7 @@ impl ListReader {
             .into_iter()
             .map(|(name, value)| (name, value.from.to_string()));
         let key = upsert.key.columns.iter().map(|(name, _)| name.clone());
+
         let reverse = |lookup: &Arc<ColumnLookup>| {
             let taken = vec![(lookup.finder.take()?.to_owned(), String::new())];
             Some(RowFinder::new(
@@ -70,6 +73,7 @@ impl ListReader {
             .lookups
             .iter()
             .map(|lookup| reverse(lookup.as_ref()?));
+
         Self {
             finder: ChildFinder::new(
                 upsert.key.table().to_owned(),
@@ -83,12 +87,14 @@ impl ListReader {
         }
     }
 
-    /// Returns the key by which it names rows.
+    /// Returns the key by which the list identifies its rows.
     pub fn key(&self) -> &RowKey {
         &self.upsert.key
     }
 
-    /// Returns the rows of distinct parents, or at most `limit` of them. A parent has the values that an event gives its columns.
+    /// Returns the rows of `parents`, or at most `limit` rows. The parents must be distinct.
+    ///
+    /// Each parent is given as the values that an event has for the parent's columns, before any lookup.
     pub async fn rows(
         &self,
         conn: &mut Conn<'_>,
@@ -96,22 +102,24 @@ impl ListReader {
         time_offset: Option<&str>,
         limit: Option<usize>,
     ) -> Result<Vec<StoredChild>, DbError> {
+        // A parent whose lookup finds nothing has no rows.
         let mut present = Vec::new();
         for (index, parent) in parents.iter().enumerate() {
             let cells = [*parent, &self.literals].concat();
             let found = translate(conn, cells, &finders(&self.lookups), time_offset).await?;
             present.extend(found.map(|cells| (index, cells)));
         }
+
         let cells: Vec<&[Cell]> = present.iter().map(|(_, cells)| &cells[..]).collect();
         let reversed: Vec<_> = self.reversed.iter().map(Option::as_ref).collect();
         let mut rows = Vec::new();
-        for (place, key) in self.finder.find(conn, &cells, time_offset, limit).await? {
+        for (present_index, key) in self.finder.find(conn, &cells, time_offset, limit).await? {
             // A stored time is in UTC, whatever the source's times are.
             let id = match translate(conn, key.clone(), &reversed, None).await? {
                 Some(cells) => self.key().identify(conn, &cells, None).await?,
                 None => None,
             };
-            let parent = present[place].0;
+            let parent = present[present_index].0;
             rows.push(StoredChild { parent, key, id });
         }
         Ok(rows)
@@ -119,7 +127,7 @@ impl ListReader {
 }
 
 impl RowKey {
-    /// Returns `None` if the table lacks a row, and otherwise its value in `column`, or null without one.
+    /// Reads `column` of a stored row. Returns `None` if the row does not exist, and null if it does and no column is given.
     pub async fn read_stored(
         &self,
         conn: &mut Conn<'_>,
@@ -150,7 +158,7 @@ fn finders(lookups: &[Option<Arc<ColumnLookup>>]) -> Vec<Option<&RowFinder>> {
         .collect()
 }
 
-/// Replaces each value that has a finder with what that finds. Returns `None` if one finds no row.
+/// Replaces each value that has a finder with the finder's result. Returns `None` if any finder finds no row.
 async fn translate(
     conn: &mut Conn<'_>,
     mut cells: Vec<Cell>,

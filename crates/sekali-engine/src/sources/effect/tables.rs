@@ -40,7 +40,8 @@ fn ordered_table(name: &str, effects: &[Effect]) -> OrderedTable {
                 .all_statements()
                 .any(|statements| statements.write_to(name).is_some())
     };
-    // A list's key may have the parent's columns, as another effect's key then has.
+
+    // Lists are not counted. Their key may gain the parent's columns, and then be the same as another effect's key.
     let keys = effects
         .iter()
         .filter(|effect| effect.list().is_none())
@@ -57,7 +58,7 @@ fn ordered_table(name: &str, effects: &[Effect]) -> OrderedTable {
     }
 }
 
-/// Lists the columns of a table that rows map, and those that ordered statements set.
+/// Lists the columns of a table that row effects map, and those that ordered statements set.
 fn ordered_columns<'e>(
     table: &str,
     effects: impl Iterator<Item = &'e Effect> + Clone,
@@ -65,12 +66,15 @@ fn ordered_columns<'e>(
     let rows = effects.clone().filter_map(Effect::any_row);
     let rows = rows.filter(|row| row.key.shape.table == table_identity(table));
     let mut columns: BTreeSet<&str> = rows.flat_map(|row| row.ordered_columns()).collect();
+
     let ordered = effects.filter(|effect| effect.order() == EffectOrder::LatestWins);
     let statements = ordered
         .filter_map(Effect::statements)
         .filter(|sql| sql.compares_columns || sql.row.is_some());
     for change in statements.flat_map(|statements| statements.changes()) {
-        if let (true, ChangeKind::Update(set)) = (change.is_of(table), &change.kind) {
+        if change.is_of(table)
+            && let ChangeKind::Update(set) = &change.kind
+        {
             for name in set {
                 if !columns.iter().any(|known| known.eq_ignore_ascii_case(name)) {
                     columns.insert(name);
@@ -85,7 +89,7 @@ fn ordered_columns<'e>(
 #[derive(Debug, Default)]
 pub struct WrittenTables {
     written: BTreeMap<String, WrittenTable>,
-    /// The same as the order sees it.
+    /// The same tables in the form that `sekali_order` takes.
     pub schema: OrderSchema,
 }
 
@@ -94,7 +98,7 @@ pub struct WrittenTables {
 pub struct WrittenTable {
     /// The columns that follow the order of events.
     pub columns: Vec<String>,
-    /// The lists whose rows are in it.
+    /// The lists whose rows are in the table.
     pub lists: Vec<Arc<ListEffect>>,
     /// Whether an effect may delete one of its rows.
     has_deletes: bool,
@@ -102,9 +106,9 @@ pub struct WrittenTable {
     pub has_states: bool,
     /// Whether an upsert may lack a column that another event has.
     pub(crate) has_partial_upserts: bool,
-    /// For each effect on its rows, an upsert with that effect's key and the columns of all effects.
+    /// For each row effect on the table, an upsert with that effect's key and the columns of all effects.
     widened: Vec<(Arc<RowEffect>, TableWriter)>,
-    /// Each effect on one row, once for each guarded column that it writes, with what locks its row and reads that column.
+    /// For each single-row effect and each guarded column that it writes, the query that locks the row and reads that column.
     guard_readers: Vec<(Arc<RowEffect>, RowFinder)>,
 }
 
@@ -129,7 +133,7 @@ impl WrittenTables {
         self.written.get(identity)
     }
 
-    /// Lists the guards of the columns that an effect writes, each with what locks the effect's row and reads that column.
+    /// Lists the guards of the columns that an effect writes, each with the query that locks the effect's row and reads that column.
     pub(crate) fn guards<'t>(
         &'t self,
         row: &RowEffect,
@@ -150,7 +154,7 @@ impl WrittenTables {
             })
     }
 
-    /// Lists the lists of all tables.
+    /// Returns the list effects of all tables.
     pub fn lists(&self) -> impl Iterator<Item = &Arc<ListEffect>> {
         self.written.values().flat_map(|table| &table.lists)
     }
@@ -174,18 +178,19 @@ impl WrittenTable {
     };
 
     fn new<'e>(name: &str, effects: impl Iterator<Item = &'e Effect> + Clone) -> Self {
-        let own = effects
+        let on_table = effects
             .clone()
             .filter(|effect| effect.key().is_some_and(|key| key.shape.table == name));
-        let lists: Vec<_> = own.clone().filter_map(Effect::list).collect();
+        let lists: Vec<_> = on_table.clone().filter_map(Effect::list).collect();
         let forms = lists
             .iter()
             .flat_map(|list| list.forms())
             .map(|form| &form.upsert);
-        let singles = own.clone().filter(|effect| effect.list().is_none());
+        let singles = on_table.clone().filter(|effect| effect.list().is_none());
         let singles: Vec<&Arc<RowEffect>> = singles.filter_map(Effect::any_row).collect();
         let rows: Vec<&Arc<RowEffect>> = singles.iter().copied().chain(forms).collect();
         let mapped: BTreeSet<&str> = rows.iter().flat_map(|row| row.ordered_columns()).collect();
+
         let deletes = |effect: &Effect| {
             let write = effect
                 .statements()
@@ -200,11 +205,12 @@ impl WrittenTable {
                 && (row.may_omit()
                     || mapped
                         .iter()
-                        .any(|name| row.names().all(|own| own != *name)))
+                        .any(|name| row.names().all(|written| written != *name)))
         };
+
         Self {
             columns: ordered_columns(name, effects),
-            has_deletes: !lists.is_empty() || own.clone().any(deletes),
+            has_deletes: !lists.is_empty() || on_table.clone().any(deletes),
             has_states: rows.iter().any(|row| row.states.is_some()),
             has_partial_upserts: rows.iter().any(is_partial),
             widened: rows
@@ -233,7 +239,7 @@ impl WrittenTable {
         }
     }
 
-    /// Joins the states of the effects that fill the same column.
+    /// Creates one guard for each guarded column, from the states of all effects that fill it.
     fn guards(&self) -> Vec<Guard> {
         let mut guards = BTreeMap::new();
         for rule in self.rows().filter_map(|row| row.states.as_ref()) {
@@ -250,7 +256,9 @@ impl WrittenTable {
         guards.into_values().collect()
     }
 
-    /// Returns an upsert with an effect's key and the columns of all effects. With it, a late delete resets columns, and a new row
+    /// Returns an upsert with an effect's key and the columns of all effects.
+    ///
+    /// Two writes need columns that the effect does not map: a late delete, which resets columns, and the insert of a row that also
     /// gets the values of other events.
     pub fn widened<'t>(&'t self, row: &'t RowEffect) -> &'t TableWriter {
         let found = self
@@ -260,7 +268,7 @@ impl WrittenTable {
         found.map_or(&row.write, |(_, write)| write)
     }
 
-    /// Lists the effects on its rows. Each list is there in both of its forms.
+    /// Lists the row effects on the table. Each list is there twice, once for each form of its key.
     pub fn rows(&self) -> impl Iterator<Item = &Arc<RowEffect>> {
         self.widened.iter().map(|(row, _)| row)
     }
@@ -292,16 +300,25 @@ fn guard_readers(
         .collect()
 }
 
+/// Builds an upsert with the key of `row`, and with the ordered columns that any effect maps.
 fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) -> TableWriter {
     let base = row.write.columns();
     let mut names = mapped.clone();
     names.extend(base.only_for_new_row());
-    names.retain(|name| !base.keys.iter().chain(&base.version).any(|own| own == name));
+    names.retain(|name| {
+        !base
+            .keys
+            .iter()
+            .chain(&base.version)
+            .any(|reserved| reserved == name)
+    });
     let others: Vec<String> = names
         .into_iter()
         .map(str::to_owned)
         .chain(base.version.clone())
         .collect();
+
+    // Messages say where a column's value comes from. The effect's own path is preferred to that of another effect.
     let value_source = |name: &String| {
         let writes = [base]
             .into_iter()
@@ -312,6 +329,7 @@ fn widened(row: &RowEffect, mapped: &BTreeSet<&str>, all: &[&Arc<RowEffect>]) ->
             .map(|(_, source)| source.clone())
             .unwrap_or_default()
     };
+
     let columns = WrittenColumns {
         value_sources: base.keys.iter().chain(&others).map(value_source).collect(),
         optional: all

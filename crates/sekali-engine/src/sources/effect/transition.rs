@@ -1,4 +1,9 @@
 //! The transition effect, which advances an entity's state machine.
+//!
+//! This module validates the effect, and reads the target state from an event. [`Machine`] decides whether that step is allowed.
+//!
+//! Example: the transitions are PENDING → PAID → REFUNDED, and the refund arrives first. It waits until the payment has been applied.
+//! Another event that reports PAID after the refund is ignored, so the statements of `on.PAID` do not run a second time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +22,7 @@ use super::{
     Cell, ParameterDefinition, PlannedStatements, Statements, ValueDefinition, check_name,
 };
 
-/// How long an event that arrived early waits for its transition to become possible.
+/// How long an event that arrived early waits for its transition to become possible, unless the effect sets `wait`.
 const DEFAULT_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// The settings of `kind = "transition"`.
@@ -50,6 +55,7 @@ pub struct Transition {
     pub(crate) machine: Machine,
     /// Where the target state comes from.
     pub state: ValueDefinition,
+    /// Translates the sender's values into states. If it is empty, the value is the state.
     values: BTreeMap<String, String>,
     /// The user's column that stores the authoritative state, if there is one.
     pub column: Option<StateColumn>,
@@ -57,13 +63,14 @@ pub struct Transition {
     pub key: Option<RowKey>,
     /// The statements to run on entering each state.
     pub(crate) on: BTreeMap<String, Arc<Statements>>,
+    /// How long an early event waits for its transition, counted from its arrival.
     pub(crate) wait_ms: i64,
 }
 
 /// The transition that an event requests.
 #[derive(Clone, Debug)]
 pub struct PlannedTransition {
-    /// The effect that takes it.
+    /// The effect that takes the transition.
     pub transition: Arc<Transition>,
     /// The target state, or `None` if the payload names no known state.
     pub to: Option<String>,
@@ -75,7 +82,7 @@ pub struct PlannedTransition {
 
 impl Transition {
     pub(super) fn build(config: &TransitionSettings) -> Result<Self, String> {
-        let from = config
+        let configured_state = config
             .state
             .clone()
             .ok_or("state is missing; set it to the field that contains the new state")?;
@@ -83,6 +90,7 @@ impl Transition {
             .initial
             .as_deref()
             .ok_or("initial is missing; set it to the state of a new entity")?;
+
         let machine = Machine::new(initial, &config.transitions)
             .map_err(|problem| format!("transitions: {problem}"))?;
         if let Some(state) = config.values.values().find(|state| !machine.knows(state)) {
@@ -90,36 +98,48 @@ impl Transition {
                 "values: {state} is not a state listed in transitions"
             ));
         }
-        if from.lookup.is_some() {
+
+        if configured_state.lookup.is_some() {
             return Err("state: a lookup does not apply here".into());
         }
+        // An event without the field takes no transition. It does not become a dead letter.
         let state = ValueDefinition {
             optional: true,
-            ..from
+            ..configured_state
         };
+
+        // Without a column of the user's, Sekali stores the state with the entity, which allows only ASCII.
         let column = state_column(config, &state)?;
-        if column.is_none() && !machine.states().all(|state| state.is_ascii()) {
+        let is_stored_with_entity = column.is_none();
+        if is_stored_with_entity && !machine.states().all(|name| name.is_ascii()) {
             return Err(
                 "transitions: state names must be ASCII unless table, key and column are set"
                     .into(),
             );
         }
-        let wait = config.wait.map_or(DEFAULT_WAIT, Duration::from);
+
         let on = on_states(config, &machine)?;
+        let key = match &column {
+            Some(column) => Some(RowKey::new(
+                Vec::from_iter(config.key.clone()),
+                column.write(),
+            )?),
+            None => None,
+        };
+        let wait = config.wait.map_or(DEFAULT_WAIT, Duration::from);
+
         Ok(Self {
             machine,
             state,
             values: config.values.clone(),
-            key: column
-                .as_ref()
-                .map(|column| RowKey::new(Vec::from_iter(config.key.clone()), column.write()))
-                .transpose()?,
+            key,
             column,
             on,
             wait_ms: i64::try_from(wait.as_millis()).unwrap_or(i64::MAX),
         })
     }
 
+    /// Lists the values that the key and the `on` statements read.
     pub(super) fn columns(&self) -> impl Iterator<Item = &ValueDefinition> {
         self.key
             .iter()
@@ -134,9 +154,12 @@ impl Transition {
             .flat_map(|statements| statements.checks())
             .collect();
         checks.extend(self.key.iter().flat_map(RowKey::checks));
-        let column = self.column.clone();
-        checks
-            .extend(column.map(|column| (".column".to_owned(), SchemaCheckTarget::State(column))));
+        if let Some(column) = &self.column {
+            checks.push((
+                ".column".to_owned(),
+                SchemaCheckTarget::State(column.clone()),
+            ));
+        }
         checks
     }
 
@@ -145,16 +168,22 @@ impl Transition {
         self.on.values().map(Arc::as_ref)
     }
 
+    /// Reads the target state from an event, and the values that entering this state needs.
     pub(super) fn plan(
         self: &Arc<Self>,
         reader: &ValueReader<'_, '_>,
     ) -> Result<PlannedTransition, Failure> {
+        // A sender has more states than most machines know. An unknown one is no error, and takes no transition.
+        //
+        // Example: with `values = { SUCCESS = "PAID" }`, SUCCESS leads to PAID. An event with DISPUTED leaves the state as it is.
         let value = reader.column("state", &self.state, false)?.into_text();
-        let to = if self.values.is_empty() {
-            value.filter(|state| self.machine.knows(state))
-        } else {
-            value.and_then(|value| self.values.get(&value).cloned())
+        let to = match value {
+            None => None,
+            Some(value) if !self.values.is_empty() => self.values.get(&value).cloned(),
+            Some(state) if self.machine.knows(&state) => Some(state),
+            Some(_) => None,
         };
+
         // Without a target state, the key and parameters may be missing from the event.
         let Some(state) = &to else {
             return Ok(PlannedTransition {
@@ -164,17 +193,18 @@ impl Transition {
                 on: None,
             });
         };
-        let on = self
-            .on
-            .get(state)
-            .map(|statements| statements.plan(reader))
-            .transpose()?;
+
+        let on = match self.on.get(state) {
+            Some(statements) => Some(statements.plan(reader)?),
+            None => None,
+        };
+        let key = match &self.key {
+            Some(key) => key.read(reader)?,
+            None => Vec::new(),
+        };
         Ok(PlannedTransition {
             transition: self.clone(),
-            key: self
-                .key
-                .as_ref()
-                .map_or(Ok(Vec::new()), |key| key.read(reader))?,
+            key,
             on,
             to,
         })
@@ -186,28 +216,33 @@ fn state_column(
     config: &TransitionSettings,
     state: &ValueDefinition,
 ) -> Result<Option<StateColumn>, String> {
-    let (table, column) = match (&config.table, &config.column, config.key.is_empty()) {
-        (None, None, true) => return Ok(None),
-        (Some(table), Some(column), false) => (table, column),
-        _ => {
-            return Err(
-                "table, key and column must be set together; they name the column that stores the state"
-                    .into(),
-            );
-        }
-    };
-    let mut names = [table, column].into_iter().chain(config.key.keys());
-    names.try_for_each(|name| check_name(name))?;
+    if config.table.is_none() && config.column.is_none() && config.key.is_empty() {
+        return Ok(None);
+    }
+
+    let incomplete = "table, key and column must be set together; they name the column that \
+         stores the state";
+    let table = config.table.as_ref().ok_or(incomplete)?;
+    let column = config.column.as_ref().ok_or(incomplete)?;
+    if config.key.is_empty() {
+        return Err(incomplete.into());
+    }
+    for name in [table, column].into_iter().chain(config.key.keys()) {
+        check_name(name)?;
+    }
+
+    let key_names = config.key.keys().cloned().collect();
+    let value_sources = config
+        .key
+        .values()
+        .chain([state])
+        .map(|value| value.from.to_string())
+        .collect();
     Ok(Some(StateColumn::new(
         table.clone(),
-        config.key.keys().cloned().collect(),
+        key_names,
         column.clone(),
-        config
-            .key
-            .values()
-            .chain([state])
-            .map(|value| value.from.to_string())
-            .collect(),
+        value_sources,
     )))
 }
 
@@ -232,6 +267,8 @@ fn on_states(
             Arc::new(Statements::parse(&path, &settings)?),
         );
     }
+
+    // All states share the parameters, so it is enough that the statements of one state use a parameter.
     let all: Vec<&Statements> = on.values().map(Arc::as_ref).collect();
     check_used(&config.parameters, &all)?;
     Ok(on)

@@ -37,23 +37,27 @@ pub(super) struct ListElement<'r> {
 
 /// What an event has at a path.
 pub(super) enum FoundValue<T> {
+    /// A value that is not null.
     Value(T),
+    /// An explicit null.
     Null,
-    /// Nothing, because the object that would hold it is null, or its list is too short.
+    /// Nothing, because the object that would contain the field is null, or the list is too short.
     Cleared,
-    /// A field of the event that has no value, such as its version. It is null, but clears nothing.
+    /// An `event:` field without a value, such as the version of an event that has none. It is null, but does not clear a column
+    /// that keeps its value if a field is missing.
     Unset,
+    /// The event does not have the field.
     Missing,
 }
 
-/// Why a value cannot be read. It is worded to follow the name of its column.
+/// Why a value cannot be read. In a message, it follows the name of the column.
 pub(super) struct ValueProblem {
     reason: Reason,
     detail: ValueProblemDetail,
 }
 
 enum ValueProblemDetail {
-    /// The reason's own sentence says it all.
+    /// The reason's sentence needs no addition.
     None,
     /// The text has a character that no database accepts.
     Unstorable,
@@ -90,7 +94,7 @@ impl ValueProblem {
         }
     }
 
-    /// Turns it into the failure of its event. `subject` is such as `column email`.
+    /// Converts the problem into the failure of its event. `subject` says what was read, such as `column email`.
     pub(super) fn of(self, subject: &str, paths: &ValuePaths) -> Failure {
         let Self { reason, detail } = self;
         Failure {
@@ -115,13 +119,13 @@ impl ValueProblem {
 
 /// Turns what a path selects into the caller's type.
 pub(super) trait ValueConverter<T>: Copy {
-    /// Takes a JSON value that is not null.
+    /// Converts a JSON value that is not null.
     fn json(self, json: &Json<'_>) -> Result<T, ValueProblem>;
-    /// Takes a value that does not come from JSON.
+    /// Converts a value that does not come from JSON, such as a header.
     fn cell(self, cell: Cell) -> Result<T, ValueProblem>;
 }
 
-/// Takes values as they are.
+/// Converts values to cells, and refuses text that no database can store.
 #[derive(Clone, Copy)]
 pub(super) struct AsCell;
 
@@ -144,7 +148,7 @@ impl ValueConverter<Cell> for AsCell {
     }
 }
 
-/// Takes JSON values as their text, so that a string keeps its quotes.
+/// Converts JSON values to their JSON text, so that a string keeps its quotes.
 #[derive(Clone, Copy)]
 pub(super) struct AsJson;
 
@@ -167,39 +171,43 @@ impl<'r, 'a> ValueReader<'r, 'a> {
         }
     }
 
-    /// Reads a column's value. It is [`Cell::KeepDuration`] if `keeps` is set and the event omits an optional value.
+    /// Reads a column's value. Returns [`Cell::Keep`] if `keep_if_missing` is set and the event omits an optional value.
     pub(super) fn column(
         &self,
         name: &str,
         value: &ValueDefinition,
-        keeps: bool,
+        keep_if_missing: bool,
     ) -> Result<Cell, Failure> {
-        self.value(value, AsCell, keeps)
+        self.value(value, AsCell, keep_if_missing)
             .map_err(|problem| problem.of(&format!("column {name}"), &value.from))
     }
 
-    /// Reads the value of a key of the effect.
+    /// Reads the value of one of the effect's settings, such as `states.state`.
     pub(super) fn setting(&self, name: &str, value: &ValueDefinition) -> Result<Cell, Failure> {
         self.value(value, AsCell, false)
             .map_err(|problem| problem.of(name, &value.from))
     }
 
+    /// Reads a value, and converts it from minor units if it has `minor_units`.
     pub(super) fn value(
         &self,
         value: &ValueDefinition,
-        take: impl ValueConverter<Cell>,
-        keeps: bool,
+        converter: impl ValueConverter<Cell>,
+        keep_if_missing: bool,
     ) -> Result<Cell, ValueProblem> {
-        let cell = match self.first(&value.from, take)? {
+        let cell = match self.first(&value.from, converter)? {
             FoundValue::Value(cell) => cell,
-            FoundValue::Null if keeps && self.lacks_input(value) => return Ok(Cell::Keep),
+            FoundValue::Null if keep_if_missing && self.lacks_input(value) => {
+                return Ok(Cell::Keep);
+            }
             FoundValue::Null => return Ok(Cell::Null),
             FoundValue::Cleared | FoundValue::Missing if !value.optional => {
                 return Err(Reason::FieldMissing.into());
             }
-            FoundValue::Unset | FoundValue::Missing if keeps => return Ok(Cell::Keep),
+            FoundValue::Unset | FoundValue::Missing if keep_if_missing => return Ok(Cell::Keep),
             FoundValue::Cleared | FoundValue::Unset | FoundValue::Missing => return Ok(Cell::Null),
         };
+
         let Some(paths) = &value.minor_units else {
             return Ok(cell);
         };
@@ -219,15 +227,17 @@ impl<'r, 'a> ValueReader<'r, 'a> {
             .map_err(ValueProblem::invalid)
     }
 
-    /// Reads the first path that has a value. A null counts only if no other path has one.
+    /// Reads the first path that has a value.
+    ///
+    /// If none has, it returns the most definite finding of any path, in this order: `Null`, `Unset`, `Cleared`, `Missing`.
     pub(super) fn first<T>(
         &self,
         paths: &ValuePaths,
-        take: impl ValueConverter<T>,
+        converter: impl ValueConverter<T>,
     ) -> Result<FoundValue<T>, ValueProblem> {
         let mut best = FoundValue::Missing;
         for path in &paths.0 {
-            match (self.at(path, take)?, &best) {
+            match (self.at(path, converter)?, &best) {
                 (found @ FoundValue::Value(_), _) => return Ok(found),
                 (found @ FoundValue::Null, _)
                 | (found @ FoundValue::Unset, FoundValue::Cleared | FoundValue::Missing)
@@ -241,41 +251,46 @@ impl<'r, 'a> ValueReader<'r, 'a> {
     fn at<T>(
         &self,
         path: &ValuePath,
-        take: impl ValueConverter<T>,
+        converter: impl ValueConverter<T>,
     ) -> Result<FoundValue<T>, ValueProblem> {
         let cell = match (path, self.item) {
-            (ValuePath::Field(FieldRef::Place(place)), _) => return self.at_place(place, take),
+            (ValuePath::Field(FieldRef::Place(place)), _) => {
+                return self.at_place(place, converter);
+            }
             (ValuePath::Field(FieldRef::Event(EventField::Id)), _)
                 if self.lookup.may_have_replacements =>
             {
                 Cell::Text(self.event.id_for_effects().to_owned())
             }
             (ValuePath::Field(FieldRef::Event(field)), _) => event_field(self.event, *field),
-            (ValuePath::Item(path), Some(item)) => return in_document(item.json, path, take),
+            (ValuePath::Item(path), Some(item)) => return in_document(item.json, path, converter),
             (ValuePath::ItemIndex, Some(item)) => {
                 Cell::Int(item.index.try_into().unwrap_or(i64::MAX))
             }
             (ValuePath::Item(_) | ValuePath::ItemIndex, None) => return Ok(FoundValue::Missing),
             (ValuePath::RandomUuid, _) => Cell::Text(Uuid::new_v4().to_string()),
             (ValuePath::TimeUuid, _) => Cell::Text(time_uuid(self.event.received_at)),
-            (ValuePath::Jq(computed), _) => return self.computed(computed, take),
+            (ValuePath::Jq(computed), _) => return self.computed(computed, converter),
         };
+
         if cell == Cell::Null {
             Ok(FoundValue::Unset)
         } else {
-            take.cell(cell).map(FoundValue::Value)
+            converter.cell(cell).map(FoundValue::Value)
         }
     }
 
     fn at_place<T>(
         &self,
         place: &ValueSource,
-        take: impl ValueConverter<T>,
+        converter: impl ValueConverter<T>,
     ) -> Result<FoundValue<T>, ValueProblem> {
         let view = &self.lookup.view;
         if let (ValueSource::Body(path), Some(document)) = (place, view.json()) {
-            return in_document(document, path, take);
+            return in_document(document, path, converter);
         }
+
+        // Headers that the source does not keep, and fields outside of a batch element, are stored in the event's context.
         let context = self
             .event
             .context
@@ -292,20 +307,21 @@ impl<'r, 'a> ValueReader<'r, 'a> {
                 )));
             }
             Some(Some(json)) if matches!(place, ValueSource::Above(..)) => {
-                return found(json, take);
+                return found(json, converter);
             }
             Some(Some(text)) => {
-                return take
+                return converter
                     .cell(Cell::Raw(text.as_str().unwrap_or_default().to_owned()))
                     .map(FoundValue::Value);
             }
             None => {}
         }
+
         if let Some(json) = view.json_at(place).map_err(|_| Reason::DuplicateKey)? {
-            return found(json, take);
+            return found(json, converter);
         }
         match self.lookup.scalar_at(place)? {
-            Some(scalar) => take
+            Some(scalar) => converter
                 .cell(Cell::Raw(scalar.as_text().to_owned()))
                 .map(FoundValue::Value),
             None => Ok(FoundValue::Missing),
@@ -315,8 +331,9 @@ impl<'r, 'a> ValueReader<'r, 'a> {
     fn computed<T>(
         &self,
         computed: &ComputedValue,
-        take: impl ValueConverter<T>,
+        converter: impl ValueConverter<T>,
     ) -> Result<FoundValue<T>, ValueProblem> {
+        // For a list, the filter has already run for all elements.
         let known = self.item.and_then(|item| {
             let index = if computed.reads_item() { item.index } else { 0 };
             item.outputs.get(computed.text())?.get(index).cloned()
@@ -326,7 +343,7 @@ impl<'r, 'a> ValueReader<'r, 'a> {
             None => computed.run(&self.document(), None)?.pop().flatten(),
         };
         match output.as_ref().map(|text| Json::parse(text.as_bytes())) {
-            Some(Ok(json)) => found(&json, take),
+            Some(Ok(json)) => found(&json, converter),
             Some(Err(_)) => Err(Reason::FieldInvalid.into()),
             None => Ok(FoundValue::Missing),
         }
@@ -344,10 +361,10 @@ impl<'r, 'a> ValueReader<'r, 'a> {
 pub(super) fn in_document<T>(
     document: &Json<'_>,
     path: &Path,
-    take: impl ValueConverter<T>,
+    converter: impl ValueConverter<T>,
 ) -> Result<FoundValue<T>, ValueProblem> {
     match path.find(document).map_err(|_| Reason::DuplicateKey)? {
-        Some((_, json)) => found(json, take),
+        Some((_, json)) => found(json, converter),
         None if path
             .pointer()
             .is_some_and(|pointer| pointer.is_cleared_in(document)) =>
@@ -358,10 +375,13 @@ pub(super) fn in_document<T>(
     }
 }
 
-fn found<T>(json: &Json<'_>, take: impl ValueConverter<T>) -> Result<FoundValue<T>, ValueProblem> {
+fn found<T>(
+    json: &Json<'_>,
+    converter: impl ValueConverter<T>,
+) -> Result<FoundValue<T>, ValueProblem> {
     match json {
         Json::Null => Ok(FoundValue::Null),
-        json => take.json(json).map(FoundValue::Value),
+        json => converter.json(json).map(FoundValue::Value),
     }
 }
 
@@ -385,18 +405,17 @@ impl ValueDefinition {
     }
 }
 
-/// Collects values. If several cannot be read, the failure names them all, so that one correction is enough.
+/// Collects values. If several cannot be read, the failure names them all, so that the user can fix them at once.
 pub(super) fn read_all(
     values: impl Iterator<Item = Result<Cell, Failure>>,
 ) -> Result<Vec<Cell>, Failure> {
-    let (mut cells, mut failed) = (
-        Vec::with_capacity(values.size_hint().0 + 1),
-        None::<Failure>,
-    );
+    // The extra cell is for the version, which a row effect may append.
+    let mut cells = Vec::with_capacity(values.size_hint().0 + 1);
+    let mut failed: Option<Failure> = None;
     for value in values {
         match (value, &mut failed) {
             (Ok(cell), _) => cells.push(cell),
-            // Further filters would each take as long.
+            // A filter did not finish. Stop here, because each further filter could take just as long.
             (Err(failure), _) if !failure.is_permanent => return Err(failure),
             (Err(failure), None) => failed = Some(failure),
             (Err(failure), Some(first)) => first.message.extend(["; ", &failure.message]),
@@ -438,7 +457,9 @@ fn instant(nanoseconds: i128) -> String {
         .map_or_else(|_| String::new(), |at| at.to_string())
 }
 
-/// Returns whether an object came without a time. It is placed on the first day of 1970, which no column should get.
+/// Returns whether an imported object came without a time.
+///
+/// Such an object is ordered as if it were from the first day of 1970. That time must not be written to a column.
 fn is_undated(position: &Position) -> bool {
     const DAY_NS: i64 = 86_400_000_000_000;
     position.is_import()

@@ -8,7 +8,7 @@ use sekali_model::warning::Warning;
 
 use super::Source;
 use crate::sources::effect::{
-    Effect, ListEffect, SourceEffects, WrittenTables, check_needs, risk_between,
+    Effect, ListEffect, SourceEffects, WrittenTables, check_row_dependencies, risk_between,
 };
 use crate::sources::outbox::Destination;
 
@@ -25,6 +25,8 @@ impl Sources {
     pub fn new(sources: Vec<Source>) -> Result<Self> {
         let effects = sources.iter().flat_map(|source| &source.effects);
         ListEffect::name_all(effects.filter_map(Effect::list));
+
+        // Index the sources by id and by path.
         let mut all = Self::default();
         for source in sources.into_iter().map(Arc::new) {
             let field = format!("source.{}", source.id);
@@ -43,12 +45,14 @@ impl Sources {
                 return Err(Error::config(field, problem));
             }
         }
+
         let effects = all.by_id.values().map(|source| SourceEffects {
             id: &source.id,
             effects: &source.effects,
             entity_id: &source.mapping.entity_id,
         });
-        check_needs(&Vec::from_iter(effects))?;
+        check_row_dependencies(&Vec::from_iter(effects))?;
+
         let mut tables = WrittenTables::new(all.by_id.values().flat_map(|source| &source.effects));
         for (id, source) in &all.by_id {
             tables
@@ -57,11 +61,14 @@ impl Sources {
                 .insert(id.clone(), source.ordered_tables().to_vec());
         }
         all.tables = Arc::new(tables);
+
         all.check_attempts()?;
         Ok(all)
     }
 
-    /// Refuses payment attempts in a table whose rows effects delete. A delete could not bring back an attempt that the row does not show.
+    /// Refuses `states.attempt` for a table in which any effect deletes rows.
+    ///
+    /// A row shows only its winning payment attempt, and a delete could not bring back one of the others.
     fn check_attempts(&self) -> Result<()> {
         for source in self.iter() {
             for (index, effect) in source.effects.iter().enumerate() {
@@ -89,7 +96,7 @@ impl Sources {
         &self.tables
     }
 
-    /// Lists the risks of their effects that need no database to be seen.
+    /// Lists the risks of all effects that can be found without a database.
     #[doc(hidden)]
     pub fn risks(&self) -> Vec<Warning> {
         let of_source = |source: &Arc<Source>| {
@@ -100,6 +107,7 @@ impl Sources {
                 .collect::<Vec<_>>()
         };
         let mut risks: Vec<Warning> = self.iter().flat_map(of_source).collect();
+
         let effects: Vec<_> = self
             .iter()
             .flat_map(|source| source.effects.iter().map(|effect| (&source.id, effect)))
@@ -142,6 +150,7 @@ impl Sources {
                         .iter()
                         .find(|destination| *destination.id == *id)
                 };
+
                 let problem = match effect.destination().map(|id| (id, find(id))) {
                     Some((id, None)) => format!("there is no destination with the id {id}"),
                     Some((id, Some(destination)))
@@ -161,6 +170,7 @@ impl Sources {
                     }
                     _ => continue,
                 };
+
                 let field = format!("source.{}.effect[{index}].to", source.id);
                 return Err(Error::config(field, problem));
             }

@@ -92,6 +92,7 @@ pub(super) fn run(
     let Some(limits) = pool().limits else {
         return filter.evaluate(wanted, body).map_err(FilterError::Failed);
     };
+
     let run = || {
         let idle = {
             let mut pool = FREED
@@ -107,6 +108,8 @@ pub(super) fn run(
         FREED.notify_one();
         result
     };
+
+    // `block_in_place` panics on a current-thread runtime.
     if Handle::try_current()
         .is_ok_and(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
     {
@@ -116,7 +119,7 @@ pub(super) fn run(
     }
 }
 
-/// Returns the result, and the helper if it can be used again.
+/// Runs a filter in the `idle` helper, or in a new one. Returns the result, and the helper if it can be used again.
 fn run_in(
     mut idle: Option<HelperProcess>,
     limits: FilterSandbox,
@@ -124,6 +127,7 @@ fn run_in(
     wanted: FilterOutput,
     body: &[u8],
 ) -> (Result<Vec<u8>, FilterError>, Option<HelperProcess>) {
+    // An idle helper is useless if it has exited, or if the limits have changed since its start.
     let idle = idle
         .take_if(|helper| helper.limits == limits && matches!(helper.process.try_wait(), Ok(None)));
     let is_new = idle.is_none();
@@ -138,13 +142,17 @@ fn run_in(
             );
         }
     };
+
     let began = Instant::now();
     match helper.ask(&filter.text, wanted, body) {
-        // The first run includes the start of the process.
-        Ok(result) => (
-            result.map_err(FilterError::Failed),
-            (is_new || began.elapsed() < REUSE_WITHIN).then_some(helper),
-        ),
+        Ok(result) => {
+            // A first run also includes the start of the process, so its duration says nothing about the memory in use.
+            let is_reusable = is_new || began.elapsed() < REUSE_WITHIN;
+            (
+                result.map_err(FilterError::Failed),
+                is_reusable.then_some(helper),
+            )
+        }
         Err(error) => (Err(helper.explain(&filter.text, &error)), None),
     }
 }
@@ -157,26 +165,29 @@ struct HelperProcess {
 
 impl HelperProcess {
     fn start(limits: FilterSandbox) -> io::Result<Self> {
-        // This path leads to the running program even after an upgrade has replaced its file.
-        let own = PathBuf::from("/proc/self/exe");
-        let (socket, theirs) = UnixStream::pair()?;
+        let (socket, helper_socket) = UnixStream::pair()?;
         socket.set_read_timeout(Some(limits.timeout))?;
         socket.set_write_timeout(Some(limits.timeout))?;
-        let process = Command::new(if own.exists() {
-            own
+
+        // This path leads to the running program even after an upgrade has replaced its file.
+        let running_program = PathBuf::from("/proc/self/exe");
+        let program = if running_program.exists() {
+            running_program
         } else {
             std::env::current_exe()?
-        })
-        .args([HELPER_FLAG, &limits.memory.to_string()])
-        .arg(std::process::id().to_string())
-        // Otherwise mimalloc reserves a gigabyte before the limit is set.
-        .env("MIMALLOC_ARENA_RESERVE", "32MiB")
-        .stdin(OwnedFd::from(theirs))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        // Ctrl-C must not reach the helper, since the server needs it to finish its events.
-        .process_group(0)
-        .spawn()?;
+        };
+
+        let process = Command::new(program)
+            .args([HELPER_FLAG, &limits.memory.to_string()])
+            .arg(std::process::id().to_string())
+            // Otherwise mimalloc reserves a gigabyte before the limit is set.
+            .env("MIMALLOC_ARENA_RESERVE", "32MiB")
+            .stdin(OwnedFd::from(helper_socket))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            // Ctrl-C must not reach the helper, since the server needs it to finish its events.
+            .process_group(0)
+            .spawn()?;
         Ok(Self {
             process,
             socket: BufReader::new(socket),
@@ -242,8 +253,10 @@ fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
             },
         );
     }
+
     // The interpreter panics if a size overflows. Aborting reports that as out of memory too.
     std::panic::set_hook(Box::new(|_| std::process::abort()));
+
     // The server passes its id, because it may have died before this line. A 0.1.1 server passes none.
     let server = server.unwrap_or_else(|| parent_id().into());
     let started = std::thread::Builder::new()
@@ -252,6 +265,7 @@ fn serve(memory: Option<u64>, server: Option<u64>) -> ! {
             let _ = answer_all();
             std::process::exit(0);
         });
+
     // A filter that never ends must not outlive a server that was killed.
     while started.is_ok() && u64::from(parent_id()) == server {
         std::thread::sleep(Duration::from_secs(1));
