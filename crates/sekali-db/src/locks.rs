@@ -1,6 +1,6 @@
-//! Finds the locks of other sessions that keep effects from their tables, and who holds them.
+//! Finds the locks of other sessions that block effects, and the sessions that hold them.
 //!
-//! Nothing here waits long for a lock. SQLite has none of these: its writer locks the whole file.
+//! Nothing here waits long for a lock. SQLite has no table or row locks, because its writer locks the whole file.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,11 +15,11 @@ mod postgres;
 /// A lock of another session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignLock {
-    /// What it covers.
+    /// What the lock covers.
     pub scope: LockScope,
-    /// Its table, if the database names it.
+    /// The locked table, if the database names it.
     pub table: Option<String>,
-    /// Describes the session that holds it, if the role may see that.
+    /// A description of the session that holds the lock, if the role may see that session.
     pub holder: Option<String>,
 }
 
@@ -34,7 +34,7 @@ pub enum LockScope {
     Other,
 }
 
-/// It quotes no statement, since those may hold anybody's data.
+/// Describes the lock without quoting the holder's statement, which may contain anybody's data.
 impl fmt::Display for ForeignLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let holder = self.holder.as_deref().unwrap_or("another session");
@@ -53,14 +53,14 @@ impl fmt::Display for ForeignLock {
 /// A table that an effect uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct UsedTable {
-    /// Its name, with its schema if the user wrote one. It has only letters, digits and `_.$`.
+    /// The table's name, with its schema if the user wrote one. It has only letters, digits and `_.$`.
     pub(crate) name: String,
-    /// Some locks stop only writers.
+    /// Whether the effect writes the table. Some locks block only writers.
     pub(crate) is_written: bool,
 }
 
 impl UsedTable {
-    /// Returns its name if the effect writes it.
+    /// Returns the table's name if the effect writes the table.
     pub fn written(&self) -> Option<&str> {
         self.is_written.then_some(&self.name)
     }
@@ -73,7 +73,7 @@ impl UsedTable {
     }
 }
 
-/// Lists those of some tables whose use would wait for a lock on the whole table. On MySQL, each of them takes a second.
+/// Lists those of the given tables that a table lock would block. On MySQL, each locked table takes a second to detect.
 pub struct ReadTableLocks(pub Vec<UsedTable>);
 
 impl Transaction for ReadTableLocks {
@@ -90,7 +90,7 @@ impl Transaction for ReadTableLocks {
     }
 }
 
-/// Reads the lock that the session with this id waits for, unless it waits in a statement about Sekali's own tables.
+/// Reads the lock that the session with this id waits for. A wait in a statement on Sekali's own tables is ignored.
 pub(crate) struct ReadAwaitedLock(pub(crate) i64);
 
 impl Transaction for ReadAwaitedLock {
@@ -112,10 +112,10 @@ impl Transaction for ReadAwaitedLock {
 }
 
 fn names_own_table(statement: &str) -> bool {
-    let own: Vec<&str> = relations().collect();
+    let own_tables: Vec<&str> = relations().collect();
     statement
         .split(|character: char| !character.is_alphanumeric() && character != '_')
-        .any(|word| own.contains(&word))
+        .any(|word| own_tables.contains(&word))
 }
 
 /// Describes a session, as in `session 4711 (user admin, psql)`.

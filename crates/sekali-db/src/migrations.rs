@@ -15,7 +15,7 @@ pub struct Migration {
 }
 
 impl Migration {
-    /// Returns the migration that a schema of this version needs. Creating the tables, from version 0, is none.
+    /// Returns the migration that a schema of this version needs. Creating the tables, from version 0, does not count as one.
     pub(crate) fn from_version(from: usize) -> Option<Self> {
         let is_older = (1..SCHEMA_VERSION).contains(&from);
         is_older.then_some(Self {

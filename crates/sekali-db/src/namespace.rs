@@ -2,11 +2,16 @@
 //!
 //! It is called a namespace here, as in PostgreSQL's catalogue, because "the schema" is what migrations change.
 //!
-//! A [`NamespaceSurvey`] finds every set of Sekali's tables in a database. [`prepare`] creates a set or moves one. Statements do not
-//! name the namespace, but find it through the session's [`SearchPath`].
+//! An *installation* is one complete set of Sekali's tables, views and functions. A [`NamespaceSurvey`] finds every installation in a
+//! database, and [`prepare`] creates or moves one.
 //!
-//! A new set knows no event, so it would apply every retry again. It is refused if the key is set and there is any other set,
-//! or if another set was placed by the key. Installations that only differ in their own search paths are left alone.
+//! Statements do not name the namespace. They find it through the session's [`SearchPath`]. The namespace comes last on that path, so
+//! the user's names resolve as they do without it. It comes first in admission's sessions, and if another table would hide one of
+//! Sekali's. A constraint on `webhook_schema` ([`PLACED`]) marks an installation that `store.schema` has placed.
+//!
+//! A new installation knows no event, so it would apply every sender's retry again. Creating one is therefore refused in two cases:
+//! `store.schema` is set and any other installation exists, or another installation was placed by `store.schema`. Installations that
+//! are separated only by their roles' search paths are allowed.
 
 use sekali_model::warning::Warning;
 
@@ -26,16 +31,16 @@ pub use survey::NamespaceSurvey;
 const KEY: &str = "store.schema";
 /// PostgreSQL silently cuts off a longer name.
 const MAX_NAME_LEN: usize = 63;
-/// The constraint on `webhook_schema` that marks a set as placed by the key. Every role can see it, and every dump keeps it.
-/// `grants-postgres.sql` looks for it too.
+/// The name of the constraint on `webhook_schema` that marks an installation as placed by `store.schema`. Every role can see a
+/// constraint, and every dump keeps it. `grants-postgres.sql` looks for it too.
 const PLACED: &str = "placed_by_store_schema";
 
 /// Where a configuration finds Sekali's tables.
 #[derive(Default)]
 pub(crate) struct Location {
-    /// `None` if the role's own search path leads to them.
+    /// `None` if the role's own search path leads to the tables.
     pub(crate) search_path: Option<SearchPath>,
-    /// Names other tables that could be taken for them.
+    /// A warning about other tables that could be mistaken for Sekali's.
     pub(crate) warning: Option<Warning>,
 }
 
@@ -55,6 +60,7 @@ pub(crate) fn check_settings(settings: &StoreSettings) -> Result<()> {
     if let Database::Postgres(_) = settings.database {
         return name.map_or(Ok(()), check_name);
     }
+
     let setting = match settings.other_tables {
         OtherTables::Refuse if name.is_none() => return Ok(()),
         OtherTables::Refuse => KEY,
@@ -74,6 +80,7 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
             format!("{name:?} is not a valid name; use 1 to {MAX_NAME_LEN} letters, digits and _");
         return Err(Error::config(KEY, problem));
     }
+
     if name.starts_with("pg_") || name == "information_schema" {
         return Err(Error::config(
             KEY,
@@ -95,7 +102,7 @@ fn identifier(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// Quotes a text. Nothing here has parameters, because a prepared statement would stay in a pooler's session.
+/// Quotes text as a SQL literal. These modules bind no parameters, because a prepared statement would stay in a pooler's session.
 pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

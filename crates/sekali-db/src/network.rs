@@ -1,12 +1,29 @@
 //! Connection pools and transaction retries for PostgreSQL and MySQL.
 //!
-//! Admission has its own pool, so workers and commands cannot make a delivery wait for a connection. Every transaction
-//! runs at READ COMMITTED. After a deadlock, a serialization failure or a lock timeout, the whole transaction is
-//! retried a bounded number of times.
+//! Nodes coordinate only through the database. Admission has its own pool, so workers and commands cannot make a delivery wait for a
+//! connection.
+//!
+//! # Retries
+//!
+//! Every transaction runs at READ COMMITTED. The whole transaction runs again if it conflicts with another, at most [`MAX_TRIES`] times
+//! in all. A conflict is a deadlock, a serialization failure, a lock timeout, or a failed certification in a cluster. The codes are
+//! 40001, 40P01 and 55P03 on PostgreSQL, and 1213, 1205 and 1020 on MySQL. An unavailable server is not retried here, so the
+//! transaction, with the whole batch that it carries, fails at once.
+//!
+//! # Deadlines
+//!
+//! Every transaction has a deadline. Neither database stops a statement when its client stops waiting, so after a timeout Sekali ends
+//! that session from another connection. A frozen process cannot do that. So the database itself ends a transaction that idles for as
+//! long as a lease, or for a few seconds in admission, which releases the process's locks.
+//!
+//! # Reuse of connections
 //!
 //! A connection is reused only if its transaction ended cleanly. It is closed if the transaction was abandoned, or if
 //! the server is unavailable (shutting down, read-only or full). The next transaction opens a new connection, which may
 //! reach a healthy server.
+//!
+//! Behind a transaction [`pooler`], nothing outlives a transaction. Each transaction, even a read, begins by applying the session's
+//! settings and ends by closing its prepared statements.
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -46,22 +63,23 @@ const MAX_TRIES: u32 = 10;
 pub(crate) enum CommitMode {
     /// They commit or roll back as a whole.
     Atomic,
-    /// The same, for a transaction that cannot end without an error. Only MySQL begins and commits it differently.
+    /// Like `Atomic`, for a transaction that cannot end without an error. On MySQL, it skips the savepoint that detects such an end.
+    /// PostgreSQL treats both modes alike.
     Plain,
     /// Each commits separately. Used for single statements and for reads.
     Autocommit,
 }
 
-/// A database server with its connection pools: one for admission, one for everything else, and the lookout's.
+/// A database server with its three connection pools.
 pub(crate) struct NetworkStore<DB: Driver> {
     admission: ConnectionPool<DB>,
     normal: ConnectionPool<DB>,
-    /// Asks what slow transactions wait for, even if they have taken all normal connections.
+    /// A connection that asks which locks slow transactions wait for. It is available even if they use all normal connections.
     lookout: ConnectionPool<DB>,
     shared: DB::Shared,
     clock: Clock,
     pub(crate) warnings: Vec<Warning>,
-    /// The migration that opening it has run.
+    /// The migration that was run when the store was opened.
     pub(crate) migration: Option<crate::Migration>,
     /// The configured compression, if every node can read it.
     pub(crate) compression: Compression,
@@ -81,6 +99,7 @@ impl<DB: Driver> NetworkStore<DB> {
         self.normal.session().is_pooled
     }
 
+    /// Runs a transaction, and retries it after a conflict with another.
     pub(crate) async fn run(
         &self,
         transaction: &BoxedTransaction,
@@ -91,6 +110,7 @@ impl<DB: Driver> NetworkStore<DB> {
             Priority::Admission | Priority::Report => &self.admission,
             Priority::Normal | Priority::Read => &self.normal,
         };
+
         let mut tries = TryCounter::default();
         let deadline = Instant::now() + transaction.within;
         loop {
@@ -103,6 +123,9 @@ impl<DB: Driver> NetworkStore<DB> {
         }
     }
 
+    /// Runs a transaction once, within its deadline, and then releases or closes the connection.
+    ///
+    /// If the transaction gives way to locks, the output may be the [`ForeignLock`](crate::ForeignLock) that it waited for.
     async fn run_once(
         &self,
         pool: &ConnectionPool<DB>,
@@ -116,6 +139,8 @@ impl<DB: Driver> NetworkStore<DB> {
             let backend = pooled.backend().map_or_else(OnceLock::new, OnceLock::from);
             let work =
                 self.run_on_connection(pool.session(), &mut pooled, transaction, mode, &backend);
+
+            // Run the transaction until it ends, times out, or is seen waiting for a table lock.
             let left = deadline.saturating_duration_since(Instant::now());
             let mut awaited = None;
             let ended = tokio::select! {
@@ -126,6 +151,7 @@ impl<DB: Driver> NetworkStore<DB> {
                     return Ok(Box::new(lock));
                 }
             };
+
             let result = match ended {
                 Ok(Ok(result)) => result,
                 // The reused connection was dead. Nothing has run yet, so try another.
@@ -133,6 +159,9 @@ impl<DB: Driver> NetworkStore<DB> {
                 Ok(Err(error)) => Err(error).step(transaction.step),
                 Err(_) => Err(DbError::TooSlow(limit)).step(transaction.step),
             };
+
+            // A timeout may be due to another session's lock. If the client timed out, the statement is still waiting, so the server can
+            // be asked for that lock. If the server timed out, only the lookout's latest check can name it.
             let lock = match &result {
                 Err(error) if is_timeout(error) && transaction.gives_way_to_locks => {
                     self.awaited_lock(&backend).await
@@ -140,12 +169,15 @@ impl<DB: Driver> NetworkStore<DB> {
                 Err(Error::Store { source, .. }) if source.is_lock_timeout() => awaited,
                 _ => None,
             };
+
             match &result {
                 // The statement is still running on the server and holds its locks.
                 Err(error) if is_timeout(error) => pool.abandon(pooled),
+                // Dropping the connection closes it.
                 Err(error) if !leaves_usable(error) => {}
                 _ => pooled.release(),
             }
+
             return match lock {
                 Some(lock) => Ok(Box::new(lock)),
                 None => result,
@@ -155,7 +187,7 @@ impl<DB: Driver> NetworkStore<DB> {
 
     /// Runs a transaction on one connection. The outer error means that the transaction could not begin.
     ///
-    /// Behind a transaction pooler, it sets `backend` to the server's session that it got.
+    /// Behind a transaction pooler, it sets `backend` to the id of the server's session that the pooler has assigned.
     async fn run_on_connection(
         &self,
         session: &SessionSettings,
@@ -173,11 +205,14 @@ impl<DB: Driver> NetworkStore<DB> {
             CommitMode::Atomic if is_plain => CommitMode::Plain,
             mode => mode,
         };
+
         // Behind a transaction pooler, settings and prepared statements only last for a transaction. Reads need one, too.
         let autocommits = mode == CommitMode::Autocommit && !session.is_pooled;
         if autocommits {
             pooled.ping_if_idle().await?;
         }
+
+        // Statement batches are installed before the transaction begins, because a rollback would remove their functions.
         let prepared_in = pooled.prepared_in();
         let (db, functions) = pooled.session();
         if !session.is_pooled {
@@ -185,6 +220,7 @@ impl<DB: Driver> NetworkStore<DB> {
                 DB::install_batch(db, statement_batch, functions).await?;
             }
         }
+
         let begun = if autocommits {
             BeginReply::default()
         } else {
@@ -193,6 +229,7 @@ impl<DB: Driver> NetworkStore<DB> {
         if let Some(id) = begun.backend {
             backend.get_or_init(|| id);
         }
+
         let mut conn = DB::conn(
             &mut *db,
             ConnectionState::new(&self.clock, begun.now_ms, functions)
@@ -203,6 +240,7 @@ impl<DB: Driver> NetworkStore<DB> {
         if autocommits {
             return Ok(result);
         }
+
         let result = match result {
             Ok(output) => DB::commit(db, session, mode)
                 .await
@@ -210,6 +248,8 @@ impl<DB: Driver> NetworkStore<DB> {
                 .map(|()| output),
             Err(error) => Err(error),
         };
+
+        // After an error, clean up the connection. If that fails, the connection is not reused.
         if result.as_ref().is_err_and(leaves_usable)
             && DB::roll_back(db, session, mode).await.is_err()
         {
@@ -253,7 +293,7 @@ fn leaves_usable(error: &Error) -> bool {
     }
 }
 
-/// Returns whether a prepared statement may have failed because its table was altered. It would then fail each time.
+/// Returns whether a prepared statement may have failed because its table was altered. It would then fail until it is prepared again.
 fn may_be_outdated_statement(error: &Error) -> bool {
     matches!(error, Error::Effect { failure, .. } | Error::Together { failure, .. } if failure.reason == Reason::EffectFailed)
 }

@@ -87,11 +87,11 @@ pub enum Schema {
 /// How opening a store treats Sekali's tables in another PostgreSQL schema than the configured one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OtherTables {
-    /// Fails instead of creating a second set.
+    /// Fails instead of creating a second installation.
     Refuse,
-    /// Leaves them to another installation.
+    /// Leaves those tables alone, because they belong to another installation.
     Ignore,
-    /// Moves those of this schema to the configured one.
+    /// Moves the tables from this schema to the configured one.
     MoveFrom(String),
 }
 

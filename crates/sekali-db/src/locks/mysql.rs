@@ -1,13 +1,14 @@
 //! Finds locks on MySQL and MariaDB.
 //!
-//! That there is a lock is found without any privilege. Its holder is listed only in tables that a role may lack access
-//! to, and that differ between the two servers. So each of those is tried in turn.
+//! Detecting a lock needs no privilege. The lock's holder, though, is listed only in system tables that the role may not be allowed to
+//! read, and that differ between the two servers. So the query for each server is tried in turn.
 
 use super::{ForeignLock, LockScope, UsedTable, describe_session, names_own_table};
 use crate::error::{DbError, DbErrorKind};
 use crate::{Conn, quoted};
 
-/// Waits as briefly as each server allows. Only MariaDB runs the first comment, and only MySQL reads the second.
+/// The start of a query that waits for a lock as briefly as each server allows. Only MariaDB runs the first SQL comment, and only
+/// MySQL reads the second.
 const PROBE: &str = "/*M! set statement lock_wait_timeout = 0, innodb_lock_wait_timeout = 0 for */ \
     select /*+ SET_VAR(lock_wait_timeout = 1) */ 1";
 
@@ -17,7 +18,8 @@ const TABLE_HOLDERS: [&str; 2] = [
      where m.object_type = 'TABLE' and m.object_schema = {schema} and m.object_name = {table} \
      and m.lock_type in ('SHARED_READ_ONLY', 'SHARED_NO_WRITE', 'SHARED_NO_READ_WRITE', 'EXCLUSIVE') \
      order by m.lock_status <> 'GRANTED'",
-    // MariaDB's plugin of that name. It lists only granted locks, and a waiting `alter table` has the upgradable one.
+    // This table comes from MariaDB's plugin `metadata_lock_info`. It lists only granted locks. An `alter table` that is still
+    // waiting shows up with its upgradable lock.
     "select thread_id from information_schema.metadata_lock_info where table_schema = {schema} and table_name = {table} \
      and lock_mode in ('MDL_SHARED_READ_ONLY', 'MDL_SHARED_UPGRADABLE', 'MDL_SHARED_NO_WRITE', 'MDL_SHARED_NO_READ_WRITE', 'MDL_EXCLUSIVE')",
 ];
@@ -57,7 +59,7 @@ pub(super) async fn locked(
     Ok(locked)
 }
 
-/// Opens a table as a statement would, without touching a row.
+/// Returns whether a table is locked. It opens the table as the effect's statement would, without touching a row.
 async fn is_locked(conn: &mut Conn<'_>, used: &UsedTable) -> Result<bool, DbError> {
     let mode = if used.is_written { " for update" } else { "" };
     let sql = format!("{PROBE} from {} limit 0{mode}", quoted(&used.name, '`'));
@@ -69,6 +71,7 @@ async fn is_locked(conn: &mut Conn<'_>, used: &UsedTable) -> Result<bool, DbErro
     }
 }
 
+/// Returns the lock that a session waits for.
 pub(super) async fn awaited(
     conn: &mut Conn<'_>,
     backend: i64,
@@ -77,11 +80,13 @@ pub(super) async fn awaited(
         "select command, coalesce(state, ''), coalesce(info, '') from information_schema.processlist where id = {backend}"
     );
     let thread = first_row(conn, &sql).await?;
+
     // A thread is not listed while it runs another user's trigger.
     let [command, state, statement] = <[String; 3]>::try_from(thread).unwrap_or_default();
     if command == "Sleep" || state == "User sleep" || names_own_table(&statement) {
         return Ok(None);
     }
+
     let (scope, holder) = if state.starts_with("Waiting for table") {
         (LockScope::Table, None)
     } else if state == "User lock" {
@@ -92,6 +97,7 @@ pub(super) async fn awaited(
     } else {
         return Ok(None);
     };
+
     Ok(Some(ForeignLock {
         scope,
         table: None,
@@ -99,8 +105,10 @@ pub(super) async fn awaited(
     }))
 }
 
-/// A thread's state does not show that it waits for a row, but this counter needs no privilege. The price is that a slow
-/// statement is taken for a waiting one if any other waits at that moment. It then gets one more try.
+/// Returns whether any session of the server is waiting for a row lock.
+///
+/// A thread's state does not show that it waits for a row, but this global counter does, and needs no privilege. The price is that a
+/// statement that is merely slow counts as waiting if any other statement waits at that moment. It then gets one more try.
 async fn is_any_row_awaited(conn: &mut Conn<'_>) -> Result<bool, DbError> {
     const WAITS: &str = "show global status like 'Innodb_row_lock_current_waits'";
     let row = first_row(conn, WAITS).await?;
@@ -108,7 +116,7 @@ async fn is_any_row_awaited(conn: &mut Conn<'_>) -> Result<bool, DbError> {
     Ok(waits.is_some_and(|waits| waits > 0))
 }
 
-/// Describes the session that the first of these queries names.
+/// Describes the session that holds a lock. The first query that returns a session's id is used.
 async fn find_holder(conn: &mut Conn<'_>, queries: [String; 2]) -> Option<String> {
     for sql in queries {
         let row = first_row(conn, &sql).await.unwrap_or_default();
@@ -121,7 +129,7 @@ async fn find_holder(conn: &mut Conn<'_>, queries: [String; 2]) -> Option<String
     None
 }
 
-/// Returns the values of a query's first row, or none if it has no row.
+/// Returns the values of a query's first row, or an empty list if there is no row.
 async fn first_row(conn: &mut Conn<'_>, sql: &str) -> Result<Vec<String>, DbError> {
     let row = conn.text_rows(sql).await?.rows.into_iter().next();
     Ok(row.into_iter().flatten().flatten().collect())

@@ -4,7 +4,7 @@ use super::{ForeignLock, LockScope, UsedTable, describe_session, names_own_table
 use crate::Conn;
 use crate::error::DbError;
 
-/// The locks that stop writers. A request that still waits counts too, since later statements queue behind it.
+/// Selects the table locks that block writers. A lock that is not granted yet counts too, since later statements queue behind it.
 const STRONG_LOCKS: &str = "
     select n.nspname::text as schema_name, c.relname::text as table_name, pg_table_is_visible(c.oid) as is_visible,
         l.mode = 'AccessExclusiveLock' as stops_readers, coalesce(l.pid, 0)::bigint as holder
@@ -16,7 +16,8 @@ const STRONG_LOCKS: &str = "
         and l.mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')
     order by l.granted desc, l.pid";
 
-/// A session that waits for a row waits for a transaction. It usually holds a `tuple` lock meanwhile, which names the table.
+/// Selects the lock that a session waits for. A wait for a row shows as a wait for another transaction, which names no table. But the
+/// waiting session usually holds a `tuple` lock meanwhile, and that lock names the table.
 const AWAITED: &str = "
     select w.locktype as lock_type, (pg_blocking_pids(w.pid))[1]::bigint as holder, a.query as statement_text,
         (
@@ -34,7 +35,7 @@ const SESSION: &str = "select usename::text as user_name, application_name, (pg_
 struct StrongLock {
     schema: String,
     table: String,
-    /// Whether the table's name finds it without its schema.
+    /// Whether the search path finds the table by its name alone.
     is_visible: bool,
     stops_readers: bool,
     holder: i64,
@@ -64,7 +65,9 @@ pub(super) async fn locked(
             holder: row.get("holder")?,
         })
     });
-    let (strong, mut locked) = (strong.await?, Vec::new());
+    let strong = strong.await?;
+
+    let mut locked = Vec::new();
     for used in tables {
         if let Some(found) = strong.iter().find(|lock| lock.stops(used)) {
             let lock = ForeignLock {
@@ -78,6 +81,7 @@ pub(super) async fn locked(
     Ok(locked)
 }
 
+/// Returns the lock that a session waits for.
 pub(super) async fn awaited(
     conn: &mut Conn<'_>,
     backend: i64,
@@ -90,14 +94,15 @@ pub(super) async fn awaited(
                 _ => LockScope::Other,
             };
             let statement = row.get::<Option<String>>("statement_text")?;
-            let is_own = statement.as_deref().is_some_and(names_own_table);
+            let is_own_table = statement.as_deref().is_some_and(names_own_table);
             let holder = row.get::<Option<i64>>("holder")?;
-            Ok((!is_own).then_some((scope, row.get("table_name")?, holder)))
+            Ok((!is_own_table).then_some((scope, row.get("table_name")?, holder)))
         })
         .await?;
     let Some((scope, table, holder)) = waiting.flatten() else {
         return Ok(None);
     };
+
     let holder = match holder {
         Some(holder) => Some(describe_holder(conn, holder).await?),
         None => None,
@@ -109,7 +114,7 @@ pub(super) async fn awaited(
     }))
 }
 
-/// Describes a session, and the one that it waits for. A migration that queues behind a long report is the usual case.
+/// Describes a session and the session that blocks it, if any. The usual case is a migration that queues behind a long report.
 async fn describe_holder(conn: &mut Conn<'_>, pid: i64) -> Result<String, DbError> {
     let (holder, blocker) = read_session(conn, pid).await?;
     Ok(match blocker {
@@ -121,6 +126,7 @@ async fn describe_holder(conn: &mut Conn<'_>, pid: i64) -> Result<String, DbErro
     })
 }
 
+/// Returns the description of a session, and the process id of the session that blocks it.
 async fn read_session(conn: &mut Conn<'_>, pid: i64) -> Result<(String, Option<i64>), DbError> {
     if pid == 0 {
         return Ok(("a prepared transaction".to_owned(), None));

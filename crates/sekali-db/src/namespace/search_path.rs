@@ -16,13 +16,13 @@ use crate::migrations;
 #[derive(Clone, Debug)]
 pub(crate) struct SearchPath {
     pub(super) namespace: String,
-    /// The role's own path, as SQL. It may be empty.
+    /// The role's own search path, as SQL. It may be empty.
     pub(super) users: String,
-    /// The tables on that path that have the name of one of Sekali's, such as `public.webhook_deliveries`.
+    /// The tables on that path that have the same name as one of Sekali's, such as `public.webhook_deliveries`.
     pub(super) namesakes: Vec<String>,
     /// Whether a setting ends with the transaction, as it must behind a transaction pooler.
     pub(super) is_local: bool,
-    /// Logs the first namesake that appears after the survey.
+    /// Ensures that only the first namesake that appears after the survey is logged.
     pub(super) late_warning: Arc<Once>,
 }
 
@@ -31,30 +31,30 @@ impl SearchPath {
         &self.namespace
     }
 
-    /// Warns if a name in the user's statements means another table than it does in the user's application.
+    /// Warns if Sekali's tables hide others, so that a name means different tables in an effect and in the user's application.
     pub(super) fn warning(&self) -> Option<Warning> {
         let tables = match &self.namesakes[..] {
             [] => return None,
             [table] => table.clone(),
             [table, others @ ..] => format!("{table} and {} more", others.len()),
         };
-        Some(self.hiding(&tables))
+        Some(self.hiding_warning(&tables))
     }
 
-    /// Logs a warning if [`Self::own_first_if_hidden`] has returned one of these rows.
+    /// Logs a warning if the rows show that the statement of [`Self::own_first_if_hidden`] has found a namesake.
     pub(crate) fn warn_if_hidden(&self, rows: &[PgRow]) {
         if let Some(table) = rows
             .iter()
             .find_map(|row| row.try_get::<&str, _>("namesake").ok())
         {
             self.late_warning.call_once(|| {
-                let warning = self.hiding(&format!("a new table {table}"));
+                let warning = self.hiding_warning(&format!("a new table {table}"));
                 tracing::warn!(target: "sekali::db", event = "store.warning", "{warning}");
             });
         }
     }
 
-    fn hiding(&self, tables: &str) -> Warning {
+    fn hiding_warning(&self, tables: &str) -> Warning {
         let message = format!(
             "Sekali's tables in the schema {} hide {tables}; if your effects or their triggers use a hidden table or create a \
              table, name its schema there",
@@ -72,16 +72,20 @@ impl SearchPath {
         }
     }
 
+    /// Sets the path with Sekali's namespace last.
     pub(crate) fn users_first(&self) -> String {
         self.set(&[&self.users, &identifier(&self.namespace)])
     }
 
+    /// Sets the path with Sekali's namespace first.
     pub(crate) fn own_first(&self) -> String {
         self.set(&[&identifier(&self.namespace), &self.users])
     }
 
-    /// Keeps a running node on its tables if a namesake appears before them. An older release creates a second set unasked,
-    /// and an application may get a `webhook_deliveries` of its own.
+    /// Puts Sekali's namespace first, but only if a table earlier on the path hides one of Sekali's.
+    ///
+    /// This keeps a running node on its tables if such a table is created later. An older release creates a second installation
+    /// without asking, and an application may create its own `webhook_deliveries`.
     pub(crate) fn own_first_if_hidden(&self) -> String {
         static NAMES: LazyLock<String> =
             LazyLock::new(|| Vec::from_iter(migrations::relations()).join(","));
@@ -99,6 +103,7 @@ impl SearchPath {
         self.set(&[&identifier(&self.namespace)])
     }
 
+    /// Restores the role's own path.
     pub(crate) fn users_only(&self) -> String {
         self.set(&[&self.users])
     }

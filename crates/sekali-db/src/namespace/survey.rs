@@ -1,4 +1,6 @@
-//! Finds the sets of Sekali's tables in a database, and decides which one a configuration may use. It changes nothing.
+//! Finds the installations of Sekali in a database, and decides which one a configuration may use. It changes nothing.
+//!
+//! Throughout this module, `key` is the value of `store.schema`.
 
 use std::sync::{Arc, Once};
 
@@ -13,7 +15,7 @@ use crate::{OtherTables, StoreSettings, migrations};
 /// The namespaces of a database, as one role sees them.
 #[derive(Debug)]
 pub struct NamespaceSurvey {
-    /// Those on the search path come first, in its order.
+    /// The namespaces on the search path come first, in the order of that path.
     namespaces: Vec<Namespace>,
     search_path: String,
     role: String,
@@ -25,9 +27,9 @@ pub struct NamespaceSurvey {
 #[derive(Debug)]
 pub(super) struct Namespace {
     pub(super) name: String,
-    /// Its tables and views that have the name of one of Sekali's.
+    /// The namespace's tables and views that have the name of one of Sekali's.
     relations: Vec<String>,
-    /// Whether the key placed the set that it has.
+    /// Whether `store.schema` has placed the installation in this namespace.
     pub(super) is_placed: bool,
     is_on_path: bool,
     may_use: bool,
@@ -46,7 +48,7 @@ impl Namespace {
         })
     }
 
-    fn has_set(&self) -> bool {
+    fn has_installation(&self) -> bool {
         self.relations.iter().any(|name| name == "webhook_schema")
     }
 }
@@ -59,26 +61,33 @@ impl NamespaceSurvey {
     }
 
     async fn query(db: &mut PgConnection) -> sqlx::Result<Self> {
-        let own = Vec::from_iter(migrations::relations()).join("', '");
+        let own_tables = Vec::from_iter(migrations::relations()).join("', '");
         let namespaces = format!(
             "select nspname::text as name, coalesce(relations, '{{}}') as relations,
-                n.oid in (select connamespace from pg_constraint where conname = '{PLACED}') as is_placed,
+                n.oid in (select connamespace from pg_constraint where conname = '{PLACED}') \
+                as is_placed,
                 nspname = any(current_schemas(false)) as is_on_path,
-                has_schema_privilege(n.oid, 'usage') as may_use, has_schema_privilege(n.oid, 'create') as may_create_tables
+                has_schema_privilege(n.oid, 'usage') as may_use, \
+                has_schema_privilege(n.oid, 'create') as may_create_tables
             from pg_namespace n left join (
                 select relnamespace, array_agg(relname::text order by relname) as relations
-                from pg_class where relname in ('{own}') group by 1) c on relnamespace = n.oid
-            where nspname !~ '^pg_' order by array_position(current_schemas(false), nspname), nspname"
+                from pg_class where relname in ('{own_tables}') group by 1) c \
+                on relnamespace = n.oid
+            where nspname !~ '^pg_' \
+            order by array_position(current_schemas(false), nspname), nspname"
         );
         let session = format!(
             "select current_setting('search_path') as search_path, current_user::text as role,
                 has_database_privilege(current_database(), 'create') as may_create_namespaces,
-                exists (select from pg_tables where schemaname = current_user and tablename not in ('{own}')) as role_has_tables"
+                exists (select from pg_tables where schemaname = current_user \
+                and tablename not in ('{own_tables}')) as role_has_tables"
         );
+
         let namespaces = db
             .fetch_all(sqlx::raw_sql(AssertSqlSafe(namespaces)))
             .await?;
         let session = db.fetch_one(sqlx::raw_sql(AssertSqlSafe(session))).await?;
+
         Ok(Self {
             namespaces: namespaces
                 .iter()
@@ -98,7 +107,7 @@ impl NamespaceSurvey {
 
     /// Returns how many namespaces have Sekali's tables.
     pub fn set_count(&self) -> usize {
-        self.sets().count()
+        self.installations().count()
     }
 
     /// Returns whether the role may create this namespace.
@@ -106,27 +115,30 @@ impl NamespaceSurvey {
         self.may_create_namespaces && self.may_create_tables_in(name)
     }
 
-    /// Returns the namespace of a set beside which a configuration with this key would create a second one.
+    /// Returns the namespace of an existing installation, if a configuration with this key would create a second one beside it.
     pub fn other_set(&self, key: Option<&str>) -> Option<&str> {
-        if self.set_for(key).is_some() {
+        if self.installation_for(key).is_some() {
             return None;
         }
-        let other = self.sets().find(|set| key.is_some() || set.is_placed)?;
+        let other = self
+            .installations()
+            .find(|found| key.is_some() || found.is_placed)?;
         Some(&other.name)
     }
 
-    /// Returns whether a sandbox follows the key. A test database may have its tables elsewhere, or allow no new namespace.
+    /// Returns whether a sandbox should use the namespace that the key names. A test database may have Sekali's tables elsewhere, or
+    /// may not allow a new namespace.
     pub(crate) fn suits_sandbox(&self, key: &str) -> bool {
-        match self.set_for(Some(key)) {
-            Some(set) => set.may_use,
-            None => self.set_for(None).is_none() && self.may_create_tables_in(key),
+        match self.installation_for(Some(key)) {
+            Some(installation) => installation.may_use,
+            None => self.installation_for(None).is_none() && self.may_create_tables_in(key),
         }
     }
 
-    /// Fails if the settings lead to a second set, or to a namespace that the role may not use.
+    /// Fails if the settings lead to a second installation, or to a namespace that the role may not use.
     pub(crate) fn check(&self, settings: &StoreSettings) -> Result<()> {
         let key = settings.postgres_schema.as_deref();
-        // PostgreSQL would skip it on the search path, without an error.
+        // PostgreSQL would skip such a namespace on the search path, without an error.
         if let Some(name) = key
             && self.find(name).is_some_and(|found| !found.may_use)
         {
@@ -137,6 +149,7 @@ impl NamespaceSurvey {
             );
             return Err(Error::config(KEY, problem));
         }
+
         match self.other_set(key) {
             Some(other) if settings.other_tables == OtherTables::Refuse => {
                 let problem = format!(
@@ -151,12 +164,12 @@ impl NamespaceSurvey {
         }
     }
 
-    /// Returns where a configuration with this key finds its set.
+    /// Returns where a configuration with this key finds its installation.
     pub(crate) fn locate(&self, key: Option<&str>, is_pooled: bool) -> Location {
         let search_path = key.map(|key| self.search_path(key, is_pooled));
         let warning = match &search_path {
             Some(path) => path.warning(),
-            None => self.stray_set_warning(),
+            None => self.second_installation_warning(),
         };
         Location {
             search_path,
@@ -164,23 +177,28 @@ impl NamespaceSurvey {
         }
     }
 
-    /// Warns if `store.schema` is missing, but was used to create another set. An older release creates a second set unasked.
-    fn stray_set_warning(&self) -> Option<Warning> {
-        let own = &self.set_for(None).filter(|set| !set.is_placed)?.name;
-        let placed = &self.sets().find(|set| set.is_placed)?.name;
+    /// Warns if `store.schema` is not set, but has placed another installation. An older release ignores that installation, and
+    /// creates a second one without asking.
+    fn second_installation_warning(&self) -> Option<Warning> {
+        let used = &self
+            .installation_for(None)
+            .filter(|found| !found.is_placed)?
+            .name;
+        let placed = &self.installations().find(|found| found.is_placed)?.name;
         let message = format!(
-            "Sekali's tables exist in the schemas {own} and {placed}. This configuration uses {own}, so it would not recognise \
+            "Sekali's tables exist in the schemas {used} and {placed}. This configuration uses {used}, so it would not recognise \
              a retry of an event in {placed}; set {KEY} to the schema that you mean"
         );
         Some(Warning::new(WarningCode::SecondSet, message))
     }
 
-    /// Returns the search path for a set in this namespace.
+    /// Returns the search path for an installation in this namespace.
     pub(crate) fn search_path(&self, namespace: &str, is_local: bool) -> SearchPath {
         let mut users = Vec::from_iter(self.search_path.split(','));
         if self.is_on_path_by_accident(namespace) {
             users.retain(|entry| !names_role(entry));
         }
+
         let namesakes = self
             .on_path()
             .filter(|other| other.name != namespace)
@@ -190,6 +208,7 @@ impl NamespaceSurvey {
                     .iter()
                     .map(|table| format!("{}.{table}", other.name))
             });
+
         SearchPath {
             namespace: namespace.to_owned(),
             users: users.join(",").trim().to_owned(),
@@ -199,15 +218,17 @@ impl NamespaceSurvey {
         }
     }
 
-    /// Returns the set that a configuration with this key uses.
-    pub(super) fn set_for(&self, key: Option<&str>) -> Option<&Namespace> {
-        self.sets().find(|set| match key {
-            Some(key) => set.name == key,
-            None => set.is_on_path && !(set.is_placed && self.is_on_path_by_accident(&set.name)),
+    /// Returns the namespace of the installation that a configuration with this key uses.
+    pub(super) fn installation_for(&self, key: Option<&str>) -> Option<&Namespace> {
+        self.installations().find(|found| match key {
+            Some(key) => found.name == key,
+            None => {
+                found.is_on_path && !(found.is_placed && self.is_on_path_by_accident(&found.name))
+            }
         })
     }
 
-    /// Returns the namespace to which the set in `from` returns if there is no key.
+    /// Returns the namespace to which the installation in `from` moves if there is no key.
     pub(super) fn default_after(&self, from: &str) -> Option<&str> {
         self.on_path()
             .map(|namespace| &*namespace.name)
@@ -235,8 +256,10 @@ impl NamespaceSurvey {
         }
     }
 
-    fn sets(&self) -> impl Iterator<Item = &Namespace> {
-        self.namespaces.iter().filter(|found| found.has_set())
+    fn installations(&self) -> impl Iterator<Item = &Namespace> {
+        self.namespaces
+            .iter()
+            .filter(|found| found.has_installation())
     }
 
     fn on_path(&self) -> impl Iterator<Item = &Namespace> {
@@ -244,7 +267,7 @@ impl NamespaceSurvey {
     }
 }
 
-/// Returns whether an entry of a search path stands for the role's name.
+/// Returns whether an entry of a search path is the placeholder for the role's name.
 fn names_role(entry: &str) -> bool {
     entry.trim_matches([' ', '"']) == "$user"
 }

@@ -29,27 +29,27 @@ pub(crate) struct SessionSettings {
     pub(crate) is_pooled: bool,
     /// The durability that the server must provide.
     pub(crate) durability: Durability,
-    /// What the connection's own server is. After a fail-over, that may differ between the connections of a pool.
+    /// The traits of this connection's server. After a fail-over, they may differ between the connections of a pool.
     pub(crate) server: ServerTraits,
     /// How statements find Sekali's tables, if `store.schema` is set.
     pub(crate) search_path: Option<Arc<SearchPath>>,
 }
 
-/// What a MySQL server does to transactions by itself. The default assumes the worst.
+/// How a MySQL server treats transactions. The default assumes the worst: a cluster without MariaDB's features.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ServerTraits {
-    /// Whether it is no member of a cluster, so that it rolls nothing back without an error.
+    /// Whether the server is not a member of a cluster. Only a cluster rolls a transaction back without an error.
     pub(crate) is_alone: bool,
-    /// MariaDB runs blocks of statements, and ends an idle transaction without ending idle connections too.
+    /// Whether the server is MariaDB, which runs blocks of statements, and has a timeout that applies only to idle transactions.
     pub(crate) is_mariadb: bool,
 }
 
-/// What a server says as a transaction begins.
+/// What a server reports when a transaction begins.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct BeginReply {
-    /// Its time, in milliseconds UTC. It is not read for [`CommitMode::Autocommit`].
+    /// The server's time, in milliseconds UTC. It is not read for [`CommitMode::Autocommit`].
     pub(crate) now_ms: Option<i64>,
-    /// Its id for the session, if a pooler may choose another session for each transaction.
+    /// The server's id for the session. It is needed because a pooler may choose another session for each transaction.
     pub(crate) backend: Option<i64>,
 }
 
@@ -61,7 +61,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
     /// Parses a database URL.
     fn read_url(url: &str) -> sqlx::Result<DriverOptions<Self>>;
 
-    /// Returns the options for a second try, if the database's own client would make one after this error.
+    /// Returns the options for a second try with or without TLS, if the database's standard client would retry after this error.
     fn tls_fallback(
         _options: DriverOptions<Self>,
         _error: &sqlx::Error,
@@ -103,7 +103,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         statement_timeout: Duration,
     ) -> impl Future<Output = sqlx::Result<BeginReply>> + Send;
 
-    /// Commits the transaction that [`Self::begin`] started. Fails if the server has replaced it with another.
+    /// Commits the transaction that [`Self::begin`] started. Fails if the server has silently ended it and begun another.
     fn commit(
         db: &mut Self::Connection,
         session: &SessionSettings,
@@ -130,7 +130,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         shared: &'c Self::Shared,
     ) -> Conn<'c>;
 
-    /// Finds Sekali's tables, or fails if the settings miss them. Leaves nothing in the session.
+    /// Finds Sekali's tables, or fails if the settings do not lead to them. Leaves nothing in the session.
     fn locate_tables(
         _db: &mut Self::Connection,
         _session: &SessionSettings,
@@ -145,7 +145,7 @@ pub(crate) trait Driver: sqlx::Database + sqlx::database::HasStatementCache {
         namespace: Option<&str>,
     ) -> impl Future<Output = Result<Option<i64>, DbError>> + Send;
 
-    /// Returns whether a query has a row. Leaves nothing in the session.
+    /// Returns whether a query returns a row. Leaves nothing in the session.
     fn finds(
         db: &mut Self::Connection,
         sql: String,

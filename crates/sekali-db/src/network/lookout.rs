@@ -1,6 +1,6 @@
-//! Watches a slow transaction from another connection, to tell whether it waits for another session's lock.
+//! Watches a slow transaction from another connection, to detect whether it waits for another session's lock.
 //!
-//! A transaction that ends within [`INTERVAL`] costs no statement here.
+//! A transaction that ends within [`INTERVAL`] is never checked, so it costs no extra statement.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use super::{CommitMode, NetworkStore};
 use crate::boxed::BoxedTransaction;
 use crate::locks::{ForeignLock, LockScope, ReadAwaitedLock};
 
-/// Two looks fit into the default timeout of an effect.
+/// The time between two checks. Two checks must fit into the default timeout of an effect.
 const INTERVAL: Duration = Duration::from_millis(400);
 
 impl<DB: Driver> NetworkStore<DB> {
-    /// Returns once two looks in a row find the session waiting for a table. `last` keeps what the latest look found.
+    /// Returns the lock once two checks in a row find the session waiting for a table. `last` keeps the result of the latest check.
     ///
     /// A wait for a row is left to the transaction's own timeouts, since workers often wait for each other's rows.
     pub(super) async fn watch_for_table_lock(
@@ -35,7 +35,7 @@ impl<DB: Driver> NetworkStore<DB> {
         }
     }
 
-    /// Returns the lock that a session waits for. A failure to ask counts as none.
+    /// Returns the lock that a session waits for. If the query fails, it returns `None`.
     pub(super) fn awaited_lock<'a>(
         &'a self,
         backend: &'a OnceLock<i64>,

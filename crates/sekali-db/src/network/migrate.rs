@@ -49,38 +49,46 @@ pub(super) async fn run<DB: Driver>(
         })
 }
 
-/// The schemas whose nodes do not report in `webhook_nodes`. They keep running after a migration.
+/// The schema versions whose nodes do not report in `webhook_nodes`. Such nodes keep running after a migration.
 const RELEASED_WITHOUT_REPORTS: std::ops::Range<i64> = 1..16;
 
-/// Stands for those nodes until `sekali migrate --finish`. The verdict does not take their silence for an outage, and no
-/// body is stored in a form that they cannot read.
+/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. While the row exists, the health verdict
+/// does not mistake their silence for an outage, and no body is stored in a form that they cannot read.
 const NOTE_OLDER_NODES: &str =
     "insert into webhook_nodes (id, seen_at, report) values ('older', 0, '')";
 
-/// Returns the query that finds that row.
+/// Returns the query that finds the row of [`NOTE_OLDER_NODES`].
 pub(super) fn find_older_nodes(namespace: Option<&str>) -> String {
     let nodes = qualified(namespace, "webhook_nodes");
     format!("select 1 from {nodes} where id = 'older'")
 }
 
-/// The schemas whose nodes would run every effect for a notice or an imported object.
+/// The schema versions whose nodes would run every effect for a notice or an imported object.
 const RELEASED_WITHOUT_IMPORTS: std::ops::Range<i64> = 1..20;
 
-/// Stands for those nodes until `sekali migrate --finish`. They would show another row of `webhook_nodes` as a node.
+/// Inserts a placeholder row for those nodes, which stays until `sekali migrate --finish`. The row is in `webhook_cursors`, because
+/// those nodes would show another row of `webhook_nodes` as a node.
 const NOTE_NODES_WITHOUT_IMPORTS: &str = "insert into webhook_cursors (name, last_id) select 'older nodes', 0 \
     from (select count(*) as notes from webhook_cursors where name = 'older nodes') c where notes = 0";
 
-/// Returns the note that is due before a migration. It is written as early as possible, since a later one may be interrupted.
-fn note_before(version: i64, found: i64) -> Option<&'static str> {
-    if RELEASED_WITHOUT_REPORTS.contains(&found) && version == RELEASED_WITHOUT_REPORTS.end + 1 {
+/// Returns the statement that records older nodes, if one must run before the migration to `version`.
+///
+/// The row is written as early as possible. A later migration may be interrupted, and the next run would start from another version.
+fn note_before(version: i64, start_version: i64) -> Option<&'static str> {
+    if RELEASED_WITHOUT_REPORTS.contains(&start_version)
+        && version == RELEASED_WITHOUT_REPORTS.end + 1
+    {
         Some(NOTE_OLDER_NODES)
-    } else if RELEASED_WITHOUT_IMPORTS.contains(&found) && version == RELEASED_WITHOUT_IMPORTS.end {
+    } else if RELEASED_WITHOUT_IMPORTS.contains(&start_version)
+        && version == RELEASED_WITHOUT_IMPORTS.end
+    {
         Some(NOTE_NODES_WITHOUT_IMPORTS)
     } else {
         None
     }
 }
 
+/// Takes the migration lock, prepares the namespace and migrates a PostgreSQL database.
 pub(super) async fn postgres(db: &mut PgConnection, settings: &StoreSettings) -> Result<()> {
     lock_postgres(db).await.step(STEP)?;
     let Some(path) = namespace::prepare(db, settings).await? else {
@@ -91,7 +99,7 @@ pub(super) async fn postgres(db: &mut PgConnection, settings: &StoreSettings) ->
     script(db, path.users_only()).await.step(STEP)
 }
 
-/// Runs statements on PostgreSQL, which commit together.
+/// Runs statements on PostgreSQL. They commit together.
 pub(crate) async fn script(db: &mut PgConnection, sql: String) -> Result<(), DbError> {
     db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
     Ok(())
@@ -103,6 +111,7 @@ pub(crate) async fn postgres_in_transaction(db: &mut PgConnection) -> Result<()>
     if !needs_migration(Schema::Make, current)? {
         return Ok(());
     }
+
     let missing = &POSTGRES[usize::try_from(current.unwrap_or(0)).unwrap_or(0)..];
     let sql = missing.join(";\n").replace("index concurrently", "index");
     script(db, sql)
@@ -123,6 +132,7 @@ pub(super) async fn postgres_schema_version(
     if !exists.await?.try_get::<bool, _>(0)? {
         return Ok(None);
     }
+
     let sql = format!("select max(version) from {table}");
     let version = db.fetch_one(sqlx::raw_sql(AssertSqlSafe(sql)));
     Ok(version.await?.try_get(0)?)
@@ -132,6 +142,7 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
     db.execute("create table if not exists webhook_schema (version bigint primary key)")
         .await?;
     let current = postgres_schema_version(db, None).await?.unwrap_or(0);
+
     for (index, sql) in POSTGRES
         .iter()
         .enumerate()
@@ -141,6 +152,7 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
         if let Some(note) = note_before(version, current) {
             db.execute(note).await?;
         }
+
         let record_version =
             sqlx::query("insert into webhook_schema (version) values ($1)").bind(version);
         if sql.starts_with(CONCURRENTLY) {
@@ -156,6 +168,7 @@ async fn migrate_postgres(db: &mut PgConnection) -> Result<(), DbError> {
             record_version.execute(&mut *db).await?;
             continue;
         }
+
         let mut transaction = sqlx::Connection::begin(&mut *db).await?;
         transaction.execute(sqlx::raw_sql(*sql)).await?;
         record_version.execute(&mut *transaction).await?;
@@ -228,6 +241,7 @@ fn statements(sql: &'static str) -> impl Iterator<Item = &'static str> {
         .filter(|statement| !statement.is_empty())
 }
 
+/// Takes the migration lock and migrates a MySQL or MariaDB database.
 pub(crate) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
     let name = "sekali_schema";
     let taken: Option<i64> = sqlx::query("select get_lock(?, ?)")
@@ -238,6 +252,7 @@ pub(crate) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
         .and_then(|row| row.try_get(0))
         .map_err(DbError::Network)
         .step(STEP)?;
+
     if taken != Some(1) {
         return Err(Error::Conflict {
             problem: format!(
@@ -246,6 +261,7 @@ pub(crate) async fn mysql(db: &mut MySqlConnection) -> Result<()> {
             ),
         });
     }
+
     let migrated = migrate_mysql(db).await;
     // If this fails, closing the connection releases the lock.
     let _ = sqlx::query("select release_lock(?)")
@@ -270,14 +286,15 @@ pub(super) async fn mysql_schema_version(db: &mut MySqlConnection) -> Result<Opt
     Ok(version.await?.try_get(0)?)
 }
 
-/// MySQL commits each statement separately. All are safe to repeat, so the next start finishes an interrupted
-/// migration.
+/// Runs the missing migrations. MySQL commits each statement separately. All statements are safe to repeat, so the next start
+/// finishes an interrupted migration.
 async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
     db.execute(
         "create table if not exists webhook_schema (version bigint primary key) engine = innodb",
     )
     .await?;
     let current = mysql_schema_version(db).await?.unwrap_or(0);
+
     for (index, sql) in MYSQL
         .iter()
         .enumerate()
@@ -287,6 +304,7 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         if let Some(note) = note_before(version, current) {
             db.execute(note).await?;
         }
+
         if sql.starts_with(CONCURRENTLY) {
             for statement in statements(sql) {
                 if statement.contains("add column") {
@@ -298,6 +316,7 @@ async fn migrate_mysql(db: &mut MySqlConnection) -> Result<(), DbError> {
         } else {
             db.execute(sqlx::raw_sql(*sql)).await?;
         }
+
         let record_version =
             sqlx::query("insert ignore into webhook_schema (version) values (?)").bind(version);
         record_version.execute(&mut *db).await?;

@@ -1,9 +1,12 @@
 //! The [`Driver`] for MySQL and MariaDB.
 //!
-//! A transaction may end without an error. A user's statement can commit it. A Galera member rolls it back if another
-//! member's commit conflicts with it between two statements of one packet. The remaining statements would then autocommit
-//! without the first half. To prevent this, autocommit is off during a transaction, and the commit requires the savepoint
-//! that was set at its start. A [plain](CommitMode::Plain) transaction has neither risk, and saves those statements.
+//! On MySQL, a transaction can end without an error, in two ways. A user's statement can commit it. And a member of a Galera cluster
+//! rolls it back if another member's commit conflicts with it between two statements of one packet. The remaining statements would then
+//! autocommit without the first half. To prevent this, autocommit is off during a transaction. A savepoint is also set at its start, and
+//! the commit fails if that savepoint is gone.
+//!
+//! A [plain](CommitMode::Plain) transaction skips those statements. It has neither risk, because it runs only Sekali's own statements
+//! on a server that is not in a cluster. Admission, workers and the relay use plain transactions when they can.
 
 use std::time::Duration;
 
@@ -21,8 +24,8 @@ const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signed)";
 
 /// Returns the statements that begin a transaction.
 ///
-/// MySQL has no limit for idle transactions, only one for idle connections. Set for the whole session, it would close
-/// the connection in every pause between deliveries.
+/// MySQL has no timeout for idle transactions, only `wait_timeout` for idle connections. If that were set for the whole session, the
+/// server would close the connection in every pause between deliveries. So it is set only for the duration of a transaction.
 pub(crate) fn opening(session: &SessionSettings, mode: CommitMode) -> String {
     let idle = whole_seconds(session.idle);
     match mode {
@@ -77,6 +80,7 @@ impl Driver for MySql {
             whole_seconds(session.idle)
         );
         db.execute(sqlx::raw_sql(AssertSqlSafe(sql))).await?;
+
         let rows = db.fetch_all(durability::MYSQL).await?;
         rows.iter()
             .map(|row| {

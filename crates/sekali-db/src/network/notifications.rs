@@ -15,7 +15,7 @@ use crate::error::{DbError, Result, StepContext as _};
 const CHANNEL: &str = "sekali_events";
 /// The delay before reconnecting after the connection is lost.
 const RECONNECT_AFTER: Duration = Duration::from_secs(1);
-/// A quiet connection is tested after this time, because a firewall may have dropped it without a word.
+/// A quiet connection is tested after this time, because a firewall may have dropped it silently.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_mins(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +26,7 @@ pub enum ListenerEvent {
     Connected,
     /// Work may be due.
     Notification {
-        /// The node that said so, or `None` if that is unknown.
+        /// The node that sent the notification, or `None` if that is unknown.
         sender: Option<u64>,
     },
     /// Notifications are not arriving.
@@ -49,7 +49,7 @@ impl Conn<'_> {
 impl PostgresStore {
     /// Notifies the other nodes that events are due.
     pub(crate) async fn notify_nodes(&self, sender: u64) -> Result<()> {
-        // Not a prepared statement, which a pooler would lose.
+        // This is not a prepared statement, because a pooler would lose that.
         let sql = format!("notify {CHANNEL}, '{sender:016x}'");
         let query = sqlx::raw_sql(sqlx::AssertSqlSafe(sql));
         let notify = async {
@@ -96,8 +96,11 @@ impl PostgresStore {
                 connect(Postgres::tls_fallback(options.clone(), &error).ok_or(error)?).await?
             }
         };
+
         listener.listen(CHANNEL).await?;
         on_event(ListenerEvent::Connected);
+
+        // Pass on notifications until the connection closes or fails a heartbeat.
         loop {
             match timeout(HEARTBEAT_INTERVAL, listener.try_recv()).await {
                 Ok(Ok(Some(notification))) => on_event(ListenerEvent::Notification {

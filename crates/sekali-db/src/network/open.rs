@@ -1,6 +1,6 @@
 //! Opens a store on a server: connects, detects a pooler, checks the server's settings and migrates.
 //!
-//! The order matters. Nothing may change the session before it is known that no other client shares it.
+//! The order matters. Nothing may change the session until it is clear that no other client shares that session through a pooler.
 
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -44,6 +44,7 @@ impl<DB: Driver> NetworkStore<DB> {
             settings.connect_within,
         )
         .await?;
+
         let mut is_pooled = settings.pooler == Pooler::Transaction;
         if !is_pooled && DB::is_pooled(&mut db, &options).await.step(STEP)? {
             is_pooled = true;
@@ -53,6 +54,7 @@ impl<DB: Driver> NetworkStore<DB> {
             );
             warnings.push(Warning::new(WarningCode::UndeclaredPooler, message));
         }
+
         let mut admission = SessionSettings {
             lock_wait: ADMISSION_TIMEOUT,
             idle: ADMISSION_TIMEOUT,
@@ -63,13 +65,14 @@ impl<DB: Driver> NetworkStore<DB> {
             search_path: None,
         };
         let mut normal = SessionSettings {
-            // One session of a frozen node may be waiting for another of its sessions. It must give up before the
-            // database ends that one. Otherwise it would get the locks and hold them for a second idle timeout.
+            // One session of a frozen node may be waiting for a lock of a second session of that node. The first must give up before
+            // the database ends the second. Otherwise the first would get the lock, and hold it for another idle timeout.
             lock_wait: LOCK_TIMEOUT.min(settings.lease / 2),
             idle: settings.lease,
             is_admission: false,
             ..admission.clone()
         };
+
         let server = DB::begin_session(&mut db, &normal)
             .await
             .map_err(DbError::Network)
@@ -79,6 +82,7 @@ impl<DB: Driver> NetworkStore<DB> {
             .check(&server)
             .map_err(|problem| Error::config("store.allow_unsafe_durability", problem))?;
         warnings.extend(normal.durability.warnings(&server));
+
         let mut location = DB::locate_tables(&mut db, &normal, settings).await?;
         let namespace = settings.postgres_schema.as_deref();
         let is_move = matches!(settings.other_tables, OtherTables::MoveFrom(_));
@@ -90,14 +94,17 @@ impl<DB: Driver> NetworkStore<DB> {
             warnings.extend(Self::migrate(&mut db, &normal, settings).await?);
             location = DB::locate_tables(&mut db, &normal, settings).await?;
         }
+
         warnings.extend(location.warning);
         if let Some(path) = location.search_path.map(Arc::new) {
             admission.search_path = Some(path.clone());
             normal.search_path = Some(path);
         }
+
         let compression = Self::compression(&mut db, settings, &mut warnings).await;
         // An error while closing does not matter.
         let _ = db.close().await;
+
         Ok(Self {
             admission: ConnectionPool::new(&options, ADMISSION_CONNECTIONS, admission),
             lookout: ConnectionPool::new(&options, 1, normal.clone()),
@@ -112,7 +119,8 @@ impl<DB: Driver> NetworkStore<DB> {
         })
     }
 
-    /// Returns the wanted compression, unless a node of 0.1.1 may still run. That would send a frame as if it were the body.
+    /// Returns the configured compression, or none if a node of 0.1.1 may still be running. Such a node would send the compressed
+    /// bytes as if they were the body.
     async fn compression(
         db: &mut DB::Connection,
         settings: &StoreSettings,
@@ -122,22 +130,26 @@ impl<DB: Driver> NetworkStore<DB> {
         if wanted == Compression::None {
             return wanted;
         }
+
         let older_nodes = migrate::find_older_nodes(settings.postgres_schema.as_deref());
         match DB::finds(db, older_nodes).await {
             Ok(false) => return wanted,
             Ok(true) => warnings.push(Warning::new(
                 WarningCode::UnfinishedUpgrade,
-                "store.compression has no effect yet, because nodes from before the upgrade cannot read compressed bodies; \
+                "store.compression has no effect yet, because nodes from before the upgrade \
+                 cannot read compressed bodies; \
                  once none of them runs, run `sekali migrate --finish` and restart",
             )),
-            // The role has the grants of 0.1.1, which is a warning of its own, or it stores no events.
+            // The role may not read `webhook_nodes`. Either it still has the grants of 0.1.1, which causes a separate warning, or it
+            // stores no events.
             Err(_) => {}
         }
         Compression::None
     }
 
-    /// Migrates over the direct URL if there is one. The lock that orders migrations belongs to a session.
-    /// Returns the risks of that URL.
+    /// Migrates the schema, over `store.direct_url` if that is set. Returns the warnings about that URL.
+    ///
+    /// A migration cannot run through a transaction pooler, because the migration lock belongs to a session.
     async fn migrate(
         db: &mut DB::Connection,
         session: &SessionSettings,
@@ -162,6 +174,7 @@ impl<DB: Driver> NetworkStore<DB> {
             }
             Some(_) => return refuse("it names another kind of database than store.url"),
         };
+
         let mut direct = reach::<DB>(
             url,
             "read store.direct_url",
@@ -178,6 +191,7 @@ impl<DB: Driver> NetworkStore<DB> {
                 pooler::FOUND
             ));
         }
+
         let session = SessionSettings {
             is_pooled: false,
             ..session.clone()
@@ -188,6 +202,7 @@ impl<DB: Driver> NetworkStore<DB> {
             .step(STEP)?;
         migrate::run::<DB>(&mut direct.db, settings).await?;
         let _ = direct.db.close().await;
+
         if migrate::is_needed::<DB>(db, settings.postgres_schema.as_deref(), Schema::Make).await? {
             return refuse(
                 "the tables that were migrated there are not visible at store.url; both must name one database",

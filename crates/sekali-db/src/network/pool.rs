@@ -23,8 +23,8 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_AGE: Duration = Duration::from_secs(1800);
 /// How long an unused connection stays in the pool.
 const MAX_IDLE: Duration = Duration::from_secs(600);
-/// A connection used this recently needs no ping. No server restarts that fast: a small PostgreSQL takes 150
-/// milliseconds. Busy connections are reused sooner.
+/// A connection that was used this recently needs no ping. No server restarts that fast: even a small PostgreSQL takes 150
+/// milliseconds. A busy connection is reused within this time, so it is never pinged.
 const PING_AFTER: Duration = Duration::from_millis(10);
 
 /// A bounded pool of connections with the same settings. Clones share it.
@@ -53,7 +53,7 @@ struct OpenConnection<DB: Driver> {
     backend: Option<i64>,
     server: ServerTraits,
     functions: SessionFunctions,
-    /// The epoch of table definitions in which its statements were prepared.
+    /// The epoch of table definitions in which the connection's statements were prepared.
     prepared_in: Arc<AtomicU64>,
     opened_at: Instant,
     used_at: Instant,
@@ -62,9 +62,9 @@ struct OpenConnection<DB: Driver> {
 /// A connection in use. It is closed on drop unless [`Self::release`] returns it to the pool.
 pub(super) struct PooledConnection<DB: Driver> {
     open: OpenConnection<DB>,
-    /// Whether it was just opened, which shows that the server was reachable.
+    /// Whether the connection was just opened, which shows that the server was reachable.
     pub(super) is_new: bool,
-    /// Whether a transaction may still be open on it. Such a connection is not reused.
+    /// Whether a transaction may still be open on the connection. Such a connection is not reused.
     pub(super) is_dirty: bool,
     free: Arc<Mutex<Vec<OpenConnection<DB>>>>,
     _slot: OwnedSemaphorePermit,
@@ -97,6 +97,7 @@ impl<DB: Driver> ConnectionPool<DB> {
             .await
             .map_err(too_slow)?
             .map_err(|_| sqlx::Error::PoolClosed)?;
+
         let free = self.take_free();
         let is_new = free.is_none();
         let open = match free {
@@ -120,6 +121,7 @@ impl<DB: Driver> ConnectionPool<DB> {
             return;
         };
         drop(pooled);
+
         let pool = self.clone();
         tokio::spawn(async move {
             let ended = async {
@@ -153,6 +155,7 @@ impl<DB: Driver> ConnectionPool<DB> {
         if let Err(problem) = self.session.durability.check(&server) {
             return Err(sqlx::Error::Configuration(problem.into()).into());
         }
+
         let backend = if self.session.is_pooled {
             None
         } else {
@@ -201,7 +204,7 @@ impl<DB: Driver> PooledConnection<DB> {
         self.open.backend
     }
 
-    /// Returns the connection to the pool.
+    /// Returns the connection to the pool, or closes it if it is dirty.
     pub(super) fn release(self) {
         if self.is_dirty {
             return;

@@ -1,8 +1,8 @@
-//! Recognising a transaction pooler in front of PostgreSQL.
+//! Detects a transaction pooler in front of PostgreSQL.
 //!
 //! Such a pooler lends a server session to a client for one transaction. Whatever the client leaves in the session reaches
 //! the next client: settings, temporary functions, prepared statements. Poolers do not announce themselves, so this module
-//! compares the process ids that answer. It only sends simple queries, which leave nothing behind.
+//! compares the ids of the server processes that answer. It only sends simple queries, which leave nothing behind.
 
 use std::time::Duration;
 
@@ -26,10 +26,13 @@ pub(super) async fn detect(
     db: &mut PgConnection,
     options: &PgConnectOptions,
 ) -> sqlx::Result<bool> {
-    let own = Postgres::backend(db).await?;
-    let second = tokio::time::timeout(SECOND_CLIENT_WITHIN, second_client_is_pooled(options, own));
+    let session = Postgres::backend(db).await?;
+    let second = tokio::time::timeout(
+        SECOND_CLIENT_WITHIN,
+        second_client_is_pooled(options, session),
+    );
     // A failed second connection is not evidence of a pooler.
-    Ok(matches!(second.await, Ok(Ok(true))) || changes_session(db, own).await?)
+    Ok(matches!(second.await, Ok(Ok(true))) || changes_session(db, session).await?)
 }
 
 async fn second_client_is_pooled(
@@ -37,8 +40,8 @@ async fn second_client_is_pooled(
     session_of_first: i64,
 ) -> sqlx::Result<bool> {
     let mut db = connect::<Postgres>(options.clone(), Vec::new()).await?.db;
-    let own = Postgres::backend(&mut db).await?;
-    let is_pooled = own == session_of_first || changes_session(&mut db, own).await?;
+    let session = Postgres::backend(&mut db).await?;
+    let is_pooled = session == session_of_first || changes_session(&mut db, session).await?;
     let _ = db.close().await;
     Ok(is_pooled)
 }

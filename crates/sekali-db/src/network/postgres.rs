@@ -14,8 +14,8 @@ use crate::namespace::{Location, NamespaceSurvey};
 use crate::statement_batch::SessionFunctions;
 use crate::{StatementBatch, StoreSettings};
 
-/// Every statement finds its rows by key, a batch at a time. The planner does not yet know that a new table has grown,
-/// and would keep a plan that scans all of it.
+/// Every statement finds its rows by key, a batch at a time, so none needs a sequential scan. Without this setting, the planner would
+/// choose a scan for a new, small table, and keep that plan after the table has grown.
 const NO_SEQSCAN: &str = "enable_seqscan = off";
 /// JIT compiles a statement with a high cost estimate on every execution. A claim on a large inbox has such an
 /// estimate, although it only reads the head of an index.
@@ -72,6 +72,7 @@ impl Driver for Postgres {
             );
             set_up(db, session, sql).await?;
         }
+
         let rows = db.fetch_all(durability::POSTGRES).await?;
         rows.iter()
             .map(|row| Ok((row.try_get("name")?, row.try_get("setting")?)))
@@ -111,6 +112,7 @@ impl Driver for Postgres {
         } else {
             "begin".to_owned()
         };
+
         match mode {
             CommitMode::Atomic | CommitMode::Plain => {
                 let begun =
@@ -189,7 +191,7 @@ impl Driver for Postgres {
     }
 }
 
-/// Runs the statements that begin a session or a transaction, which also look for namesakes of Sekali's tables.
+/// Runs the statements that begin a session or a transaction. Logs a warning if they find a table that hides one of Sekali's.
 async fn set_up(
     db: &mut PgConnection,
     session: &SessionSettings,
@@ -219,15 +221,17 @@ fn settings(session: &SessionSettings) -> String {
         session.lock_wait.as_millis(),
         session.idle.as_millis()
     );
+
     if session.durability.is_required {
-        // A role or a database may have set it to `off`, or to `local`, which does not wait for the standby.
+        // A role or a database may have set `synchronous_commit` to `off`, or to `local`, which does not wait for the standby.
         sql += &format!(
             "; select set_config('synchronous_commit', 'on', {is_local}) \
              where current_setting('synchronous_commit') in ('off', 'local')"
         );
     }
+
     match &session.search_path {
-        // Admission runs none of the user's statements.
+        // Admission runs none of the user's statements, so Sekali's namespace can always come first.
         Some(path) if session.is_admission => format!("{sql}; {}", path.own_first()),
         Some(path) => format!("{sql}; {}", path.for_both()),
         None => sql,

@@ -16,6 +16,7 @@ use crate::error::{DbError, Error, Result, StepContext as _};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between connection attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// MySQL's error number for an authentication plugin that is not loaded.
 const PLUGIN_NOT_LOADED: u16 = 1524;
 
 /// A connection, the options that it was made from, and the risks that were found.
@@ -40,6 +41,7 @@ pub(crate) async fn reach<DB: Driver>(
     let options = DB::read_url(&url)
         .map_err(DbError::Network)
         .step(parse_step)?;
+
     let deadline = Instant::now() + within;
     let mut has_logged = false;
     loop {
@@ -57,7 +59,7 @@ pub(crate) async fn reach<DB: Driver>(
                 return Err(Error::Unreachable { problem });
             }
             Ok(Err(error)) if !is_transient::<DB>(&error) => {
-                // MySQL picks a login method at random for an unknown user, also one that it has switched off.
+                // For an unknown user, MySQL picks an authentication plugin at random, even a disabled one.
                 let step = if mysql_number(&error) == Some(PLUGIN_NOT_LOADED) {
                     "connect to the database, which denied the login (the user is unknown, or needs caching_sha2_password)"
                 } else {
@@ -68,6 +70,7 @@ pub(crate) async fn reach<DB: Driver>(
             Ok(Err(error)) => DbError::Network(error),
             Err(_) => DbError::TooSlow(CONNECT_TIMEOUT),
         };
+
         if Instant::now() + RETRY_DELAY >= deadline {
             let problem = if within.is_zero() {
                 format!(
@@ -83,6 +86,7 @@ pub(crate) async fn reach<DB: Driver>(
             };
             return Err(Error::Unreachable { problem });
         }
+
         if !has_logged {
             has_logged = true;
             tracing::warn!(
@@ -97,7 +101,7 @@ pub(crate) async fn reach<DB: Driver>(
     }
 }
 
-/// Connects once, and once more with or without TLS if the mode leaves that choice to the client.
+/// Connects. If that fails and `sslmode` leaves the choice to the client, tries once more with TLS switched on or off.
 pub(super) async fn connect<DB: Driver>(
     options: DriverOptions<DB>,
     mut warnings: Vec<Warning>,
@@ -112,6 +116,7 @@ pub(super) async fn connect<DB: Driver>(
         }
         Err(error) => error,
     };
+
     let Some(fallback) = DB::tls_fallback(options.clone(), &error) else {
         return Err(error);
     };

@@ -22,9 +22,13 @@ pub(super) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
     let Some((address, query)) = url.split_once('?') else {
         return Ok((url.to_owned(), Vec::new()));
     };
+
+    // The index of this database's names in `MODES`.
     let dialect = usize::from(matches!(database, Database::MySql(_)));
     let strictest = MODES[MODES.len() - 1][dialect];
-    let (mut parameters, mut ineffective) = (Vec::new(), Vec::new());
+
+    let mut parameters = Vec::new();
+    let mut ineffective = Vec::new();
     let mut mode = None;
     for parameter in query.split('&') {
         let (key, value) = parameter.split_once('=').unwrap_or((parameter, ""));
@@ -41,13 +45,17 @@ pub(super) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
             _ => parameters.push(parameter.to_owned()),
         }
     }
+
+    // If the certificate is checked, the other TLS parameters promise nothing that is missing.
     if mode.is_some_and(|mode| mode.starts_with("verify")) {
         ineffective.clear();
     }
     parameters.extend(mode.map(|mode| format!("sslmode={mode}")));
+
     let warnings = ineffective.into_iter().map(|key| {
         let message = format!(
-            "{key} in the database URL has no effect, and the server's certificate is not checked; write sslmode={strictest}"
+            "{key} in the database URL has no effect, and the server's certificate is not \
+             checked; write sslmode={strictest}"
         );
         Warning::new(WarningCode::DatabaseTls, message)
     });
@@ -57,6 +65,7 @@ pub(super) fn normalize(url: &str, database: &Database) -> Result<(String, Vec<W
     ))
 }
 
+/// Translates a TLS mode of either database into this database's name for it.
 fn translate(word: &str, dialect: usize) -> Result<&'static str, String> {
     let plain = |word: &str| word.to_ascii_lowercase().replace('_', "-");
     MODES
@@ -90,7 +99,7 @@ pub(super) fn is_handshake_error(error: &sqlx::Error) -> bool {
     }
 }
 
-/// Returns whether an error may be gone with TLS switched on or off: the handshake failed, or `pg_hba.conf` has no line
+/// Returns whether switching TLS on or off may fix an error: the handshake failed, or `pg_hba.conf` has no line
 /// for this kind of connection.
 pub(super) fn is_refusal(error: &sqlx::Error) -> bool {
     is_handshake_error(error)
