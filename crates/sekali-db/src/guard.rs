@@ -31,6 +31,7 @@ struct Deadlines {
 }
 
 impl StatementGuard {
+    /// Starts to interrupt statements: always from `limit` on, and from `give_way_from` on if deliveries are waiting.
     pub(crate) fn arm(&self, limit: Instant, give_way_from: Instant) {
         *self.deadlines() = Deadlines {
             limit: Some(limit),
@@ -39,6 +40,7 @@ impl StatementGuard {
         };
     }
 
+    /// Stops interrupting statements. Returns the reason if a statement was interrupted.
     pub(crate) fn disarm(&self) -> Option<Interruption> {
         std::mem::take(&mut *self.deadlines()).interrupted
     }
@@ -57,6 +59,7 @@ impl StatementGuard {
         let Some(limit) = deadlines.limit else {
             return false;
         };
+
         let now = Instant::now();
         if now >= limit {
             deadlines.interrupted = Some(Interruption::Timeout);

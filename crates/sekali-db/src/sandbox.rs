@@ -1,6 +1,6 @@
 //! A store on a user's test database, whose changes are never kept.
 //!
-//! The engine's transactions run on it as on any store, and fail as they would there, also at a deferred constraint. How they
+//! The engine's transactions run on it as on any store. They also fail as they would there, even on a deferred constraint. How they
 //! are undone depends on the database:
 //!
 //! | database | a transaction is | undone by |
@@ -34,7 +34,7 @@ pub struct Sandbox {
     session: SharedSession,
 }
 
-/// The sandbox's one connection, which transactions take turns on.
+/// The sandbox's only connection. Transactions take turns on it.
 #[derive(Clone)]
 pub(crate) struct SharedSession(Arc<Mutex<SandboxSession>>);
 
@@ -45,7 +45,7 @@ struct SandboxSession {
     is_busy: bool,
 }
 
-/// What it takes to undo changes.
+/// The state that each database needs to undo changes.
 enum UndoSteps {
     Sqlite(sqlite::DatabaseCopies),
     Postgres(postgres::PostgresOuterTransaction),
@@ -78,12 +78,14 @@ impl Sandbox {
                 (db, UndoSteps::MySql(undo))
             }
         };
+
         db.clock = clock.clone();
         let session = SharedSession(Arc::new(Mutex::new(SandboxSession {
             db,
             undo,
             is_busy: false,
         })));
+
         let mut settings = StoreSettings::beside(database);
         settings.clock = clock;
         Ok(Self {
@@ -97,8 +99,9 @@ impl Sandbox {
         &self.store
     }
 
-    /// Undoes everything so far, creates Sekali's tables if they are missing, and runs the set-up statements. Returns whether
-    /// those ran: MySQL skips them if they could not be undone.
+    /// Undoes everything so far, creates Sekali's tables if they are missing, and runs the set-up statements.
+    ///
+    /// Returns whether the set-up statements ran. On MySQL they are skipped if they could not be undone.
     pub async fn begin(&self, setup: Option<&str>) -> Result<bool> {
         let mut session = self.session.enter("prepare the test database").await?;
         let SandboxSession { db, undo, .. } = &mut *session;
@@ -111,7 +114,7 @@ impl Sandbox {
         Ok(has_run)
     }
 
-    /// Runs a user's statements. One that would commit fails.
+    /// Runs a user's statements. A statement that would commit fails.
     pub async fn script(&self, sql: &str) -> Result<()> {
         const STEP: &str = "run the statements";
         let mut session = self.session.enter(STEP).await?;
@@ -119,7 +122,7 @@ impl Sandbox {
         match undo {
             UndoSteps::Sqlite(_) => db.script(sql).await,
             UndoSteps::Postgres(outer) => outer.script(db, sql).await,
-            UndoSteps::MySql(_) => mysql::script(db, &server::without_brackets(sql)).await,
+            UndoSteps::MySql(_) => mysql::script(db, &server::without_begin_and_commit(sql)).await,
         }
         .step(STEP)?;
         session.is_busy = false;
@@ -169,7 +172,7 @@ impl Sandbox {
         tables.step("list the tables")
     }
 
-    /// Returns the statements of all triggers on MySQL, which may write a table that has no transactions.
+    /// Returns the statements of all triggers on MySQL. A trigger may write a table whose changes cannot be rolled back.
     pub async fn triggers(&self) -> Result<String> {
         const SQL: &str = "select action_statement from information_schema.triggers where trigger_schema = database()";
         let mut session = self.session.0.lock().await;
@@ -206,10 +209,12 @@ impl Sandbox {
             UndoSteps::Postgres(outer) => outer.backend,
             UndoSteps::MySql(outer) => outer.backend,
         };
+
         // Closing a connection does not stop its statement, which would keep its locks.
         if *is_busy {
             *db = server::replace(self.store.database(), backend).await?;
         }
+
         match undo {
             UndoSteps::MySql(outer) => outer.close(db, !*is_busy).await,
             UndoSteps::Postgres(_) | UndoSteps::Sqlite(_) => db.script("rollback").await,
@@ -219,7 +224,7 @@ impl Sandbox {
 }
 
 impl SharedSession {
-    /// Takes the connection for an operation, which clears `is_busy` at its end.
+    /// Takes the connection for an operation, which must clear `is_busy` at its end. Fails if an earlier operation did not end.
     async fn enter(&self, step: &'static str) -> Result<MutexGuard<'_, SandboxSession>> {
         let mut session = self.0.lock().await;
         if std::mem::replace(&mut session.is_busy, true) {
@@ -248,26 +253,29 @@ impl SandboxSession {
         transaction: &BoxedTransaction,
         is_read_only: bool,
     ) -> Result<BoxedOutput> {
-        let brackets = match &self.undo {
-            UndoSteps::Sqlite(_) => sqlite::BRACKETS,
-            UndoSteps::Postgres(outer) => outer.brackets(),
-            UndoSteps::MySql(_) => mysql::BRACKETS,
+        let boundaries = match &self.undo {
+            UndoSteps::Sqlite(_) => sqlite::BOUNDARIES,
+            UndoSteps::Postgres(outer) => outer.boundaries(),
+            UndoSteps::MySql(_) => mysql::BOUNDARIES,
         };
         let mut conn = self.db.conn();
-        if let Some(begin) = brackets.begin.filter(|_| !is_read_only) {
+        if let Some(begin) = boundaries.begin.filter(|_| !is_read_only) {
             conn.script(begin).await.step(transaction.step)?;
         }
+
         let mut result = transaction.run(&mut conn).await;
         conn.unguard();
         if result.is_ok()
             && !is_read_only
-            && let Err(source) = conn.script(brackets.commit).await
+            && let Err(source) = conn.script(boundaries.commit).await
         {
             let step = transaction.step;
             result = Err(Error::Store { step, source });
         }
-        // SQLite refuses a rollback only if it has already rolled back.
-        if result.is_ok() || conn.script(brackets.roll_back).await.is_ok() || conn.is_local() {
+
+        // The connection is in a known state after a success or a rollback. SQLite refuses a rollback only if it has already
+        // rolled back, so there a failed rollback is fine too.
+        if result.is_ok() || conn.script(boundaries.roll_back).await.is_ok() || conn.is_local() {
             self.is_busy = false;
         }
         result

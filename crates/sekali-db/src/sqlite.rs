@@ -1,7 +1,16 @@
 //! SQLite: one writer on its own thread, and connections for readers.
 //!
+//! A transaction is a value ([`Transaction`](crate::Transaction)) that is sent to the writer's thread. So it costs one thread switch,
+//! however many statements it has.
+//!
 //! The thread takes transactions from two queues. Admission's queue has priority, but one transaction from the other
-//! queue runs after each of its transactions. So a flood of deliveries cannot starve the worker.
+//! queue may run after each admission. So a flood of deliveries cannot starve the worker.
+//!
+//! The worker must not keep deliveries waiting either. An apply transaction ends after `Limits::apply_len` events, or once
+//! `Limits::apply_budget` has passed. If a single statement takes longer while deliveries wait, the [`StatementGuard`] interrupts it,
+//! and it is retried.
+//!
+//! Only one `serve` process may hold a file. Commands write to the same file beside it, in short transactions.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -44,22 +53,22 @@ const GUARD_STEPS: i32 = 4000;
 /// The size of the page cache. SQLite reads a negative value as KiB. With 32 MiB, random ids caused cache misses.
 const CACHE_KIB: i64 = -64_000;
 
-/// The page size of a new file. An event changes some twenty pages, and each is logged whole. This writes half as much to
-/// disk as SQLite's 4096 bytes, and costs about a tenth of the full rate.
+/// The page size of a new file. An event changes some twenty pages, and each page is written to the log in full. Compared with
+/// SQLite's default of 4096 bytes, this size writes half as much to disk, and costs about a tenth of the maximum throughput.
 const PAGE_BYTES: i64 = 1024;
 
 type WriterJob = Box<dyn FnOnce(&mut Conn<'_>) + Send>;
 
 /// The writer, and the connections of readers.
 pub(crate) struct SqliteStore {
-    // Closed before the writer: the last connection removes the log, and a reader cannot.
+    // This field is dropped before `writer`. The last connection to close removes the log, and a reader cannot do that.
     readers: Arc<Mutex<Vec<Connection>>>,
     free_readers: Arc<Semaphore>,
     writer: WriterThread,
     path: PathBuf,
     clock: Clock,
     pub(crate) migration: Option<Migration>,
-    // Held as long as the store: the operating system frees it when the process ends, however it ends.
+    // The lock is held as long as the store exists. The operating system releases it when the process ends, even in a crash.
     _lock: Option<ServeLock>,
 }
 
@@ -67,7 +76,8 @@ pub(crate) struct SqliteStore {
 struct ServeLock(File);
 
 impl Drop for ServeLock {
-    /// Notes when the file was last served, so that the next start can tell whether it has changed since.
+    /// Updates the lock file's modification time. The next start compares it with the database's, to detect whether the database has
+    /// changed since it was last served.
     fn drop(&mut self) {
         let _ = self.0.set_len(0);
     }
@@ -80,6 +90,7 @@ impl SqliteStore {
             .then(|| lock(path).map(ServeLock))
             .transpose()?;
         refuse_other_link(path, options.exclusive)?;
+
         let mut db = open_writer(path).step("open the database")?;
         let migration = Migration::from_version(migrate(&mut db)?);
         Ok(Self {
@@ -106,9 +117,11 @@ impl SqliteStore {
         let (readers, path, clock) = (self.readers.clone(), self.path.clone(), self.clock.clone());
         let files = self.writer.files.clone();
         let permit = self.free_readers.clone().acquire_owned().await;
+
         let task = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             files.check().step(transaction.step)?;
+
             let all = || readers.lock().unwrap_or_else(PoisonError::into_inner);
             let idle = all().pop();
             let mut db = match idle {
@@ -153,14 +166,16 @@ impl WriterThread {
         let no_thread = |error: std::io::Error| Error::Conflict {
             problem: format!("could not start a database thread: {error}"),
         };
+
         let checkpoints = Arc::new(CheckpointState::default());
         let mut threads = Vec::new();
         // Only a server needs a checkpoint thread. A short command relies on the server's thread, or on SQLite's
         // automatic checkpoints.
         if options.exclusive {
-            let own = open_writer(path).step("open the database")?;
-            threads.push(checkpoint::start(&db, own, &checkpoints).map_err(no_thread)?);
+            let checkpoint_db = open_writer(path).step("open the database")?;
+            threads.push(checkpoint::start(&db, checkpoint_db, &checkpoints).map_err(no_thread)?);
         }
+
         let (shared, options, progress) = (queues.clone(), options.clone(), checkpoints.clone());
         let writer = std::thread::Builder::new()
             .name("sekali-sqlite".into())
@@ -176,15 +191,17 @@ impl WriterThread {
 
     async fn run(&self, transaction: BoxedTransaction, priority: Priority) -> Result<BoxedOutput> {
         let (answer, waiting) = oneshot::channel();
+
         let files = self.files.clone();
         let job: WriterJob = Box::new(move |conn| {
-            // Check before the transaction too. Otherwise the log would carry the changes into a file that replaced the
-            // database.
+            // The files are checked both before and after the transaction. Without the first check, the log would carry the changes
+            // into a file that has replaced the database.
             let check = || files.check().step(transaction.step);
             let output = check().and_then(|()| transact(conn, &transaction));
-            // A caller that went away does not undo what was committed.
+            // If the caller has gone away, the transaction still stays committed.
             let _ = answer.send(output.and_then(|output| check().map(|()| output)));
         });
+
         self.queues.push(job, priority)?;
         waiting.await.map_err(|_| Error::Closed)?
     }
@@ -195,10 +212,11 @@ impl Drop for WriterThread {
         self.queues.lock().is_closed = true;
         self.queues.arrived.notify_all();
         self.checkpoints.end();
-        // The last handle may be dropped on a thread of ours, by a job that held it.
-        let own = std::thread::current().id();
+
+        // A job may hold the last handle of the store, so this can run on one of these threads. A thread cannot join itself.
+        let current = std::thread::current().id();
         for thread in self.threads.drain(..) {
-            if thread.thread().id() != own {
+            if thread.thread().id() != current {
                 let _ = thread.join();
             }
         }
@@ -215,6 +233,7 @@ impl JobQueues {
         if state.is_closed {
             return Err(Error::Closed);
         }
+
         let queue = if priority == Priority::Admission {
             &mut state.admission
         } else {
@@ -223,6 +242,7 @@ impl JobQueues {
         if queue.len() >= MAX_WAITING {
             return Err(Error::Busy { queue: "database" });
         }
+
         queue.push_back(job);
         self.guard.set_waiting(state.admission.len());
         drop(state);
@@ -231,7 +251,7 @@ impl JobQueues {
     }
 
     /// Waits for the next job. Returns `None` once the store is closed and both queues are empty.
-    fn next(&self, progress: &CheckpointState) -> Option<WriterJob> {
+    fn next(&self, checkpoints: &CheckpointState) -> Option<WriterJob> {
         let mut state = self.lock();
         loop {
             let job = if state.served_admission_last && !state.normal.is_empty() {
@@ -248,24 +268,26 @@ impl JobQueues {
             if job.is_some() || state.is_closed {
                 return job;
             }
-            progress.set_idle(true);
+
+            checkpoints.set_idle(true);
             state = self
                 .arrived
                 .wait(state)
                 .unwrap_or_else(PoisonError::into_inner);
-            progress.set_idle(false);
+            checkpoints.set_idle(false);
         }
     }
 }
 
+/// Runs jobs on the writer's thread until the store is closed.
 fn serve(
     db: &mut Connection,
     queues: &JobQueues,
-    progress: &CheckpointState,
+    checkpoints: &CheckpointState,
     options: &StoreSettings,
 ) {
     let clock = &options.clock;
-    while let Some(job) = queues.next(progress) {
+    while let Some(job) = queues.next(checkpoints) {
         let run = AssertUnwindSafe(|| {
             job(&mut Conn::Sqlite {
                 db,
@@ -278,8 +300,9 @@ fn serve(
             queues.guard.disarm();
             let _ = db.execute_batch("rollback");
         }
-        progress.committed(db);
+        checkpoints.committed(db);
     }
+
     if options.exclusive {
         // Merge the log into the database file. If this fails, the log just stays on disk.
         let _ = db.execute_batch("pragma optimize; pragma wal_checkpoint(truncate);");
@@ -292,8 +315,10 @@ fn transact(conn: &mut Conn<'_>, transaction: &BoxedTransaction) -> Result<Boxed
         .execute_batch("begin immediate")
         .map_err(DbError::from)
         .step(transaction.step)?;
+
     let output = ready(transaction.run(conn));
     conn.unguard();
+
     let db = writer(conn);
     let finished = match output {
         Ok(output) => db
@@ -360,6 +385,7 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
     db.busy_timeout(BUSY_TIMEOUT)?;
     db.set_prepared_statement_cache_capacity(128);
     db.pragma_update(None, "page_size", PAGE_BYTES)?;
+
     let journal = checkpoint::enable_wal(&db, BUSY_TIMEOUT)?;
     if journal != "wal" {
         tracing::warn!(
@@ -368,12 +394,14 @@ fn open_writer(path: &Path) -> Result<Connection, DbError> {
             "SQLite cannot use a write-ahead log here, so readers and deliveries wait for each other"
         );
     }
-    // Without that log, a commit is only durable once the removal of its journal is.
+
+    // Without a write-ahead log, a commit is durable only once the removal of its journal is on disk. That needs `extra`.
     db.pragma_update(
         None,
         "synchronous",
         if journal == "wal" { "full" } else { "extra" },
     )?;
+
     // On macOS, a plain fsync leaves the data in the drive's cache.
     db.pragma_update(None, "fullfsync", "on")?;
     db.pragma_update(None, "cache_size", CACHE_KIB)?;
@@ -404,6 +432,7 @@ pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
         .map_err(DbError::from)
         .step(STEP)?;
     let version = usize::try_from(version).unwrap_or(usize::MAX);
+
     if version > SCHEMA_VERSION {
         return Err(Error::Conflict {
             problem: format!(
@@ -411,6 +440,7 @@ pub(crate) fn migrate(db: &mut Connection) -> Result<usize> {
             ),
         });
     }
+
     for (index, sql) in SQLITE.iter().enumerate().skip(version) {
         transaction
             .execute_batch(sql)

@@ -19,7 +19,7 @@ macro_rules! next_step {
 
 pub(super) const MARK: &str = concat!("savepoint sekali_mark; ", next_step!());
 pub(super) const REWIND: &str = concat!("rollback to savepoint sekali_mark; ", next_step!());
-pub(super) const BRACKETS: BoundaryStatements<'static> = BoundaryStatements {
+pub(super) const BOUNDARIES: BoundaryStatements<'static> = BoundaryStatements {
     begin: None,
     commit: next_step!(),
     roll_back: concat!("rollback to savepoint sekali_step; ", savepoint!()),
@@ -30,11 +30,11 @@ type SchemaObjects = BTreeMap<(String, String), Option<String>>;
 
 pub(super) struct MySqlOuterTransaction {
     pub(super) backend: i64,
-    /// What the database had at the start.
+    /// The objects that the database had when the sandbox was opened.
     found: SchemaObjects,
-    /// The sequences that had never given a value. Others may be in use, and must not go back.
+    /// The sequences that had never returned a value. Only these are restarted, because others may be in use.
     unused: Vec<String>,
-    /// The set-up statements that were run. `None` until the tables are being created.
+    /// The set-up statements that were run. `None` until the sandbox begins to create tables.
     setup: Option<String>,
     has_transaction: bool,
 }
@@ -44,6 +44,7 @@ impl MySqlOuterTransaction {
         const STEP: &str = "list the tables";
         let backend = server::lock(db).await?;
         let found = objects(db).await.step(STEP)?;
+
         let mut unused = Vec::new();
         for (_, name) in found.keys().filter(|(kind, _)| kind == "sequence") {
             if is_unused(db, name).await.step(STEP)? {
@@ -69,6 +70,7 @@ impl MySqlOuterTransaction {
         if self.setup.is_none() {
             self.create_tables(db, setup.filter(|_| can_undo)).await?;
         }
+
         self.roll_back(db).await.step(STEP)?;
         let start = format!("xa start 'sekali{}'; {}", self.backend, next_step!());
         db.script(&start).await.step(STEP)?;
@@ -76,7 +78,8 @@ impl MySqlOuterTransaction {
         Ok(can_undo)
     }
 
-    /// Returns whether dropping what the statements create undoes them.
+    /// Returns whether the set-up statements can be undone by dropping what they create. That holds if the database has no objects
+    /// of the user, or if the statements only create tables.
     fn can_undo(&self, sql: &str) -> bool {
         let lines = sql.lines().filter(|line| !line.trim().starts_with("--"));
         let sql = lines.collect::<Vec<_>>().join(" ").to_ascii_lowercase();
@@ -111,28 +114,30 @@ impl MySqlOuterTransaction {
             db.script(&format!("xa end {xid}; xa rollback {xid}"))
                 .await?;
         }
+
         for name in &self.unused {
             if !is_unused(db, name).await? {
                 db.script(&format!("alter sequence {} restart", quoted(name)))
                     .await?;
             }
         }
+
         for (object, counter) in objects(db).await? {
-            let found = self.found.get(&object).cloned().flatten();
-            // The server raises a counter that is too low to just above the table's highest key.
-            let found = found.unwrap_or_else(|| "1".to_owned());
-            if counter.is_some_and(|counter| counter != found)
+            // A table without an earlier counter is reset to 1. If that is too low, the server raises it to just above the highest key.
+            let initial = self.found.get(&object).cloned().flatten();
+            let initial = initial.unwrap_or_else(|| "1".to_owned());
+            if counter.is_some_and(|counter| counter != initial)
                 && self.is_ours_or_empty(db, &object).await?
             {
                 let table = quoted(&object.1);
-                db.script(&format!("alter table {table} auto_increment = {found}"))
+                db.script(&format!("alter table {table} auto_increment = {initial}"))
                     .await?;
             }
         }
         Ok(())
     }
 
-    /// Returns whether a table may be altered. One that has rows may be in use.
+    /// Returns whether a table may be altered: the sandbox created it, or it is empty. Any other table may be in use.
     async fn is_ours_or_empty(
         &self,
         db: &mut DirectConnection,
@@ -142,13 +147,14 @@ impl MySqlOuterTransaction {
         Ok(self.has_created(object) || db.rows(&any).await?.rows.is_empty())
     }
 
+    /// Returns whether the sandbox has created an object, through a migration or the set-up statements.
     fn has_created(&self, object: &(String, String)) -> bool {
         let (_, name) = object;
         let creates = |setup: &String| tables::is_own(name) || setup.contains(name);
         !self.found.contains_key(object) && self.setup.as_ref().is_some_and(creates)
     }
 
-    /// Undoes everything. A new connection finds the transaction already rolled back.
+    /// Undoes everything. If `db` is a new connection, the server has already rolled back the old connection's transaction.
     pub(super) async fn close(
         &mut self,
         db: &mut DirectConnection,
@@ -159,6 +165,7 @@ impl MySqlOuterTransaction {
         }
         self.has_transaction &= is_same_connection;
         self.roll_back(db).await?;
+
         let mut sql = "set foreign_key_checks = 0".to_owned();
         for object @ (kind, name) in objects(db).await?.keys() {
             if self.has_created(object) {
@@ -169,7 +176,7 @@ impl MySqlOuterTransaction {
     }
 }
 
-/// Runs a user's statements. The server would refuse a text without any.
+/// Runs a user's statements. Empty text is skipped, because the server would refuse it.
 pub(super) async fn script(db: &mut DirectConnection, sql: &str) -> Result<(), DbError> {
     if sql.trim().is_empty() {
         return Ok(());
@@ -186,7 +193,7 @@ async fn is_unused(db: &mut DirectConnection, sequence: &str) -> Result<bool, Db
 }
 
 async fn objects(db: &mut DirectConnection) -> Result<SchemaObjects, DbError> {
-    // MySQL caches counters for a day.
+    // MySQL would otherwise report counters from a cache that lasts a day.
     const FRESH: &str = "set @sekali = 0 /*!80003 , information_schema_stats_expiry = 0 */";
     const ALL: &str = "select case table_type when 'VIEW' then 'view' when 'SEQUENCE' then 'sequence' else 'table' end, table_name, auto_increment
             from information_schema.tables where table_schema = database()

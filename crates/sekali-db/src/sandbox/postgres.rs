@@ -1,4 +1,4 @@
-//! The sandbox on PostgreSQL: one transaction, which also holds the new tables and the sequences' new values.
+//! The sandbox on PostgreSQL: one long transaction. Its rollback also undoes new tables and the advances of sequences.
 
 use sqlx::{Connection as _, PgConnection};
 
@@ -18,7 +18,7 @@ pub(super) struct PostgresOuterTransaction {
     pub(super) backend: i64,
     /// The statements that take the place of a commit.
     commit: String,
-    /// The path to Sekali's tables, if they follow `store.schema`.
+    /// The search path to Sekali's tables, if the sandbox uses `store.schema`.
     search_path: Option<SearchPath>,
 }
 
@@ -33,6 +33,7 @@ impl PostgresOuterTransaction {
             let path = search_path.insert(survey.search_path(key, false));
             db.script(&path.for_both()).await.step(SET_PATH)?;
         }
+
         Ok(Self {
             backend: server::lock(db).await?,
             commit: RELEASE.to_owned(),
@@ -40,7 +41,7 @@ impl PostgresOuterTransaction {
         })
     }
 
-    pub(super) fn brackets(&self) -> BoundaryStatements<'_> {
+    pub(super) fn boundaries(&self) -> BoundaryStatements<'_> {
         BoundaryStatements {
             begin: None,
             commit: &self.commit,
@@ -56,13 +57,15 @@ impl PostgresOuterTransaction {
         const STEP: &str = "begin a transaction";
         db.script("rollback; begin").await.step(STEP)?;
         detach_sequences(db).await.step(STEP)?;
+
         if let DriverConnection::Postgres(db, types) = &mut db.driver {
-            // Both describe tables that may have been rolled back.
+            // The cached types and the prepared statements may describe tables that were just rolled back.
             types.forget();
             let cleared = db.clear_cached_statements().await;
             cleared.map_err(DbError::from).step(STEP)?;
             self.migrate(db).await?;
         }
+
         db.script("savepoint sekali_step").await.step(STEP)?;
         let setup = setup.unwrap_or_default();
         self.script(db, setup).await.step(Setup::STEP)
@@ -77,13 +80,15 @@ impl PostgresOuterTransaction {
         migrate::postgres_in_transaction(db).await
     }
 
-    /// Runs a user's statements in a block, because that refuses a `commit`. A dump empties the search path, so it is put back.
+    /// Runs a user's statements in a `do` block, because a `commit` fails in there. The search path is restored afterwards, because
+    /// a dump empties it.
     pub(super) async fn script(
         &mut self,
         db: &mut DirectConnection,
         sql: &str,
     ) -> Result<(), DbError> {
-        let (sql, tag) = (server::without_brackets(sql), fastrand::u64(..));
+        let sql = server::without_begin_and_commit(sql);
+        let tag = fastrand::u64(..);
         let block = format!(
             "do $block{tag}$ declare path text := current_setting('search_path'); begin \
              execute $sql{tag}${sql}$sql{tag}$; perform set_config('search_path', path, false); end $block{tag}$"
@@ -92,15 +97,16 @@ impl PostgresOuterTransaction {
             Some(path) => [path.users_first(), block, path.for_both()].join("; "),
             None => block,
         };
+
         db.script(&block).await?;
         self.commit = check_deferred(db).await? + RELEASE;
         db.script(&self.commit).await
     }
 }
 
-/// Makes the rollback undo `nextval`: an altered sequence counts in a new file, which belongs to the transaction.
+/// Makes the rollback undo `nextval`. Altering a sequence moves its counter to a new file, which belongs to the transaction.
 ///
-/// That locks the sequence, so those of tables with rows are left alone. So are those that the role does not own.
+/// Altering also locks the sequence, so the sequences of tables with rows are skipped. So are those that the role does not own.
 async fn detach_sequences(db: &mut DirectConnection) -> Result<(), DbError> {
     const SEQUENCES: &str = "select format('alter sequence %s increment by %s;', c.oid::regclass, s.seqincrement) as statement,
             d.refobjid::regclass::text as owner
@@ -110,6 +116,7 @@ async fn detach_sequences(db: &mut DirectConnection) -> Result<(), DbError> {
     let conn = &mut db.conn();
     let all = tables::list(conn).await?;
     let filled = tables::filled(conn, &all).await?;
+
     let statements = conn.query(SEQUENCES, &[], |row| {
         let (statement, owner): (String, Option<String>) =
             (row.get("statement")?, row.get("owner")?);
@@ -133,6 +140,7 @@ async fn check_deferred(db: &mut DirectConnection) -> Result<String, DbError> {
     if all.iter().all(|(_, is_deferred)| !is_deferred) {
         return Ok(String::new());
     }
+
     // Django defers every foreign key, so naming the others is much shorter.
     let mut sql = "set constraints all immediate; set constraints all deferred; ".to_owned();
     for (name, _) in all.iter().filter(|(_, is_deferred)| !is_deferred) {

@@ -1,4 +1,4 @@
-//! What the sandboxes on PostgreSQL and MySQL share: the connection, and the lock that gives it the database.
+//! What the sandboxes on PostgreSQL and MySQL share: the connection, and the lock that reserves the database for one sandbox.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{Database, DirectConnection, StoreSettings};
 
 /// How long a statement waits for another session, such as another test on the same database.
 const LOCK_WAIT: Duration = Duration::from_secs(30);
-/// The outer transaction idles while the process is suspended.
+/// The idle timeout. It is long, because the outer transaction idles while the process is suspended.
 const IDLE: Duration = Duration::from_secs(3600);
 const STEP: &str = "begin a session";
 
@@ -29,6 +29,7 @@ pub(super) async fn connect(database: &Database) -> Result<DirectConnection> {
         server: ServerTraits::default(),
         search_path: None,
     };
+
     let mut connection = DirectConnection::open(database).await?;
     match (&mut connection.driver, database) {
         (DriverConnection::Postgres(db, _), Database::Postgres(url)) => {
@@ -51,7 +52,8 @@ async fn is_pooled(db: &mut sqlx::PgConnection, url: &str) -> Result<bool, DbErr
     Postgres::is_pooled(db, &Postgres::read_url(url)?).await
 }
 
-/// Waits until no other sandbox has the database. Returns the server's id for the session, which holds the lock until it ends.
+/// Waits until no other sandbox uses the database, and locks it. Returns the server's id for the session, which holds the lock until
+/// it ends.
 pub(super) async fn lock(db: &mut DirectConnection) -> Result<i64> {
     const POLL: Duration = Duration::from_millis(50);
     let sql = if let DriverConnection::Postgres(..) = db.driver {
@@ -59,6 +61,7 @@ pub(super) async fn lock(db: &mut DirectConnection) -> Result<i64> {
     } else {
         "select cast(connection_id() as signed) from dual where get_lock(concat('sekali test ', crc32(coalesce(database(), ''))), 0)"
     };
+
     let deadline = tokio::time::Instant::now() + LOCK_WAIT;
     while tokio::time::Instant::now() < deadline {
         let backend = db.conn().query_value(sql, &[]).await;
@@ -67,6 +70,7 @@ pub(super) async fn lock(db: &mut DirectConnection) -> Result<i64> {
         }
         tokio::time::sleep(POLL).await;
     }
+
     let problem = "another test is using this database; wait for it, or use another".to_owned();
     Err(Error::Conflict { problem })
 }
@@ -84,16 +88,16 @@ pub(super) async fn replace(database: &Database, backend: i64) -> Result<DirectC
     Ok(connection)
 }
 
-/// Blanks the lines with which a file begins and commits its own transaction.
-pub(super) fn without_brackets(sql: &str) -> String {
-    const BRACKETS: [&str; 4] = [
+/// Blanks the lines with which a SQL file begins and commits its own transaction.
+pub(super) fn without_begin_and_commit(sql: &str) -> String {
+    const BOUNDARIES: [&str; 4] = [
         "begin;",
         "begin transaction;",
         "start transaction;",
         "commit;",
     ];
-    let is_bracket = |line: &str| BRACKETS.contains(&&*line.trim_end().to_ascii_lowercase());
+    let is_boundary = |line: &str| BOUNDARIES.contains(&&*line.trim_end().to_ascii_lowercase());
     sql.split_inclusive('\n')
-        .map(|line| if is_bracket(line) { "\n" } else { line })
+        .map(|line| if is_boundary(line) { "\n" } else { line })
         .collect()
 }

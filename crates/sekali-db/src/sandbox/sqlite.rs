@@ -14,7 +14,7 @@ use crate::{DirectConnection, Setup, Transaction as _, sqlite};
 
 const STEP: &str = "copy the test database";
 
-pub(super) const BRACKETS: BoundaryStatements<'static> = BoundaryStatements {
+pub(super) const BOUNDARIES: BoundaryStatements<'static> = BoundaryStatements {
     begin: Some("begin"),
     commit: "commit",
     roll_back: "rollback",
@@ -26,7 +26,7 @@ pub(super) struct DatabaseCopies {
 }
 
 impl DatabaseCopies {
-    /// Returns a connection to the file itself, so that a large database that is refused is never copied.
+    /// Returns a connection to the file itself. The copy is made later, so a large database that the test refuses is never copied.
     pub(super) fn open(path: &Path) -> Result<(DirectConnection, Self)> {
         let driver = DriverConnection::Sqlite(original(path)?, Arc::default());
         let copies = Self {
@@ -57,6 +57,7 @@ impl DatabaseCopies {
     }
 }
 
+/// Opens the file so that it cannot be written, or an empty database if there is no file.
 fn original(path: &Path) -> Result<Connection> {
     let db = if path.exists() {
         open_file(path)?

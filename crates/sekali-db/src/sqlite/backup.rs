@@ -20,20 +20,20 @@ const FILES: [&str; 4] = [LOG, "-shm", "-journal", ""];
 /// What a backup holds.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupSummary {
-    /// Its size.
+    /// The file's size.
     pub bytes: u64,
-    /// When its newest event arrived, in milliseconds UTC.
+    /// When the newest event arrived, in milliseconds UTC.
     pub last_event_at: Option<i64>,
-    /// The migration that opening it with this program would run.
+    /// The migration that this program would run when it opens the backup.
     pub migration: Option<Migration>,
 }
 
 /// Copies a consistent snapshot of a database, which may be in use, into one file. The file appears only once it is complete.
 pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSummary> {
-    let is_own = FILES
+    let is_database_file = FILES
         .iter()
         .any(|suffix| is_same_file(&beside(database, suffix), to));
-    if is_own || to.is_dir() || beside(to, LOG).exists() {
+    if is_database_file || to.is_dir() || beside(to, LOG).exists() {
         return Err(conflict(format!(
             "{} is a folder or a database in use; name another file",
             to.display()
@@ -45,6 +45,7 @@ pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSu
             to.display()
         )));
     }
+
     inspect(database, false)?;
     let copy = VerifiedCopy::of(
         database,
@@ -57,16 +58,18 @@ pub fn back_up(database: &Path, to: &Path, may_replace: bool) -> Result<BackupSu
 
 /// Replaces a database with a backup. Returns the folder to which the former files were moved, if there were any.
 ///
-/// While the files are moved, the new database has a name that keeps Sekali from opening the old one. So a crash at any point
-/// leaves either database whole, or an error that asks to repeat the restore.
+/// While the files are moved, the new database has the suffix `-restoring`. Sekali refuses to open the database as long as that file
+/// exists. So a crash at any point leaves the old or the new database whole, or an error that asks to repeat the restore.
 pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<PathBuf>)> {
-    let (name, current) = (database.display(), beside(database, ""));
+    let name = database.display();
+    let current = beside(database, "");
     if is_same_file(database, from) {
         return Err(conflict(format!(
             "{name} is the database itself; name the backup"
         )));
     }
-    let held = lock(database).map_err(|error| match super::file::is_served(database) {
+
+    let serve_lock = lock(database).map_err(|error| match super::file::is_served(database) {
         Some(true) => conflict(format!("{name} is being served; stop `sekali serve` first")),
         _ => error,
     })?;
@@ -75,16 +78,20 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
             "another program has {name} open; stop it first"
         )));
     }
+
     inspect(from, false)?;
     let copy = VerifiedCopy::of(from, beside(database, "-restore.tmp"))?;
     if let Ok(former) = current.metadata() {
-        // If root restores, the service's user must still own the file. Any other user owns it already.
+        // If root restores, the service's user must still own the file. If another user restores, that user already owns it.
         let _ = std::os::unix::fs::chown(&copy.path, Some(former.uid()), Some(former.gid()));
-        let _ = std::os::unix::fs::fchown(&held, Some(former.uid()), Some(former.gid()));
+        let _ = std::os::unix::fs::fchown(&serve_lock, Some(former.uid()), Some(former.gid()));
         fs::set_permissions(&copy.path, former.permissions()).map_err(failed_at(&copy.path))?;
     }
-    let (summary, restoring) = (copy.summary, beside(database, RESTORING));
-    // An interrupted restore has begun to fill the folder of its own time.
+
+    // The folder for the former files is named after the time at which the restore began. An interrupted restore has already begun
+    // to fill its folder, so its time is reused. That time is kept as the modification time of the `-restoring` file.
+    let summary = copy.summary;
+    let restoring = beside(database, RESTORING);
     let began = restoring
         .metadata()
         .or_else(|_| copy.path.metadata())
@@ -94,6 +101,8 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
         .and_then(|file| file.set_modified(began))
         .map_err(failed_at(&copy.path))?;
     copy.move_to(&restoring)?;
+
+    // Move the former files aside, and then give the new database its name.
     let time = Timestamp::try_from(began)
         .unwrap_or_default()
         .strftime("%Y%m%dT%H%M%S%.3fZ");
@@ -110,13 +119,14 @@ pub fn restore(database: &Path, from: &Path) -> Result<(BackupSummary, Option<Pa
     Ok((summary, kept.exists().then_some(kept)))
 }
 
-/// A checked copy of a database. It is deleted unless it is moved.
+/// A copy of a database that has passed the integrity check. Its file is deleted on drop, unless it was moved.
 struct VerifiedCopy {
     path: PathBuf,
     summary: BackupSummary,
 }
 
 impl VerifiedCopy {
+    /// Copies a database to `path`, checks the copy and syncs it to disk.
     fn of(database: &Path, path: PathBuf) -> Result<Self> {
         let name = database.display();
         if !database.is_file() {
@@ -125,7 +135,8 @@ impl VerifiedCopy {
                 name: name.to_string(),
             });
         }
-        // It holds bodies and the hashes of tokens.
+
+        // Only the owner may read the copy, because it holds bodies and the hashes of tokens.
         let mut options = File::options();
         options.write(true).create(true).truncate(true).mode(0o600);
         options.open(&path).map_err(failed_at(&path))?;
@@ -137,6 +148,8 @@ impl VerifiedCopy {
                 migration: None,
             },
         };
+
+        // If copying has failed, damage in the original may explain why.
         let copied = copy_pages(database, &copy.path).step("copy the database");
         if let Some(damage) = find_damage(if copied.is_ok() { &copy.path } else { database }) {
             return Err(conflict(format!("{name} is damaged: {damage}")));
@@ -147,6 +160,7 @@ impl VerifiedCopy {
                 "{name} is not a database of this or an earlier Sekali: its schema has version {version}, and not 1 to {SCHEMA_VERSION}"
             )));
         }
+
         let file = File::open(&copy.path).and_then(|file| file.sync_all().and(file.metadata()));
         copy.summary = BackupSummary {
             bytes: file.map_err(failed_at(&copy.path))?.len(),
@@ -169,7 +183,8 @@ impl Drop for VerifiedCopy {
     }
 }
 
-/// Copies all pages in one read transaction. Returns the schema's version, or 0 without an inbox, and the newest event's time.
+/// Copies all pages in one read transaction. Returns the schema's version and the time at which the newest event arrived. The version
+/// is 0 if the database has no inbox.
 fn copy_pages(from: &Path, to: &Path) -> Result<(i64, Option<i64>), DbError> {
     const HAS_INBOX: &str =
         "select count(*) as tables from sqlite_schema where name = 'webhook_inbox'";
@@ -179,8 +194,11 @@ fn copy_pages(from: &Path, to: &Path) -> Result<(i64, Option<i64>), DbError> {
     if Backup::new(&source, &mut copy)?.step(-1)? != StepResult::Done {
         return Err(DbError::TooSlow(super::BUSY_TIMEOUT));
     }
-    // One file without a log. If it is ever put beside a log, this setting also shows that the two do not belong together.
+
+    // The backup is a single file without a log. If it is ever put beside a log, this setting also shows that the two do not belong
+    // together.
     copy.pragma_update_and_check(None, "journal_mode", "delete", |_| Ok(()))?;
+
     if copy.query_row(HAS_INBOX, [], |row| row.get::<_, i64>("tables"))? == 0 {
         return Ok((0, None));
     }

@@ -1,8 +1,8 @@
-//! Checkpoints: copies the write-ahead log into the database on a thread of its own, so that deliveries do not wait for it.
+//! Runs checkpoints, which copy the write-ahead log into the database. They have their own thread, so deliveries do not wait for them.
 //!
-//! Every event changes the same few pages, and each pass writes those once more. So a pass waits until the log has grown, or
-//! until writes pause. SQLite only reuses the log once all of it is copied, which never happens under steady load. The writer
-//! therefore copies the small remainder itself now and then.
+//! Every event changes the same few pages, and each checkpoint (a *pass*) writes those pages again. So a pass waits until the log has
+//! grown, or until writes pause. SQLite only reuses the log once all of it is copied, which never happens under steady load. The
+//! writer therefore copies the small remainder itself now and then.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed};
@@ -12,23 +12,25 @@ use std::time::{Duration, Instant};
 
 use rusqlite::Connection;
 
-/// New pages in the log that start a pass. A long log is a long queue at the disk: at half load, passes every 10, 100 and
-/// 300 ms left 99 % of the answers at 9.5, 12 and 21 ms. At that load, this many pages take a few dozen milliseconds.
+/// The number of new pages in the log that starts a pass.
+///
+/// A longer log means a longer queue at the disk. At half load, passes every 10, 100 and 300 ms gave a 99th percentile of 9.5, 12 and
+/// 21 ms for the answers. At that load, this many pages accumulate in a few dozen milliseconds.
 const PASS_PAGES: i64 = 1024;
-/// Fewer pages are copied after this long without a write.
+/// After this long without a write, a pass runs even if there are fewer new pages.
 const PAUSE: Duration = Duration::from_secs(30);
 /// A node's heartbeats add up to this many pages in a pause. They neither count as writes nor cause a pass.
 const IDLE_PAGES: i64 = 8;
-/// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the full rate.
+/// The minimum time between passes while the writer is busy. Passes every 20 ms cost a tenth of the maximum throughput.
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
-/// How often a pass that is due checks whether the writer has become idle.
+/// How often the thread checks whether the writer has become idle, while a pass is due.
 const RECHECK: Duration = Duration::from_millis(15);
-/// Pages in the log after which the writer finishes a pass, however busy it is.
+/// If the log has more pages than this, the writer copies the remainder after a pass, however busy the writer is.
 const MAX_PAGES: i64 = 65_536;
 
 thread_local! {
-    /// The log's length at this thread's last commit, and the pages added since they were last counted. SQLite's hook
-    /// cannot carry state.
+    /// The log's length at this thread's last commit, and the pages that were added since they were last counted. This is a
+    /// thread-local because SQLite's hook cannot carry state.
     static LOG_PAGES: Cell<(i64, i64)> = const { Cell::new((0, 0)) };
 }
 
@@ -43,7 +45,7 @@ pub(super) struct CheckpointState {
 }
 
 impl CheckpointState {
-    /// Counts the pages of the writer's last commit, and finishes a pass if the thread asked for that.
+    /// Counts the pages of the writer's last commit. Also copies the remainder of the log, if the checkpoint thread has asked for that.
     pub(super) fn committed(&self, db: &Connection) {
         let (len, added) = LOG_PAGES.get();
         LOG_PAGES.set((len, 0));
@@ -52,9 +54,10 @@ impl CheckpointState {
             let _waiting = self.should_stop.lock();
             self.changed.notify_one();
         }
-        // A log with only this commit in it has just been reused.
+
+        // If the log holds only this commit, SQLite has just reused it, and no pass is needed.
         if self.should_finish.swap(false, Relaxed) && len > added {
-            // If it fails, the log stays as it is until the next pass.
+            // If the pass fails, the log stays as it is until the next one.
             let _ = pass(db);
         }
     }
@@ -85,10 +88,13 @@ impl CheckpointState {
             if is_grown && (self.is_idle.load(Relaxed) || last.elapsed() >= BUSY_INTERVAL) {
                 return true;
             }
+
             (should_stop, _) = self
                 .changed
                 .wait_timeout(should_stop, if is_grown { RECHECK } else { PAUSE })
                 .unwrap_or_else(PoisonError::into_inner);
+
+            // Writes have paused: the log has pages to copy, and only heartbeats were added during the wait.
             if !is_grown && pages > IDLE_PAGES && self.new_pages.load(Relaxed) - pages <= IDLE_PAGES
             {
                 break;
@@ -98,29 +104,39 @@ impl CheckpointState {
     }
 }
 
-/// Replaces the writer's automatic checkpoints with passes over the connection `own`.
+/// Replaces the writer's automatic checkpoints with a thread that runs passes on `checkpoint_db`.
 pub(super) fn start(
     writer: &Connection,
-    own: Connection,
-    progress: &Arc<CheckpointState>,
+    checkpoint_db: Connection,
+    state: &Arc<CheckpointState>,
 ) -> std::io::Result<JoinHandle<()>> {
     writer.wal_hook(Some(|_, len| {
-        let ((before, added), len) = (LOG_PAGES.get(), i64::from(len));
-        LOG_PAGES.set((len, added + if len > before { len - before } else { len }));
+        let (len_before, added) = LOG_PAGES.get();
+        let len = i64::from(len);
+        // If the log has not grown, SQLite has reused it, so all of its pages are new.
+        let new_pages = if len > len_before {
+            len - len_before
+        } else {
+            len
+        };
+        LOG_PAGES.set((len, added + new_pages));
         Ok(())
     }));
-    let progress = progress.clone();
+
+    let state = state.clone();
     std::thread::Builder::new()
         .name("sekali-checkpoint".into())
         .spawn(move || {
             let mut last = Instant::now();
-            while progress.wait_for_pass(last) {
-                let is_calm = progress.new_pages.swap(0, Relaxed) < 2 * PASS_PAGES
+            while state.wait_for_pass(last) {
+                let is_calm = state.new_pages.swap(0, Relaxed) < 2 * PASS_PAGES
                     && last.elapsed() > BUSY_INTERVAL + 2 * RECHECK;
                 last = Instant::now();
-                // A log that keeps growing makes every commit write the file system's own pages, too.
-                if pass(&own).is_ok_and(|pages| is_calm || pages > MAX_PAGES) {
-                    progress.should_finish.store(true, Relaxed);
+
+                // Ask the writer to copy the remainder, so that the log is reused. If the log keeps growing, every commit also has
+                // to write the file system's metadata.
+                if pass(&checkpoint_db).is_ok_and(|pages| is_calm || pages > MAX_PAGES) {
+                    state.should_finish.store(true, Relaxed);
                 }
             }
         })

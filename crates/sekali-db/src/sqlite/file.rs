@@ -50,11 +50,12 @@ impl OpenFiles {
     }
 }
 
+/// Returns the device and inode of a file.
 pub(super) fn identity(path: &Path) -> Option<(u64, u64)> {
     path.metadata().ok().map(|file| (file.dev(), file.ino()))
 }
 
-/// Names a file beside the database. Like SQLite, it follows symbolic links, also to a file that does not exist yet.
+/// Returns the path of a file beside the database. Like SQLite, it follows symbolic links, even to a file that does not exist yet.
 pub(super) fn beside(path: &Path, suffix: &str) -> PathBuf {
     const MAX_LINKS: usize = 40;
     let follow = |path: &PathBuf| Some(path.parent()?.join(path.read_link().ok()?));
@@ -73,7 +74,8 @@ pub(super) fn lock(path: &Path) -> Result<File> {
     let problem = |what: String| Error::Conflict { problem: what };
     let file =
         File::create(&name).map_err(|error| problem(format!("{}: {error}", name.display())))?;
-    // `is_served` holds the lock for a moment.
+
+    // Try for a short while, because `is_served` in another process holds the lock for a moment.
     let is_held =
         |locked: &Result<(), TryLockError>| matches!(locked, Err(TryLockError::WouldBlock));
     let mut locked = file.try_lock();
@@ -83,6 +85,7 @@ pub(super) fn lock(path: &Path) -> Result<File> {
             locked = file.try_lock();
         }
     }
+
     match locked {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => Err(problem(format!(
@@ -110,7 +113,7 @@ pub(crate) fn free_bytes(path: &Path) -> std::io::Result<u64> {
     Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
-/// Refuses a file that another process has open under another hard link. Each name has its own log, so two would corrupt it.
+/// Refuses a file that another process has open under another hard link. Each name has its own log, and two logs would corrupt the file.
 ///
 /// This probes SQLite's own file lock. A separate lock would need a second descriptor, and closing that would drop
 /// SQLite's locks.

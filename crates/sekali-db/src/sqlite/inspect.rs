@@ -1,4 +1,4 @@
-//! Refuses a damaged file, or one beside another file's log, before SQLite opens it for writing.
+//! Refuses a damaged file, or a file that lies beside another file's log, before SQLite opens it for writing.
 //!
 //! Nothing here changes the file or its log. Call it only before this process has opened the file: closing any descriptor
 //! of a file drops the locks that SQLite holds on it.
@@ -20,12 +20,14 @@ const SMALL_BYTES: u64 = 32 << 20;
 /// Above this size, indexes are not compared with their tables, which would take minutes.
 const THOROUGH_BYTES: u64 = 1 << 30;
 /// A server writes its log at least every ten seconds. A later change to the file was made by something else.
-const CHANGED_AFTER_S: i64 = 15;
+const CHANGED_AFTER_SECS: i64 = 15;
 
-/// Marks a restore that has not finished. It is the restored database itself.
+/// The suffix of the restored database while a restore has not finished.
 pub(super) const RESTORING: &str = "-restoring";
 
-/// Fails if a SQLite file must not be opened. A command checks less than a server, unless it would apply a log.
+/// Fails if a SQLite file must not be opened.
+///
+/// A command that does not serve the file skips the search for damage, unless opening the file would apply a log.
 pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
     let name = path.display();
     let conflict = |problem| Err(Error::Conflict { problem });
@@ -34,11 +36,14 @@ pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
             "a restore of {name} was interrupted, or is still running; run `sekali restore` again"
         ));
     }
+
+    // Another process has the file open, and may be changing the file and its log.
     if is_served(path) == Some(true) || is_open_elsewhere(path) {
         return Ok(());
     }
+
     let log_path = beside(path, LOG);
-    // If one of them cannot be read, opening the database says so.
+    // If the log or the file cannot be read, opening the database reports that.
     let log = WriteAheadLog::read(&log_path).unwrap_or_default();
     let advice = "nothing was changed. To use a backup, run `sekali restore FILE`, which keeps what it replaces";
     if let Some(why) = log
@@ -50,6 +55,7 @@ pub fn inspect(path: &Path, is_serving: bool) -> Result<()> {
             log_path.display()
         ));
     }
+
     if (is_serving || log.is_some())
         && may_have_changed(path)
         && let Some(damage) = find_damage(path)
@@ -81,8 +87,9 @@ fn may_have_changed(path: &Path) -> bool {
         .iter()
         .filter_map(|suffix| beside(path, suffix).metadata().ok());
     let served_at = served_at.map(|file| file.mtime()).max().unwrap_or(0);
-    path.metadata()
-        .is_ok_and(|file| file.len() <= SMALL_BYTES || file.ctime() > served_at + CHANGED_AFTER_S)
+    path.metadata().is_ok_and(|file| {
+        file.len() <= SMALL_BYTES || file.ctime() > served_at + CHANGED_AFTER_SECS
+    })
 }
 
 /// Opens a file so that closing it neither applies nor deletes its log.
@@ -93,12 +100,14 @@ pub(super) fn open_unchanged(path: &Path) -> rusqlite::Result<Connection> {
     Ok(db)
 }
 
-/// Returns the first damage in a file, as it reads with its log.
+/// Checks a file together with its log, and returns the first damage that is found.
 pub(super) fn find_damage(path: &Path) -> Option<String> {
     let bytes = path.metadata().ok()?.len();
     if bytes > SMALL_BYTES {
         tracing::info!(target: "sekali::db::sqlite", event = "store.checking", bytes, "checking the database, which has changed since it was last served");
     }
+
+    // A large file gets only the quick check. For a smaller file, the quick check is the fallback if the full check cannot run.
     let checks = ["integrity_check", "quick_check"];
     for check in &checks[usize::from(bytes > THOROUGH_BYTES)..] {
         match run_check(path, check) {
@@ -119,7 +128,7 @@ pub(super) fn find_damage(path: &Path) -> Option<String> {
 }
 
 fn run_check(path: &Path, check: &str) -> rusqlite::Result<Option<String>> {
-    // These are about values that an application wrote, or about space that is only wasted.
+    // Messages with these words are about values that an application wrote, or about space that is only wasted.
     const HARMLESS: [&str; 5] = [
         "*** in database",
         " value in ",

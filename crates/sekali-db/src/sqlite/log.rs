@@ -1,6 +1,7 @@
-//! Reads a write-ahead log without SQLite, to tell whether it can belong to the file beside it.
+//! Reads a write-ahead log without SQLite, to check whether it can belong to the file beside it.
 //!
-//! A log does not name its database. SQLite applies any log that it finds, which corrupts another file, and then deletes it.
+//! A log does not name its database. SQLite applies any log that it finds and then deletes it, even if that log belongs to another
+//! file and corrupts this one.
 //! The format is in <https://www.sqlite.org/fileformat.html>.
 
 use std::collections::HashSet;
@@ -10,14 +11,16 @@ use std::path::Path;
 
 /// SQLite never writes the page that holds this byte.
 const LOCK_BYTE: u64 = 1 << 30;
-/// Creating Sekali's tables changes the schema more often than this. The backup API starts its copy's count at 1 again.
+/// Creating Sekali's tables changes the schema more often than this. SQLite's backup API restarts that count at 1 in the copy, so a
+/// fresh backup can be recognised.
 const MIN_SCHEMA_CHANGES: u32 = 20;
 
+/// Reads a big-endian `u32`.
 fn number(bytes: &[u8], at: usize) -> u32 {
     u32::from_be_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
 }
 
-/// The fields of a database's first page that say where it comes from.
+/// The fields of a database's first page that help to identify the database.
 #[derive(Clone, Copy)]
 struct DatabaseHeader {
     page_bytes: u32,
@@ -67,7 +70,7 @@ impl WriteAheadLog {
         }
     }
 
-    /// Reads up to the first frame that is torn, or left over from an earlier use of the file.
+    /// Reads frames until one is torn, or is left over from an earlier use of the file.
     fn read_frames(&mut self, mut file: impl Read) -> io::Result<()> {
         let mut head = [0; 32];
         file.read_exact(&mut head)?;
@@ -75,9 +78,11 @@ impl WriteAheadLog {
         if number(&head, 0) | 1 != 0x377f_0683 || !(512..=65_536).contains(&self.page_bytes) {
             return Ok(());
         }
+
         let is_big_endian = head[3] & 1 == 1;
         let mut sums = checksum([0, 0], &head[..24], is_big_endian);
-        let (mut frame, mut uncommitted) = (vec![0; 24 + self.page_bytes as usize], Vec::new());
+        let mut frame = vec![0; 24 + self.page_bytes as usize];
+        let mut uncommitted = Vec::new();
         loop {
             file.read_exact(&mut frame)?;
             sums = checksum(
@@ -85,9 +90,12 @@ impl WriteAheadLog {
                 &frame[24..],
                 is_big_endian,
             );
+            // A valid frame has the salts of the log's header, and continues the checksum.
             if frame[8..16] != head[16..24] || sums != [number(&frame, 16), number(&frame, 20)] {
                 return Ok(());
             }
+
+            // A frame starts with its page number. If it ends a commit, the next field has the database's length, and otherwise 0.
             uncommitted.push(number(&frame, 0));
             if number(&frame, 0) == 1 {
                 self.first_header = self.first_header.or(DatabaseHeader::parse(&frame[24..]));
@@ -99,9 +107,10 @@ impl WriteAheadLog {
         }
     }
 
-    /// Returns why the log cannot belong to this file, if that shows without reading all of it.
+    /// Returns why the log cannot belong to this file, if the file's header and length show that.
     pub(super) fn mismatch(&self, path: &Path) -> io::Result<Option<&'static str>> {
-        let (mut start, mut len) = (Vec::new(), 0);
+        let mut start = Vec::new();
+        let mut len = 0;
         if path.exists() {
             File::open(path)?
                 .take(DatabaseHeader::BYTES as u64)
@@ -111,16 +120,20 @@ impl WriteAheadLog {
         let Some(file) = DatabaseHeader::parse(&start) else {
             return Ok(Some("the file is missing, empty or not a database"));
         };
+
         let is_fresh_copy = self.first_header.is_some_and(|logged| {
             file.schema_changes == 1
                 && logged.schema_changes > MIN_SCHEMA_CHANGES
                 && logged.user_version == file.user_version
         });
+
+        // Every page of the database must be in the file or in the log.
         let page_bytes = u64::from(self.page_bytes);
         let is_lost = |page: u32| {
             let start = u64::from(page - 1) * page_bytes;
             start >= len && start != LOCK_BYTE && !self.pages.contains(&page)
         };
+
         Ok(if file.page_bytes != self.page_bytes {
             Some("their pages differ in size")
         } else if !file.uses_log || is_fresh_copy {
