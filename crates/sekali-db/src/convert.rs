@@ -1,7 +1,10 @@
 //! Converts a value by the type of its column. Nothing here does I/O.
 //!
-//! The databases' grammars are not repeated here. A value is rewritten if the database would misread or refuse a spelling that
-//! providers use, and refused if it can never fit or would be garbled. The database decides about the rest.
+//! Every value that is written to a user's column, or compared with one, is converted by that column's type. The parameters of a
+//! user's own SQL are different: they have the [type that the configuration declares](crate::ParameterKind).
+//!
+//! This module does not reimplement the databases' parsers. It rewrites a value if providers use a format that the database would
+//! misread or refuse. It refuses a value that can never be stored or would be garbled. The database decides about all other values.
 //!
 //! To support another type, add it to [`ColumnType`], to [`Converter::convert`] and to the matrix in `fixtures/conversions.txt`.
 
@@ -24,13 +27,13 @@ use number::{is_number, parse_boolean};
 /// What to do with a value.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Conversion {
-    /// Write it as it is.
+    /// The value is written as it is.
     Fits,
-    /// Write this instead.
+    /// This value is written instead.
     Becomes(Cell),
-    /// Write it as it is, and name it if the database refuses the row.
+    /// The value is written as it is, but the database may refuse it. The error message then names it as a possible cause.
     Doubtful,
-    /// Do not write it, for this reason.
+    /// The value is not written, for this reason.
     Refused(&'static str),
 }
 
@@ -54,10 +57,12 @@ pub(crate) struct Converter<'a> {
 }
 
 impl Converter<'_> {
+    /// Converts a value that is written to a column.
     pub(crate) fn convert(self, cell: &Cell, column: &ColumnType) -> Conversion {
         let Some(text) = cell.to_text() else {
             return Conversion::Fits;
         };
+
         let as_boolean =
             || parse_boolean(&text).map(|value| Conversion::Becomes(Cell::Bool(value)));
         match column {
@@ -95,6 +100,7 @@ impl Converter<'_> {
         let (Cell::Text(text) | Cell::Raw(text)) = cell else {
             return conversion;
         };
+
         match conversion {
             Conversion::Doubtful | Conversion::Becomes(Cell::Null)
                 if self.vendor == Vendor::MySql && column.is_numeric() && !is_number(text) =>
@@ -105,10 +111,11 @@ impl Converter<'_> {
         }
     }
 
+    /// Converts a value for a text column.
     fn text(self, cell: &Cell, text: &str, max_chars: Option<usize>) -> Conversion {
         let is_longer = |max: usize| text.len() > max && text.trim_end().chars().count() > max;
         match cell {
-            // MySQL compares text with a number as floats, so that the key 7 would also find `007`.
+            // MySQL compares a text column with a number as floats, so the key 7 would also find `007`. Numbers are bound as text.
             Cell::Bool(value) if self.vendor == Vendor::MySql => {
                 Conversion::Becomes(Cell::Text(u8::from(*value).to_string()))
             }
@@ -117,7 +124,7 @@ impl Converter<'_> {
             _ if max_chars == Some(32) && text.len() == 36 && to_uuid(text) == Conversion::Fits => {
                 Conversion::Becomes(Cell::Text(text.replace('-', "")))
             }
-            // A cast to a domain would truncate it.
+            // PostgreSQL's cast to a domain would silently truncate the text.
             _ if max_chars.is_some_and(is_longer) => Conversion::Refused("it is too long"),
             Cell::Int(_) if self.vendor == Vendor::MySql => {
                 Conversion::Becomes(Cell::Text(text.to_owned()))
@@ -152,7 +159,8 @@ fn to_uuid(text: &str) -> Conversion {
     }
 }
 
-/// The column gets the text's own bytes, unless the text is in PostgreSQL's hex format.
+/// Converts a value for `bytea`. The column gets the bytes of the text, so backslashes are escaped. Text in PostgreSQL's hex format
+/// is left for the server to decode.
 fn to_bytea(text: &str) -> Conversion {
     if !text.contains('\\')
         || text

@@ -37,6 +37,7 @@ pub(crate) async fn expect_exact(
     if !is_rounded(text) {
         return Ok(());
     }
+
     let table = table.rsplit('.').next().unwrap_or(table);
     let names = [Value::Text(table), Value::Text(column)];
     let kind = conn.query_value::<String>(TYPE, &names);

@@ -1,8 +1,10 @@
 //! User-written statements with named parameters, such as `:order`. Values are always bound.
 //!
 //! A statement is parsed once for each kind of database, since the configuration does not say which one it will run on. String
-//! literals, quoted names, comments and casts (`::date`) are left unchanged. A parameter's kind determines its SQL type on every
-//! database, so an amount never goes through a float.
+//! literals, quoted names, comments and casts (`::date`) are left unchanged.
+//!
+//! A parameter is not converted by a column's type, as the values of other effects are. Its declared [`ParameterKind`] determines its
+//! SQL type on every database, so an amount never goes through a float.
 
 use sekali_model::warning::{Warning, WarningCode};
 use serde::Deserialize;
@@ -92,19 +94,19 @@ pub struct Sql {
     in_function: String,
     /// The indexes of the decimal parameters.
     decimals: Vec<usize>,
-    /// The numbers that are compared with a column, which on MySQL may hold text.
+    /// The number parameters that are compared with a column. That is risky on MySQL if the column holds text.
     comparisons: Vec<ParameterComparison>,
     /// See [`Self::finds_rows_by`].
     compared: Vec<String>,
-    /// `None` if they are unknown.
+    /// What the statement writes, or `None` if that is unknown.
     changes: Option<Vec<TableChange>>,
     row_choices: Vec<RowChoice>,
     has_adding_merge: bool,
-    /// Whether the parser knows its syntax.
+    /// Whether the parser knows the statement's syntax.
     is_parsed: bool,
 }
 
-/// A statement for one database, or why it is wrong there.
+/// A statement's SQL for one database, or the reason why the statement is invalid there.
 type RenderResult = Result<RenderedSql, String>;
 
 #[derive(Clone, Debug)]
@@ -115,14 +117,15 @@ struct RenderedSql {
 }
 
 impl Sql {
-    /// Parses a statement with the given parameters. The error is worded to follow the name of its configuration key. A
-    /// statement that is wrong only on some databases is refused when it is checked there.
+    /// Parses a statement with the given parameters. The error message is meant to follow the name of the statement's configuration key.
+    ///
+    /// A statement that is invalid only on some databases is accepted here, and refused when it is checked on such a database.
     pub fn parse(text: &str, parameters: &[(String, ParameterKind)]) -> Result<Self, String> {
         Self::parse_like(text, parameters, &[])
     }
 
     /// Parses a statement in which some parameters have the type of a column. `like` has a table and a column at the index of
-    /// each such parameter. Only PostgreSQL needs that, since the others convert text themselves.
+    /// each such parameter. Only PostgreSQL needs that, since the other databases convert text by themselves.
     pub fn parse_like(
         text: &str,
         parameters: &[(String, ParameterKind)],
@@ -132,12 +135,14 @@ impl Sql {
         if text.is_empty() {
             return Err("a statement is empty".into());
         }
-        let readings = [Vendor::Sqlite, Vendor::Postgres, Vendor::MySql]
+
+        let by_vendor = [Vendor::Sqlite, Vendor::Postgres, Vendor::MySql]
             .map(|vendor| ParsedStatement::of(text, vendor, parameters));
-        if let [Err(_), Err(problem), Err(_)] = &readings {
+        if let [Err(_), Err(problem), Err(_)] = &by_vendor {
             return Err(problem.clone());
         }
-        let [sqlite, postgres, mysql] = &readings;
+        let [sqlite, postgres, mysql] = &by_vendor;
+
         let kind = |index: usize| parameters[index].1;
         let on_postgres = |number: usize, index: usize| match like.get(index).copied().flatten() {
             None => kind(index).on_postgres(number),
@@ -146,18 +151,20 @@ impl Sql {
                 quoted(table, '"')
             ),
         };
-        let render = |reading: &Result<ParsedStatement, String>,
-                      mark: &dyn Fn(usize, usize) -> String| {
-            let reading = reading.as_ref().map_err(String::clone)?;
+        let render = |statement: &Result<ParsedStatement, String>,
+                      placeholder: &dyn Fn(usize, usize) -> String| {
+            let statement = statement.as_ref().map_err(String::clone)?;
             Ok(RenderedSql {
-                sql: reading.render(text, mark).0,
-                placeholders: reading.uses.iter().map(|(_, index)| *index).collect(),
+                sql: statement.render(text, placeholder).0,
+                placeholders: statement.uses.iter().map(|(_, index)| *index).collect(),
             })
         };
+
+        // The row choices and the check for an adding merge use one syntax tree: the first that the parser could build.
         let parsed = [postgres, mysql, sqlite]
             .into_iter()
             .flatten()
-            .find(|reading| reading.tree.is_some());
+            .find(|statement| statement.tree.is_some());
 
         Ok(Self {
             text: text.to_owned(),
@@ -172,10 +179,10 @@ impl Sql {
                 .collect(),
             comparisons: mysql
                 .iter()
-                .flat_map(|reading| comparisons(text, reading, parameters))
+                .flat_map(|statement| comparisons(text, statement, parameters))
                 .collect(),
             compared: compared_parameters(text),
-            changes: readings
+            changes: by_vendor
                 .iter()
                 .flatten()
                 .filter_map(changes::changes)
@@ -200,17 +207,18 @@ impl Sql {
         self.changes.as_deref()
     }
 
-    /// Lists how it chooses the rows that it overwrites or deletes, as far as that is known.
+    /// Lists how the statement chooses the rows that it overwrites or deletes, as far as that is known.
     pub fn row_choices(&self) -> &[RowChoice] {
         &self.row_choices
     }
 
-    /// Returns whether it is a merge that computes a column's new value from its old one.
+    /// Returns whether the statement is a merge that computes a column's new value from its old one.
     pub fn has_adding_merge(&self) -> bool {
         self.has_adding_merge
     }
 
-    /// Lists the words in the places of tables. A few may be something else, as in `extract(day from at)`.
+    /// Lists the tables that the statement probably uses: those that it writes, and the words after `from` and `join`. A few of those
+    /// words may be something else, as in `extract(day from at)`.
     pub(crate) fn likely_tables(&self) -> Vec<String> {
         let words: Vec<&str> = self
             .text
@@ -226,11 +234,13 @@ impl Sql {
             .windows(2)
             .filter(|pair| is_before_table(pair[0]))
             .map(|pair| pair[1]);
+
         let written = self
             .changes()
             .into_iter()
             .flatten()
             .map(|change| &*change.qualified);
+
         let is_name = |name: &String| {
             name.chars()
                 .all(|character| character.is_alphanumeric() || "_.$".contains(character))
@@ -241,12 +251,12 @@ impl Sql {
             .collect()
     }
 
-    /// Returns whether it has `= :parameter` after a `where`. That is a good guess at the key of its rows.
+    /// Returns whether the statement has `= :parameter` after a `where`. Such a parameter is probably the key of its rows.
     pub fn finds_rows_by(&self, parameter: &str) -> bool {
         self.compared.iter().any(|name| name == parameter)
     }
 
-    /// Returns whether it is an update or a delete.
+    /// Returns whether the statement only updates or deletes, so that it does nothing unless its rows exist.
     pub fn needs_existing_rows(&self) -> bool {
         match self.changes() {
             Some(changes) => {
@@ -272,7 +282,7 @@ impl Sql {
             .any(|word| word.eq_ignore_ascii_case(name))
     }
 
-    /// Returns whether the statement may end the transaction on MySQL. One that only reads or writes rows never does.
+    /// Returns whether the statement may end the transaction on MySQL. A statement that only reads or writes rows never does.
     pub(crate) fn may_commit(&self) -> bool {
         !self.starts_with(&["select", "insert", "update", "delete", "replace", "with"])
     }
@@ -285,7 +295,7 @@ impl Sql {
             .any(|rendered| rendered.placeholders.contains(&parameter))
     }
 
-    /// Returns the SQL for PostgreSQL, unless the statement is wrong there.
+    /// Returns the SQL for PostgreSQL, unless the statement is invalid there.
     pub(crate) fn on_postgres(&self) -> Option<String> {
         Some(self.postgres.as_ref().ok()?.sql.clone())
     }
@@ -325,6 +335,7 @@ impl Sql {
         if let Conn::Sqlite { .. } = conn {
             self.expect_exact(placeholders, values)?;
         }
+
         let values = placeholders.iter().map(|index| values[*index]);
         match conn {
             Conn::Sqlite { db, .. } => {
@@ -333,6 +344,7 @@ impl Sql {
                 if statement.column_count() == 0 {
                     return Ok(statement.execute(values)? as u64);
                 }
+
                 let mut rows = statement.query(values)?;
                 let mut found = 0;
                 while rows.next()?.is_some() {
@@ -353,6 +365,7 @@ impl Sql {
                 for comparison in self.comparisons.iter().rev() {
                     comparison.keep_exact(&mut sql, &mut cells);
                 }
+
                 let query = sqlx::query(AssertSqlSafe(sql));
                 let query = cells.iter().fold(query, |query, cell| match cell {
                     Cell::Int(value) => query.bind(*value),
@@ -412,6 +425,7 @@ impl Sql {
     }
 }
 
+/// Lists the parameters that directly follow an `=` after the first `where`.
 fn compared_parameters(text: &str) -> Vec<String> {
     let condition = text
         .to_ascii_lowercase()
@@ -435,12 +449,12 @@ fn comparisons(
     mysql: &ParsedStatement,
     parameters: &[(String, ParameterKind)],
 ) -> Vec<ParameterComparison> {
-    let (_, places) = mysql.render(text, |_, index| parameters[index].1.on_mysql().to_owned());
-    let number = |((_, index), place): (&(_, usize), _)| {
+    let (_, spans) = mysql.render(text, |_, index| parameters[index].1.on_mysql().to_owned());
+    let number = |((_, index), span): (&(_, usize), _)| {
         let (name, kind) = &parameters[*index];
-        matches!(kind, ParameterKind::Integer | ParameterKind::Decimal).then_some((&**name, place))
+        matches!(kind, ParameterKind::Integer | ParameterKind::Decimal).then_some((&**name, span))
     };
-    let numbers: Vec<_> = mysql.uses.iter().zip(places).map(number).collect();
+    let numbers: Vec<_> = mysql.uses.iter().zip(spans).map(number).collect();
     mysql
         .tree
         .iter()

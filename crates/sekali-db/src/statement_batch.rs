@@ -35,7 +35,7 @@ struct TemporaryFunction {
     parameters: usize,
 }
 
-/// Maps the name of each function that a session tried to install to whether it succeeded.
+/// The functions that a session has tried to install, by name. The value says whether that succeeded.
 pub(crate) type SessionFunctions = HashMap<String, bool>;
 
 impl StatementBatch {
@@ -77,6 +77,7 @@ impl StatementBatch {
         {
             return wire.within(self.function.run(db, rows)).await;
         }
+
         let mut ran = Vec::with_capacity(rows.len());
         for row in rows {
             ran.push(self.run_one(conn, row, self.only_if_changed).await?);
@@ -115,7 +116,8 @@ impl StatementBatch {
         if functions.contains_key(name) {
             return Ok(());
         }
-        let is_kept = match self.create_function(db).await {
+
+        let is_installed = match self.create_function(db).await {
             Err(sqlx::Error::Database(refusal)) => {
                 tracing::debug!(
                     target: "sekali::db::routine",
@@ -130,10 +132,11 @@ impl StatementBatch {
             }
             created => created?,
         };
-        functions.insert(name.clone(), is_kept);
+        functions.insert(name.clone(), is_installed);
         Ok(())
     }
 
+    /// Creates the function. Returns `false` if a statement is invalid on PostgreSQL or returns rows.
     async fn create_function(&self, db: &mut PgConnection) -> sqlx::Result<bool> {
         for sql in &self.statements {
             let Some(sql) = sql.on_postgres() else {
@@ -161,9 +164,10 @@ impl TemporaryFunction {
     fn new(statements: &[Sql], parameters: usize, only_if_changed: bool) -> Self {
         // The length of the parameter arrays determines the number of calls, so there must be at least one.
         let parameters = parameters.max(1);
+
         let mut body = String::new();
         for (index, sql) in statements.iter().enumerate() {
-            // A statement may end with a comment.
+            // The semicolon is on its own line, because a statement may end with a comment.
             let _ = write!(body, "{}\n;\n", sql.in_function());
             body.push_str("get diagnostics sekali_changed = row_count;\n");
             body.push_str("sekali_all = sekali_all || sekali_changed;\n");
@@ -171,6 +175,7 @@ impl TemporaryFunction {
                 body.push_str("if sekali_changed = 0 then return sekali_all; end if;\n");
             }
         }
+
         // Two effects may have the same statements but different numbers of parameters.
         let hash = hex::encode(&Sha256::digest(format!("{parameters} {body}"))[..12]);
         let name = format!("pg_temp.sekali_{hash}");
@@ -180,6 +185,7 @@ impl TemporaryFunction {
              #variable_conflict use_column\ndeclare sekali_changed bigint; sekali_all bigint[];\nbegin\n{body}return sekali_all;\nend\n$sekali_{hash}$",
             vec!["text"; parameters].join(", ")
         );
+
         let listed = |one: fn(usize) -> String| {
             let all: Vec<String> = (1..=parameters).map(one).collect();
             all.join(", ")

@@ -1,13 +1,13 @@
 //! Writes to the user's tables. Builds the statements of `upsert`, `update` and `delete` effects from their configuration.
 //!
-//! With a version column, the statement has a guard that skips a row whose version is higher than the event's. After
-//! the gate, this only happens if another program writes to the table. It is reported as a separate error.
+//! With a version column, the statement has a guard that skips a row whose version is higher than the event's. The gate has already
+//! stopped older events, so this only happens if another program writes to the table. It is reported as a separate error.
 //!
 //! SQLite writes row by row. The other databases write all rows at once. PostgreSQL receives values as text and casts
 //! them to the column types without length limits, so text that is too long is refused instead of truncated.
 //!
-//! A row may be partial. Databases check `not null` before they look for a conflict, so such a row is updated first, and inserted
-//! only if it is absent.
+//! A row may be partial, which means that it lacks values for some columns. Databases check `not null` before they look for a
+//! conflict, so a plain upsert could fail. Such a row is therefore updated first, and inserted only if it is absent.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +65,7 @@ pub enum WriteKind {
 }
 
 impl WriteKind {
-    /// Returns whether it creates a row that is absent.
+    /// Returns whether the write creates a row that is absent.
     pub fn inserts(self) -> bool {
         match self {
             Self::Upsert => true,
@@ -73,7 +73,7 @@ impl WriteKind {
         }
     }
 
-    /// Returns whether it removes the row, instead of setting its columns.
+    /// Returns whether the write removes the row, instead of setting its columns.
     pub fn deletes(self) -> bool {
         match self {
             Self::Delete => true,
@@ -129,21 +129,21 @@ pub struct WrittenColumns {
     pub version: Option<String>,
     /// The value source of each column, keys first.
     pub value_sources: Vec<String>,
-    /// The columns that an event need not have a value for.
+    /// The columns for which an event may lack a value.
     pub optional: Vec<String>,
     /// The policies that the configuration chooses for columns in `others`. Read them with [`Self::policy`].
     pub policies: BTreeMap<String, WritePolicy>,
-    /// The columns that get a Unix time as text, if they are declared as times on SQLite.
+    /// The columns that get a Unix time converted to text on SQLite, if they are declared as dates or times.
     pub spelled_times: Vec<String>,
 }
 
 impl WrittenColumns {
-    /// Names the columns in the order of a row's values.
+    /// Lists the columns in the order of a row's values.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.keys.iter().chain(&self.others)
     }
 
-    /// Returns when a column is written.
+    /// Returns the policy that says when a column is written.
     pub fn policy(&self, column: &str) -> WritePolicy {
         if self.keys.iter().any(|key| key == column) {
             WritePolicy::Key
@@ -190,7 +190,7 @@ impl TableWriter {
         }
     }
 
-    /// Writes rows with distinct keys, and returns which were absent, or that the version guard blocked one.
+    /// Writes rows with distinct keys. Returns which rows were absent, or that the version guard blocked a row.
     ///
     /// The values of a row are those of the keys, then of the other columns (upsert) or of the version (delete).
     pub async fn run(
@@ -202,12 +202,12 @@ impl TableWriter {
         let outcome = self
             .execute(conn, rows, guarded && self.columns.version.is_some())
             .await;
-        outcome.inspect_err(|error| self.doubt_types(error))
+        outcome.inspect_err(|error| self.forget_types_after(error))
     }
 
-    /// Inserts rows that this transaction has found absent. It changes no row that another has created since.
+    /// Inserts rows that this transaction has found absent. It never changes a row that another transaction has created since.
     ///
-    /// Returns `false` if a row was in the way. Some of the others may then be inserted.
+    /// Returns `false` if such a row exists. Some of the other rows may have been inserted in that case.
     pub async fn insert_absent(
         &self,
         conn: &mut Conn<'_>,
@@ -223,7 +223,7 @@ impl TableWriter {
                 wire.within(insert).await
             }
             Conn::MySql { db, wire } => wire.within(mysql::insert(self, db, rows)).await,
-            // There is only one writer.
+            // SQLite has only one writer, so the rows are still absent.
             Conn::Sqlite { .. } => {
                 for row in rows {
                     self.run(conn, std::slice::from_ref(row), false).await?;
@@ -231,11 +231,11 @@ impl TableWriter {
                 Ok(true)
             }
         };
-        inserted.inspect_err(|error| self.doubt_types(error))
+        inserted.inspect_err(|error| self.forget_types_after(error))
     }
 
     /// Forgets the columns' types if an error may mean that the table was altered since they were read.
-    fn doubt_types(&self, error: &DbError) {
+    fn forget_types_after(&self, error: &DbError) {
         if error.is_about_value() || !error.kind().refuses_row() {
             self.targets.forget();
         }
@@ -257,11 +257,14 @@ impl TableWriter {
                 .within(self.mysql.run(self, db, *wire, rows, uses_guard))
                 .await;
         }
+
         let mut absent = Vec::new();
         for (index, row) in rows.iter().enumerate() {
             match self.sqlite.run(self, conn, row, uses_guard).await? {
                 WriteOutcome::BlockedByGuard => return Ok(WriteOutcome::BlockedByGuard),
-                WriteOutcome::Done { absent: own } => absent.extend(own.first().map(|_| index)),
+                WriteOutcome::Done { absent: missed } => {
+                    absent.extend(missed.first().map(|_| index))
+                }
             }
         }
         Ok(WriteOutcome::Done { absent })
@@ -289,7 +292,7 @@ impl TableWriter {
         &self.columns.table
     }
 
-    /// Returns the columns that it writes.
+    /// Returns the columns that are written.
     pub fn columns(&self) -> &WrittenColumns {
         &self.columns
     }
@@ -309,6 +312,7 @@ impl TableWriter {
             let sql = self.update_to_check(quote(conn));
             return conn.check(&sql).await;
         }
+
         match conn {
             Conn::Sqlite { .. } => {
                 for sql in self.sqlite.all() {
@@ -347,6 +351,7 @@ impl TableWriter {
     }
 }
 
+/// Returns the character with which the database quotes names.
 fn quote(conn: &Conn<'_>) -> char {
     if vendor(conn) == Vendor::MySql {
         '`'
@@ -378,7 +383,7 @@ fn list(names: &[String], quote: char) -> String {
     names.join(", ")
 }
 
-/// Writes `name = ?` for each name, joined.
+/// Writes `name = ?` for each name, joined by `separator`.
 fn equal(names: &[String], quote: char, separator: &str) -> String {
     let pairs: Vec<String> = names
         .iter()
@@ -396,10 +401,13 @@ pub enum SchemaCheckTarget {
     Sql(Box<Sql>),
     /// A column that holds a state.
     State(StateColumn),
-    /// A lookup, or the row that statements write.
+    /// A lookup, or the search for the row that a user's statements write.
     Find(RowFinder),
-    /// The rows of a list: a write whose key lacks the parent's columns, one whose key has them, the samples, and the columns
-    /// that are updated with a value of each element.
+    /// The rows of a list. The fields are:
+    ///
+    /// 1. Two writes. The key of the first lacks the parent's columns, and the key of the second has them.
+    /// 2. The samples for each column.
+    /// 3. The columns that are updated with a value of each element.
     List(Box<[TableWriter; 2]>, Vec<Vec<ExpectedValue>>, Vec<String>),
 }
 
@@ -431,7 +439,7 @@ impl Check {
         }
     }
 
-    /// Lists the tables whose locks the checked part would wait for. It does not know those behind triggers or views.
+    /// Lists the tables whose locks the checked part would wait for. Tables behind triggers or views are not found.
     #[doc(hidden)]
     pub fn used_tables(&self) -> Vec<UsedTable> {
         let used = |name: &str, is_written| UsedTable {
@@ -486,7 +494,7 @@ impl Check {
         }
     }
 
-    /// Returns the write that a list uses on this table, or else the check's own.
+    /// Returns the write to check, with its samples. For a list, the table's unique indexes decide which of its two writes is used.
     async fn write(
         &self,
         conn: &mut Conn<'_>,
@@ -515,8 +523,9 @@ impl Check {
         {
             return Err(Error::config(&self.field, problem));
         }
+
         forget_schema(conn).await.step(Self::STEP)?;
-        // First, because a refusal aborts the transaction on PostgreSQL.
+        // The risks are read first, because a refused statement aborts the transaction on PostgreSQL.
         let warnings = self.risks(conn).await.step(Self::STEP)?;
         let write = self.write(conn).await.step(Self::STEP)?;
         if let SchemaCheckTarget::Find(finder) = &self.checked
@@ -526,6 +535,7 @@ impl Check {
         {
             return Err(Error::config(&self.field, problem));
         }
+
         let checked = match (&self.checked, write) {
             (_, Some((write, _))) => write.check(conn).await,
             (SchemaCheckTarget::Sql(sql), _) => sql.check(conn).await,
@@ -533,9 +543,10 @@ impl Check {
             (SchemaCheckTarget::Find(finder), _) => finder.check(conn).await,
             (SchemaCheckTarget::Write(..) | SchemaCheckTarget::List(..), None) => Ok(()),
         };
+
         match checked {
             Ok(()) => Ok(warnings),
-            // These say nothing about the statement. A migration may hold the table's lock, for example.
+            // These errors say nothing about the statement. A migration may hold the table's lock, for example.
             Err(error)
                 if matches!(
                     error.kind(),
@@ -557,6 +568,7 @@ impl Check {
         }
     }
 
+    /// Returns the warnings about the checked part, such as a missing unique index or a column of the wrong type.
     async fn risks(&self, conn: &mut Conn<'_>) -> Result<Vec<Warning>, DbError> {
         let write = self.write(conn).await?;
         let (table, keys) = match (&self.checked, write) {
@@ -572,12 +584,14 @@ impl Check {
                 return Ok(Vec::new());
             }
         };
+
         let loose = loose::find(conn, table, keys).await?;
         let mut warnings: Vec<_> = loose
             .iter()
             .map(|key| Warning::new(WarningCode::LooseKey, key.message(conn, table)))
             .collect();
         warnings.extend(risks::row_security(conn, table).await?);
+
         if let Some((write, samples)) = write {
             if write.kind.inserts() {
                 warnings.extend(risks::of_upsert(conn, &write.columns).await?);
@@ -601,7 +615,7 @@ impl Transaction for Check {
     }
 }
 
-/// Drops what a connection remembers about the schema. Otherwise it would accept a statement that it has prepared before.
+/// Drops what a connection remembers about the schema. Otherwise the check would pass any statement that is already prepared.
 async fn forget_schema(conn: &mut Conn<'_>) -> Result<(), DbError> {
     match conn {
         Conn::Sqlite { .. } => watch::reload_sqlite_schema(conn).await,

@@ -11,7 +11,7 @@ use crate::{Kind, Value};
 /// A value to write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Cell {
-    /// No value. A row that exists keeps the one it has, and a new row gets the column's default.
+    /// No value. An existing row keeps its current value, and a new row gets the column's default.
     Keep,
     /// The column's default.
     Default,
@@ -28,7 +28,7 @@ pub enum Cell {
 }
 
 impl Cell {
-    /// Returns `None` for a string that cannot be stored, because it has an unpaired surrogate or a NUL.
+    /// Converts a JSON value. Returns `None` for a string that cannot be stored, because it has an unpaired surrogate or a NUL.
     pub fn from_json(json: &Json<'_>) -> Option<Self> {
         Some(match json {
             Json::Null => Self::Null,
@@ -45,12 +45,12 @@ impl Cell {
         })
     }
 
-    /// Returns whether it is a value to bind. Null counts as a value.
+    /// Returns whether the cell has a value to bind. Null counts as a value.
     pub fn is_value(&self) -> bool {
         !matches!(self, Self::Keep | Self::Default)
     }
 
-    /// Borrows it as a bind value. A boolean becomes 1 or 0.
+    /// Borrows the cell as a value to bind. A boolean becomes 1 or 0.
     pub fn as_value(&self) -> Value<'_> {
         match self {
             Self::Keep | Self::Default | Self::Null => Value::Null(Kind::Text),
@@ -60,8 +60,8 @@ impl Cell {
         }
     }
 
-    /// Returns the cell to bind for a placeholder. PostgreSQL fixes the types of a statement's values when it first
-    /// prepares it, so it always gets text.
+    /// Returns the cell to bind for a placeholder. PostgreSQL fixes the types of a statement's parameters when the statement is first
+    /// prepared, so PostgreSQL always gets text.
     pub(crate) fn bound_on(&self, vendor: Vendor) -> Self {
         match (vendor, self.as_value()) {
             (Vendor::Postgres, Value::Int(number)) => Self::Text(number.to_string()),
@@ -69,7 +69,7 @@ impl Cell {
         }
     }
 
-    /// Returns it as text, unless it is null.
+    /// Returns the value as text, or `None` if it is null or there is none.
     pub fn to_text(&self) -> Option<Cow<'_, str>> {
         match self {
             Self::Keep | Self::Default | Self::Null => None,
@@ -79,7 +79,7 @@ impl Cell {
         }
     }
 
-    /// Turns it into text, unless it is null.
+    /// Converts the value into text. Returns `None` if it is null or there is none.
     pub fn into_text(self) -> Option<String> {
         match self {
             Self::Text(text) | Self::Raw(text) => Some(text),
@@ -94,7 +94,7 @@ impl fmt::Display for Cell {
         const MAX_CHARS: usize = 120;
         let text = self.to_text().unwrap_or("null".into());
         match (self, text.chars().count()) {
-            // Do not truncate it: part of a private value would not be recognised and redacted.
+            // A long value is left out and not truncated, because redaction would not recognise a part of a private value.
             (_, len @ MAX_CHARS..) => write!(f, "a value of {len} characters"),
             (Self::Text(_), _) | (_, 0) => write!(f, "\"{text}\""),
             _ => f.write_str(&text),

@@ -15,7 +15,7 @@ pub(crate) enum Vendor {
 pub enum ColumnType {
     /// Text of any kind.
     Text {
-        /// Its greatest length, if it has one.
+        /// The maximum length, if the column has one.
         max_chars: Option<usize>,
     },
     /// Whole numbers in a range.
@@ -48,9 +48,9 @@ pub enum ColumnType {
     Bytes,
     /// PostgreSQL's array of another type.
     Array(Box<Self>),
-    /// The database computes the column, and takes no value for it.
+    /// A computed column, which cannot be written.
     Computed,
-    /// Anything else, such as `inet`. The database reads the value.
+    /// Anything else, such as `inet`. The value is passed on for the database to parse.
     #[default]
     Other,
 }
@@ -64,6 +64,7 @@ impl ColumnType {
                 _ => Self::Other,
             };
         }
+
         let lower = declared.to_ascii_lowercase();
         let mut words = lower
             .split([' ', '(', ',', ')'])
@@ -74,11 +75,13 @@ impl ColumnType {
             .filter_map(|word| word.parse().ok())
             .filter(|_| vendor != Vendor::Sqlite)
             .collect();
+
         let range = |bits: u32| match vendor {
             Vendor::Sqlite => i64::MIN.into()..=i64::MAX.into(),
             _ if lower.contains("unsigned") => 0..=(1 << bits) - 1,
             _ => -(1 << (bits - 1))..=(1 << (bits - 1)) - 1,
         };
+
         match name {
             "" | "text" | "citext" | "tinytext" | "mediumtext" | "longtext" | "char"
             | "varchar" | "character" => Self::Text {
@@ -117,12 +120,12 @@ impl ColumnType {
         }
     }
 
-    /// Returns whether a column of this type holds digits after the point. `declared` has its sizes.
+    /// Returns whether a column of this type holds digits after the point. `declared` is the type with its sizes.
     pub(crate) fn has_decimals(&self, declared: &str) -> bool {
         matches!(self, Self::Number { .. }) && !declared.replace(' ', "").contains(",0)")
     }
 
-    /// Returns whether the column holds numbers. A boolean is one on MySQL and SQLite.
+    /// Returns whether the column holds numbers. Booleans count, because MySQL and SQLite store them as numbers.
     pub fn is_numeric(&self) -> bool {
         matches!(
             self,
@@ -131,6 +134,7 @@ impl ColumnType {
     }
 }
 
+/// Returns the labels of a type such as `enum('a','b')`.
 fn labels(declared: &str) -> Vec<String> {
     let list = declared
         .strip_prefix("enum('")

@@ -1,4 +1,4 @@
-//! Decides whether a column has a value already, although the database rounds it or spells it otherwise.
+//! Decides whether a column already has a value, even if the database has rounded that value or formats it differently.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use super::{Cell, ColumnType};
 /// How a stored value compares with one that would be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Likeness {
-    /// Writing it would change nothing that matters.
+    /// Writing the value would change nothing that matters.
     Same,
-    /// It is another value.
+    /// The column has another value.
     Different,
-    /// The texts differ, but only the database knows how it spells this type.
+    /// The texts differ, but they may be the same value. Only the database knows how it formats this type.
     Unknown,
 }
 
@@ -41,14 +41,16 @@ pub(crate) fn likeness(
     }
 }
 
+/// Returns whether two texts are the same value in this column, or `None` if that is unknown.
 fn is_same(column: &ColumnType, declared: &str, written: &str, stored: &str) -> Option<bool> {
     if written == stored {
         return Some(true);
     }
+
     let both = [written, stored];
     Some(match column {
         ColumnType::Text { .. } if written.starts_with(['{', '[']) => is_same_document(both),
-        // `char` drops trailing spaces.
+        // A `char` column drops trailing spaces.
         ColumnType::Text { max_chars } => {
             max_chars.is_some()
                 && !declared.contains("var")
@@ -68,20 +70,20 @@ fn is_same(column: &ColumnType, declared: &str, written: &str, stored: &str) -> 
         }
         ColumnType::Date | ColumnType::Timestamp { .. } => {
             let written = instant(written)?;
-            // The column may keep fewer digits.
+            // The column may keep fewer decimals of a second, so the times may differ by less than the last stored digit.
             let digits = stored.split_once('.').map_or(0, |(_, rest)| {
                 rest.bytes().take_while(u8::is_ascii_digit).count()
             });
-            let tick = 10_u64.pow(9 - digits.min(9) as u32);
-            instant(stored).is_some_and(|stored| written.abs_diff(stored) < tick)
+            let precision_ns = 10_u64.pow(9 - digits.min(9) as u32);
+            instant(stored).is_some_and(|stored| written.abs_diff(stored) < precision_ns)
         }
         ColumnType::Array(element) => {
-            let [ones, others] = both.map(elements);
-            let pairs = ones.iter().zip(&others);
-            let verdicts: Option<Vec<bool>> = pairs
-                .map(|(one, other)| is_same(element, declared, one, other))
+            let [written_elements, stored_elements] = both.map(elements);
+            let pairs = written_elements.iter().zip(&stored_elements);
+            let are_same: Option<Vec<bool>> = pairs
+                .map(|(written, stored)| is_same(element, declared, written, stored))
                 .collect();
-            ones.len() == others.len() && !verdicts?.contains(&false)
+            written_elements.len() == stored_elements.len() && !are_same?.contains(&false)
         }
         ColumnType::Bytes => {
             stored.strip_prefix("\\x") == Some(&hex::encode(written.replace("\\\\", "\\")))
@@ -90,7 +92,7 @@ fn is_same(column: &ColumnType, declared: &str, written: &str, stored: &str) -> 
     })
 }
 
-/// MySQL returns a `bit` as a byte.
+/// Parses a stored boolean. MySQL returns a `bit` as a byte.
 fn boolean(text: &str) -> Option<bool> {
     match text {
         "\0" => Some(false),
@@ -99,7 +101,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// Returns by how much a column of numbers may change a value.
+/// Returns the largest error that a numeric column's rounding may add to a value.
 fn rounding(declared: &str, written: &str) -> f64 {
     let declared = declared.to_ascii_lowercase();
     let size = written.parse::<f64>().unwrap_or(0.0).abs();
@@ -152,7 +154,7 @@ fn is_same_json(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Reads a time or a day as nanoseconds. Sekali's sessions are in UTC.
+/// Parses a time or a date as nanoseconds since 1970. A time without an offset is in UTC, as Sekali's sessions are.
 fn instant(text: &str) -> Option<i64> {
     match Cell::Raw(text.to_owned()).to_time() {
         Some(time) => parse_time(&format!("{}Z", time.to_utc(Some("Z"))?.replace(' ', "T"))),
@@ -160,7 +162,7 @@ fn instant(text: &str) -> Option<i64> {
     }
 }
 
-/// Lists the elements of an array in PostgreSQL's spelling, at any depth.
+/// Lists the elements of a PostgreSQL array literal, at any depth.
 fn elements(literal: &str) -> Vec<String> {
     let mut elements = Vec::new();
     let mut element = String::new();

@@ -14,7 +14,7 @@ pub(super) fn to_json(cell: &Cell, text: &str) -> Conversion {
         // `jsonb` refuses some escapes, such as that of NUL.
         Cell::Raw(_) if text.contains("\\u") && is_json() => Conversion::Doubtful,
         Cell::Raw(_) if is_json() => Conversion::Fits,
-        // Some providers send a document inside of a string. A postcode, though, stays a string.
+        // Some providers send a JSON document inside a string. Other strings stay strings, even a postcode that is valid JSON.
         Cell::Text(_) if text.trim_start().starts_with(['{', '[']) && is_json() => Conversion::Fits,
         Cell::Text(_) | Cell::Raw(_) => {
             Conversion::Becomes(Cell::Raw(serde_json::Value::from(text).to_string()))
@@ -33,7 +33,7 @@ pub(super) fn to_set(text: &str) -> Conversion {
             Some(members) => Conversion::Becomes(Cell::Text(members.join(","))),
             None => Conversion::Doubtful,
         },
-        // MySQL first looks up numeric text among the members. It always reads a number as a bit mask.
+        // The value is bound as text. MySQL looks up numeric text among the set's members first, but reads a number as a bit mask.
         _ => Conversion::Becomes(Cell::Text(text.to_owned())),
     }
 }
@@ -46,7 +46,7 @@ impl Converter<'_> {
                 None => Conversion::Refused("one of its elements does not fit"),
             },
             Ok(Json::Object(members)) if members.is_empty() => Conversion::Fits,
-            // PostgreSQL's own spelling, such as `{a,b}`.
+            // This may be PostgreSQL's own array syntax, such as `{a,b}`.
             Err(_) if text.trim_start().starts_with(['{', '[']) => Conversion::Doubtful,
             _ => Conversion::Refused("it is not a list"),
         }
@@ -68,11 +68,13 @@ impl Converter<'_> {
             (Json::Bool(value), ColumnType::Text { .. }) => Cell::Text(value.to_string()),
             _ => Cell::from_json(item)?,
         };
+
         let cell = match self.convert(&cell, element) {
             Conversion::Fits | Conversion::Doubtful => cell,
             Conversion::Becomes(converted) => converted,
             Conversion::Refused(_) => return None,
         };
+
         Some(match cell.as_value().to_text() {
             Some(text) => format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")),
             None => "NULL".to_owned(),

@@ -1,4 +1,4 @@
-//! Values for columns of numbers and booleans.
+//! Converts values for columns of numbers and booleans.
 
 use std::ops::RangeInclusive;
 
@@ -11,14 +11,16 @@ pub(super) fn to_integer(cell: &Cell, text: &str, range: &RangeInclusive<i128>) 
         Cell::Int(value) if range.contains(&(*value).into()) => return Conversion::Fits,
         _ => {}
     }
+
     // PostgreSQL accepts other notations, such as `0x1F`.
     let Some((digits, exponent)) = split_decimal(text.trim()) else {
         return Conversion::Doubtful;
     };
-    // MySQL would round it.
+    // A negative exponent means that the number has a fraction, which MySQL would round.
     let Ok(exponent) = u32::try_from(exponent) else {
         return Conversion::Refused("it is not a whole number");
     };
+
     let value = digits
         .parse::<i128>()
         .ok()
@@ -43,11 +45,12 @@ pub(super) fn plain_decimal(text: &str) -> Option<String> {
 }
 
 /// Divides a number by ten to the power of `places`, exactly. The result has at least that many decimals: `1990` and 2 give
-/// `19.90`. Returns `None` if the text is no number, or is too long to write out.
+/// `19.90`. Returns `None` if the text is not a number, or if the result would be too long.
 pub fn shift_decimal(text: &str, places: u8) -> Option<String> {
     const MAX_ZEROS: u64 = 1000;
     let (digits, exponent) =
         split_decimal(text.trim()).filter(|(_, exponent)| exponent.unsigned_abs() <= MAX_ZEROS)?;
+
     let sign = if digits.starts_with('-') { "-" } else { "" };
     let digits = digits.trim_start_matches(['+', '-', '0']);
     let zeros = "0".repeat(usize::try_from(exponent).unwrap_or(0));
@@ -66,6 +69,7 @@ fn split_decimal(text: &str) -> Option<(String, i64)> {
     if !mantissa.parse::<f64>().is_ok_and(f64::is_finite) {
         return None;
     }
+
     let exponent: i32 = exponent.parse().ok()?;
     let all = format!("{whole}{fraction}");
     let digits = all.trim_end_matches('0');
@@ -76,7 +80,7 @@ fn split_decimal(text: &str) -> Option<(String, i64)> {
     Some((digits.to_owned(), i64::from(exponent) + shift))
 }
 
-/// The digits stay as they were sent.
+/// Checks a value for a decimal or float column. The value is never rewritten, so its digits stay as they were sent.
 pub(super) fn to_number(cell: &Cell, text: &str, whole_digits: i32, vendor: Vendor) -> Conversion {
     let is_in_range = text
         .parse::<f64>()

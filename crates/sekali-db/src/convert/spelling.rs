@@ -1,13 +1,13 @@
-//! Gives each value of a key one spelling, so that two events which name the same row agree on its key.
+//! Normalises the values of a key, so that two events which name the same row agree on the text of its key.
 
 use super::number::plain_decimal;
 use super::{Cell, ColumnType, Converter, Vendor};
 use crate::Value;
 
 impl Converter<'_> {
-    /// Returns the spelling of a key's value, or `None` for null. Written to the column again, it gives the same value.
+    /// Returns the canonical text of a key's value, or `None` for null. Writing that text to the column gives the same value.
     ///
-    /// Text keeps its case, whatever the column's collation is. `check` warns of that.
+    /// Text keeps its case, whatever the column's collation is. `sekali check` warns about a collation that ignores case.
     pub(crate) fn spell(self, cell: &Cell, column: &ColumnType) -> Option<String> {
         let converted = self.convert_key(cell, column).applied_to(cell);
         let text = match converted.as_ref().unwrap_or(cell).as_value() {
@@ -15,6 +15,7 @@ impl Converter<'_> {
             Value::Text(text) => text,
             Value::Null(_) | Value::Bytes(_) => return None,
         };
+
         let respelled = match column {
             ColumnType::Number { .. } => plain_decimal(text),
             // SQLite compares these as text.

@@ -1,4 +1,4 @@
-//! Values for columns of dates and times. Sekali's sessions are in UTC.
+//! Converts values for columns of dates and times. Sekali's sessions are in UTC.
 
 use jiff::civil::{Date, DateTime};
 use sekali_verify::WrittenTime;
@@ -29,11 +29,13 @@ impl Converter<'_> {
     pub(super) fn time(self, cell: &Cell, text: &str, column: &ColumnType) -> Conversion {
         let text = text.trim();
         let is_number = text.parse::<f64>().is_ok_and(f64::is_finite);
+
         // SQLite has no type for times, and its date functions read these as they are.
         let is_native = self.vendor == Vendor::Sqlite && (is_number || has_rfc_3339_offset(text));
         if is_native || is_date(text) {
             return Conversion::Fits;
         }
+
         let Some(time) = compact(text).or_else(|| cell.to_time()) else {
             return match (is_number, self.vendor, text.len()) {
                 (false, ..) => self.unknown_spelling(text),
@@ -43,6 +45,7 @@ impl Converter<'_> {
                 (true, ..) => NO_TIME,
             };
         };
+
         let is_utc_already = !time.has_offset() && matches!(self.time_offset, None | Some("Z"));
         match column {
             ColumnType::Date if self.vendor == Vendor::Sqlite => Conversion::Fits,
@@ -73,7 +76,7 @@ impl Converter<'_> {
         }
     }
 
-    /// The databases read more spellings, such as `January 2, 2026`.
+    /// Classifies text that Sekali cannot parse as a time. The databases read more formats, such as `January 2, 2026`.
     fn unknown_spelling(self, text: &str) -> Conversion {
         let is_word = self.vendor == Vendor::Postgres
             && WORDS
@@ -108,7 +111,7 @@ fn is_date(text: &str) -> bool {
     }
 }
 
-/// Reads `20260102030405`. As a Unix time it would lie in the 27th century.
+/// Parses a time without separators, such as `20260102030405`. As a Unix time, that would be in the 27th century.
 fn compact(text: &str) -> Option<WrittenTime> {
     text.split('.')
         .next()

@@ -1,4 +1,4 @@
-//! Finds what a user's statement writes. Reading a table is not writing it.
+//! Finds what a user's statement writes. Tables that it only reads are left out.
 //!
 //! Triggers and functions are not followed, so a `select` counts as writing nothing.
 
@@ -21,14 +21,14 @@ pub struct TableChange {
     /// Whether a column's new value is computed from its old one, as in `set stock = stock - 1`. For a merge, see
     /// [`Sql::has_adding_merge`](super::Sql::has_adding_merge).
     pub adds_to_a_column: bool,
-    /// Whether its condition reads a column that it sets, as in `set status = 'PAID' where status <> 'PAID'`.
+    /// Whether the statement's condition reads a column that it sets, as in `set status = 'PAID' where status <> 'PAID'`.
     pub guards_itself: bool,
-    /// The columns that it compares with a parameter, as in `where id = :id`, or that an insert gives one. Each has the index
-    /// of that parameter.
+    /// The columns that the statement compares with a parameter, as in `where id = :id`, or that an insert sets to a parameter. Each
+    /// comes with the index of that parameter.
     pub pinned: Vec<(String, usize)>,
-    /// The table's name as the statement has it, with its schema.
+    /// The table's name as it is written in the statement, with its schema.
     pub qualified: String,
-    /// The columns that an insert names. Empty if it gives all in their order.
+    /// The columns that an insert names. Empty if the insert has no column list, and so gives all columns in the table's order.
     inserted: Vec<String>,
     /// The positions at which an insert gives `null` or `default`.
     skipped: Vec<usize>,
@@ -59,7 +59,7 @@ impl TableChange {
         }
     }
 
-    /// Returns whether it gives a value to the column that has this name, and this position in its table.
+    /// Returns whether the statement sets a column. `position` is the column's index in its table, for inserts without a column list.
     pub fn sets(&self, column: &str, position: usize) -> bool {
         let is_column = |name: &String| name.eq_ignore_ascii_case(column);
         match &self.kind {
@@ -73,7 +73,7 @@ impl TableChange {
         }
     }
 
-    /// Returns whether it changes the table that an effect calls `name`.
+    /// Returns whether this is a change to the table that an effect calls `name`.
     pub fn is_of(&self, name: &str) -> bool {
         let plain = name.rsplit('.').next().unwrap_or(name);
         self.table.eq_ignore_ascii_case(plain)
@@ -82,10 +82,10 @@ impl TableChange {
 
 /// Lists the changes of a statement and of its `with` clause. Returns `None` if they cannot be known,
 /// as for a `call`.
-pub(super) fn changes(reading: &ParsedStatement) -> Option<Vec<TableChange>> {
+pub(super) fn changes(parsed: &ParsedStatement) -> Option<Vec<TableChange>> {
     let mut all = Vec::new();
     let mut is_known = true;
-    walk(reading.tree.as_ref()?, |node| {
+    walk(parsed.tree.as_ref()?, |node| {
         let SqlNode::Statement(statement) = node else {
             return;
         };
@@ -94,13 +94,15 @@ pub(super) fn changes(reading: &ParsedStatement) -> Option<Vec<TableChange>> {
             None => is_known = false,
         }
     });
+
+    // So far, `pinned` has the numbers of placeholders. Replace them with the indexes of their parameters.
     for (_, parameter) in all.iter_mut().flat_map(|change| &mut change.pinned) {
-        *parameter = reading.uses.get(*parameter)?.1;
+        *parameter = parsed.uses.get(*parameter)?.1;
     }
     is_known.then_some(all)
 }
 
-/// Lists the changes of a statement without those of its parts. Returns `None` if they cannot be known.
+/// Lists the changes of a statement, without those of nested statements. Returns `None` if they cannot be known.
 pub(super) fn of_statement(statement: &Statement) -> Option<Vec<TableChange>> {
     Some(match statement {
         Statement::Query(_) => Vec::new(),
@@ -115,12 +117,13 @@ pub(super) fn of_statement(statement: &Statement) -> Option<Vec<TableChange>> {
 }
 
 /// Returns whether a statement or its `with` clause is a merge that adds to a column.
-pub(super) fn has_adding_merge(reading: &ParsedStatement) -> bool {
+pub(super) fn has_adding_merge(parsed: &ParsedStatement) -> bool {
     let adds = |node: SqlNode<'_>| matches!(node, SqlNode::Statement(Statement::Merge(merge)) if merge_adds(merge));
-    reading.tree.iter().any(|tree| count(tree, adds) > 0)
+    parsed.tree.iter().any(|tree| count(tree, adds) > 0)
 }
 
-/// Returns whether a merge computes a column's new value from its old one. A column of its source may have the same name.
+/// Returns whether a merge computes a column's new value from its old one. A qualified column counts only if it belongs to the
+/// target table, because the merge's source may have a column of the same name.
 pub(super) fn merge_adds(merge: &Merge) -> bool {
     let Some((table, alias)) = named(&merge.table) else {
         return false;
@@ -132,6 +135,7 @@ pub(super) fn merge_adds(merge: &Merge) -> bool {
         }
         _ => false,
     };
+
     let assignments = merge
         .clauses
         .iter()
@@ -161,6 +165,7 @@ fn of_insert(insert: &Insert) -> Option<TableChange> {
         },
         _ => &[],
     };
+
     let values = match insert.source.as_ref().map(|query| &*query.body) {
         Some(SetExpr::Values(values)) if values.rows.len() == 1 => &values.rows[0][..],
         _ => &[],
@@ -168,6 +173,7 @@ fn of_insert(insert: &Insert) -> Option<TableChange> {
     let pairs = insert.columns.iter().zip(values);
     let is_skipped =
         |at: &usize| ["null", "default"].contains(&&*values[*at].to_string().to_lowercase());
+
     Some(TableChange {
         inserted: Vec::from_iter(insert.columns.iter().map(|name| lower(parts(name).last()))),
         skipped: (0..values.len()).filter(is_skipped).collect(),
@@ -179,36 +185,44 @@ fn of_insert(insert: &Insert) -> Option<TableChange> {
     })
 }
 
-/// MySQL can update several joined tables. A column without a table's name then counts for each of them.
+/// Lists the changes of an update. MySQL can update several joined tables. A column without a table's name then counts for each.
 fn of_update(update: &Update) -> impl Iterator<Item = TableChange> {
     let is_joined = !update.table.joins.is_empty();
     tables(&update.table).filter_map(move |(table, alias)| {
-        let is_own = |target: &Vec<&Ident>| match &target[..] {
+        let is_in_table = |target: &Vec<&Ident>| match &target[..] {
             [.., qualifier, _] if is_joined => is_called(qualifier, table, alias),
             _ => true,
         };
-        let own: Vec<_> = targets(&update.assignments)
-            .filter(|(target, _)| is_own(target))
+        let assignments: Vec<_> = targets(&update.assignments)
+            .filter(|(target, _)| is_in_table(target))
             .collect();
-        let columns: Vec<String> = own.iter().map(|(target, _)| lower(target.last())).collect();
-        (!own.is_empty()).then(|| TableChange {
-            pinned: pinned(
-                update
-                    .selection
-                    .as_ref()
-                    .filter(|_| !is_joined && update.from.is_none()),
-            ),
-            adds_to_a_column: own.iter().any(|(target, value)| adds_to(target, value)),
-            guards_itself: update
-                .selection
+        if assignments.is_empty() {
+            return None;
+        }
+
+        let columns: Vec<String> = assignments
+            .iter()
+            .map(|(target, _)| lower(target.last()))
+            .collect();
+        let condition = update.selection.as_ref();
+        let has_one_table = !is_joined && update.from.is_none();
+        Some(TableChange {
+            pinned: if has_one_table {
+                pinned(condition)
+            } else {
+                Vec::new()
+            },
+            adds_to_a_column: assignments
                 .iter()
-                .any(|condition| columns.iter().any(|column| reads(condition, column))),
+                .any(|(target, value)| adds_to(target, value)),
+            guards_itself: condition
+                .is_some_and(|condition| columns.iter().any(|column| reads(condition, column))),
             ..TableChange::new(table, ChangeKind::Update(columns))
         })
     })
 }
 
-/// MySQL can join tables, and then names those to delete from.
+/// Lists the changes of a delete. MySQL can join tables in a delete, which then names the tables to delete from.
 fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
     let (FromTable::WithFromKeyword(from) | FromTable::WithoutKeyword(from)) = &delete.from;
     let all = move || from.iter().chain(delete.using.iter().flatten());
@@ -218,6 +232,7 @@ fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
     } else {
         delete.tables.iter().collect()
     };
+
     named.into_iter().map(move |name| {
         let aliased = all().flat_map(tables).find(|(_, alias)| {
             alias.is_some_and(|alias| lower(Some(&alias)) == lower(parts(name).last()))
@@ -234,7 +249,8 @@ fn of_delete(delete: &Delete) -> impl Iterator<Item = TableChange> {
     })
 }
 
-/// Lists the columns that every row under a condition has equal to a placeholder, each with the number of that use.
+/// Lists the columns that equal a placeholder in every row that a condition matches, each with the placeholder's number. For
+/// `a = :a and (b = :b or c = :c)`, that is only `a`.
 fn pinned(condition: Option<&Expr>) -> Vec<(String, usize)> {
     match condition {
         Some(Expr::Nested(inner)) => pinned(Some(inner)),
@@ -260,6 +276,7 @@ fn pinned(condition: Option<&Expr>) -> Vec<(String, usize)> {
     }
 }
 
+/// Returns the number of a placeholder, if the expression is one. Brackets and casts around it are ignored.
 fn placeholder(expression: &Expr) -> Option<usize> {
     match expression {
         Expr::Value(value) if let Value::Placeholder(number) = &value.value => number.parse().ok(),
@@ -268,7 +285,7 @@ fn placeholder(expression: &Expr) -> Option<usize> {
     }
 }
 
-/// Lists the columns that are set, each as the parts of its name and with its value.
+/// Lists the columns that are assigned. Each entry has the parts of the column's name, and the new value.
 pub(super) fn targets(assignments: &[Assignment]) -> impl Iterator<Item = (Vec<&Ident>, &Expr)> {
     assignments.iter().flat_map(|assignment| {
         let names = match &assignment.target {

@@ -1,7 +1,7 @@
 //! Finds the parameters by which a user's statement chooses the rows that it overwrites or deletes.
 //!
-//! It serves warnings only, and knows no schema. If in doubt, a parameter counts as choosing: so do all those in a subquery, a join or
-//! a `with` clause.
+//! The result is only used for warnings, and is found without the schema. If in doubt, a parameter counts as choosing rows. That
+//! includes all parameters in a subquery, a join or a `with` clause.
 
 use std::collections::BTreeSet;
 
@@ -21,11 +21,11 @@ type PlaceholderNumbers = BTreeSet<usize>;
 /// How a statement chooses the rows of one table that it overwrites or deletes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowChoice {
-    /// The table's name, as the statement has it.
+    /// The table's name, as it is written in the statement.
     pub table: String,
-    /// The parameters that every such row matches. For `a = :a and (b = :b or c = :c)`, that is `:a`.
+    /// The parameters that every chosen row matches. For `a = :a and (b = :b or c = :c)`, that is `:a`.
     pub always: PlaceholderNumbers,
-    /// The parameters that any such row matches. Above, that is all three.
+    /// The parameters that at least some chosen rows match. In the same example, that is all three.
     pub sometimes: PlaceholderNumbers,
 }
 
@@ -88,16 +88,17 @@ impl MatchedPlaceholders {
 
 /// Lists the choices of a statement and of its `with` clause.
 ///
-/// It leaves out what gives the same rows in any order of events: a sum, an insert that overwrites nothing, and a clean-up such as
-/// `delete from log where at < :at`.
-pub(super) fn row_choices(reading: &ParsedStatement) -> Vec<RowChoice> {
-    let Some(tree) = &reading.tree else {
+/// It leaves out statements that give the same rows in any order of events: one that adds to a column, an insert that overwrites
+/// nothing, and a clean-up such as `delete from log where at < :at`.
+pub(super) fn row_choices(parsed: &ParsedStatement) -> Vec<RowChoice> {
+    let Some(tree) = &parsed.tree else {
         return Vec::new();
     };
     let parameters = |numbers: &PlaceholderNumbers| -> PlaceholderNumbers {
-        let uses = numbers.iter().filter_map(|at| reading.uses.get(*at));
+        let uses = numbers.iter().filter_map(|at| parsed.uses.get(*at));
         uses.map(|(_, parameter)| *parameter).collect()
     };
+
     let mut choices = Vec::new();
     walk(tree, |node| {
         let SqlNode::Statement(statement) = node else {
@@ -106,13 +107,17 @@ pub(super) fn row_choices(reading: &ParsedStatement) -> Vec<RowChoice> {
         let Some(matched) = matched_by(statement) else {
             return;
         };
+
+        // Placeholders outside of this statement, as in a `with` clause, may also choose its rows.
         let around = &placeholders(tree) - &placeholders(statement);
         let matched = matched.and(&MatchedPlaceholders::all(around));
+
         // An update without a key, such as that of a table with one row, still overwrites what another event wrote.
         let sets_parameter = matches!(statement, Statement::Update(update) if !placeholders(&update.assignments).is_empty());
         if matched.sometimes.is_empty() && !sets_parameter {
             return;
         }
+
         let changes = of_statement(statement).unwrap_or_default();
         for change in changes.iter().filter(|change| !change.adds_to_a_column) {
             choices.push(RowChoice {
@@ -125,7 +130,7 @@ pub(super) fn row_choices(reading: &ParsedStatement) -> Vec<RowChoice> {
     choices
 }
 
-/// Returns `None` if the statement overwrites and deletes nothing.
+/// Returns the placeholders by which a statement chooses rows, or `None` if it overwrites and deletes nothing.
 fn matched_by(statement: &Statement) -> Option<MatchedPlaceholders> {
     match statement {
         Statement::Update(update) => {
@@ -173,12 +178,14 @@ fn conflicting(insert: &Insert) -> Option<PlaceholderNumbers> {
         _ if insert.replace_into || insert.or == Some(SqliteOnConflict::Replace) => (None, &[]),
         _ => return None,
     };
+
     // If the statement does not name its key, that may be any column which it does not update.
     let is_key = |column: &Ident| match key {
         Some(key) => key.iter().any(|name| is_same(name, column)),
         None => !targets(updates)
             .any(|(target, _)| target.last().is_some_and(|name| is_same(name, column))),
     };
+
     let values = match insert.source.as_ref().map(|query| &*query.body) {
         Some(SetExpr::Values(values)) => &values.rows[..],
         _ => &[],
@@ -194,6 +201,7 @@ fn conflicting(insert: &Insert) -> Option<PlaceholderNumbers> {
             unrelated.extend(placeholders(value));
         }
     }
+
     let inserted = &placeholders(&insert.source) | &placeholders(&insert.assignments);
     let matched = &inserted - &unrelated;
     // MySQL's `on duplicate key update id = id` changes nothing.
@@ -209,6 +217,7 @@ fn joined_source(merge: &Merge) -> PlaceholderNumbers {
     else {
         return all;
     };
+
     let renamed: Vec<&Ident> = alias
         .iter()
         .flat_map(|alias| &alias.columns)
@@ -222,8 +231,8 @@ fn joined_source(merge: &Merge) -> PlaceholderNumbers {
             }
         }
         SetExpr::Select(select) => {
-            for (place, item) in select.projection.iter().enumerate() {
-                match (item, renamed.get(place)) {
+            for (index, item) in select.projection.iter().enumerate() {
+                match (item, renamed.get(index)) {
                     (
                         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. },
                         Some(name),
@@ -237,6 +246,7 @@ fn joined_source(merge: &Merge) -> PlaceholderNumbers {
         }
         _ => {}
     }
+
     let unread = columns
         .into_iter()
         .filter(|(name, _)| !reads(&merge.on, &name.value))

@@ -1,8 +1,10 @@
 //! Finds conditions that compare a number parameter with a column, such as `where id = :order`.
 //!
-//! If the column holds text, MySQL compares both as floats. `820982911946154508` then also finds `…509`, so a number
-//! that long is sent as text. MySQL compares text exactly with a column of either type. `7` also finds `007`. A
-//! statement may rely on that, so it only gets a warning.
+//! If the column holds text, MySQL compares both sides as floats. That has two consequences:
+//!
+//! - `820982911946154508` also finds `…509`. So a number that long is sent as text, which MySQL compares exactly with both text and
+//!   number columns.
+//! - `7` also finds `007`. A statement may rely on that, so it only gets a warning.
 //!
 //! Only a plain column is recognised. In `where trim(id) = :order`, the types are the user's choice.
 
@@ -19,7 +21,7 @@ use crate::exact::is_rounded;
 use crate::tables::read_columns;
 use crate::{Cell, ColumnType, Conn};
 
-/// Below this, a float tells every whole number from its neighbours.
+/// Below this limit, a float can distinguish every whole number from its neighbours.
 const EXACT_FLOATS: f64 = 1e15;
 
 /// A number parameter that is compared with a column.
@@ -31,16 +33,16 @@ pub(super) struct ParameterComparison {
     tables: Vec<String>,
     /// The index of the parameter's placeholder.
     placeholder: usize,
-    /// The place of the placeholder and its cast in the SQL for MySQL.
+    /// The byte range of the placeholder and its cast in the SQL for MySQL.
     span: Range<usize>,
-    /// Whether it is in the list of an `in`. It then stays a number, because MariaDB compares a list of texts with a
+    /// Whether the parameter is in the list of an `in`. It then stays a number, because MariaDB compares a list of texts with a
     /// decimal column as floats.
     is_in_list: bool,
 }
 
 impl ParameterComparison {
     /// Lists the comparisons of a statement, in the order of its placeholders. `numbers` has an entry for each placeholder: the
-    /// parameter's name and its place in the SQL for MySQL, or `None` if it is no number.
+    /// parameter's name and its byte range in the SQL for MySQL, or `None` if the parameter is not a number.
     pub(super) fn all(tree: &Statement, numbers: &[Option<(&str, Range<usize>)>]) -> Vec<Self> {
         let mut search = ComparisonSearch {
             numbers,
@@ -52,7 +54,7 @@ impl ParameterComparison {
         search.found
     }
 
-    /// Replaces the number by its text if a float could not tell it from its neighbours.
+    /// Replaces the number with its text if a float could not distinguish it from its neighbours.
     pub(super) fn keep_exact(&self, sql: &mut String, cells: &mut [Cell]) {
         let is_long = |text: &str| {
             is_rounded(text) || text.parse().is_ok_and(|n: f64| n.abs() >= EXACT_FLOATS)
@@ -63,7 +65,8 @@ impl ParameterComparison {
             .filter(|text| !self.is_in_list && is_long(text))
         {
             *cell = Cell::Text(text.into_owned());
-            // MySQL keeps the parameter types of a prepared statement. The brackets change the text, so it is prepared anew.
+            // MySQL keeps the parameter types of a prepared statement. The brackets change the statement's text, so it is prepared
+            // again with the new type.
             sql.replace_range(self.span.clone(), "(?)");
         }
     }
@@ -82,22 +85,25 @@ impl ParameterComparison {
                 found.column_type,
                 ColumnType::Text { .. } | ColumnType::Bytes
             );
-            return Ok(is_text.then(|| {
-                let message = format!(
-                    "{table}.{column} holds text and :{parameter} is a number, so MySQL compares them as floats and can change the wrong row (7 also finds 007); \
-                     compare the column with a parameter of type = \"text\""
-                );
-                Warning::new(WarningCode::NumberAgainstText, message)
-            }));
+            if !is_text {
+                return Ok(None);
+            }
+
+            let message = format!(
+                "{table}.{column} holds text and :{parameter} is a number, so MySQL compares them \
+                 as floats and can change the wrong row (7 also finds 007); \
+                 compare the column with a parameter of type = \"text\""
+            );
+            return Ok(Some(Warning::new(WarningCode::NumberAgainstText, message)));
         }
         Ok(None)
     }
 }
 
-/// A walk through a statement.
+/// The state of a search for comparisons in a statement's syntax tree.
 struct ComparisonSearch<'s> {
     numbers: &'s [Option<(&'s str, Range<usize>)>],
-    /// The tables so far, with their aliases.
+    /// The tables that were seen so far, with their aliases.
     tables: Vec<(ObjectName, Option<Ident>)>,
     found: Vec<ParameterComparison>,
 }
@@ -141,6 +147,7 @@ impl ComparisonSearch<'_> {
         }
     }
 
+    /// Returns the comparison if `column` is a plain column and `value` is the placeholder of a number.
     fn of(&self, column: &Expr, value: &Expr, is_in_list: bool) -> Option<ParameterComparison> {
         let Expr::Value(value) = value else {
             return None;
@@ -150,6 +157,7 @@ impl ComparisonSearch<'_> {
         };
         let placeholder: usize = name.parse().ok()?;
         let (parameter, span) = self.numbers.get(placeholder)?.clone()?;
+
         let (column, qualifiers) = column_name(column)?.split_last()?;
         let tables = self.tables.iter().rev().filter(|(table, alias)| {
             let qualifier = qualifiers.last();
@@ -159,6 +167,7 @@ impl ComparisonSearch<'_> {
             let parts: Vec<_> = parts(table).iter().map(|part| &*part.value).collect();
             parts.join(".")
         };
+
         Some(ParameterComparison {
             parameter: parameter.to_owned(),
             column: column.value.clone(),

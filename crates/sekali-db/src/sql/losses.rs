@@ -21,12 +21,12 @@ const HARMLESS: &str = "coalesce concat count current_date current_timestamp dat
 /// An update of more rows counts as a loss.
 const MAX_UPDATED: usize = 1000;
 
-/// Why statements may not be run without asking.
+/// The reason why statements must not run without the user's confirmation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DataLossRisk {
     /// This statement would delete or overwrite rows that exist.
     Rows(String),
-    /// It is not known what this statement does.
+    /// Sekali cannot work out what this statement does.
     Unknown(String),
 }
 
@@ -38,7 +38,7 @@ enum AffectedRows<'s> {
         table: &'s ObjectName,
         overwrites: bool,
     },
-    /// Those of a table that a condition finds.
+    /// The rows of a table that match a condition.
     Found {
         table: &'s TableFactor,
         condition: Option<&'s Expr>,
@@ -63,13 +63,16 @@ impl DirectConnection {
             Conn::Postgres { .. } => parse(&PostgreSqlDialect {}),
             Conn::MySql { .. } => parse(&MySqlDialect {}),
         };
-        // MariaDB runs what the parser takes for a comment.
-        let (Ok(statements), false) = (statements, sql.contains("/*M!")) else {
-            return Some(DataLossRisk::Unknown(sql.trim().to_owned()));
+
+        // MariaDB runs the contents of `/*M! … */`, which the parser skips as a comment.
+        let statements = match statements {
+            Ok(statements) if !sql.contains("/*M!") => statements,
+            _ => return Some(DataLossRisk::Unknown(sql.trim().to_owned())),
         };
+
         let mut has_added = false;
         for statement in statements {
-            match loses_rows(conn, touched(&statement, has_added)).await {
+            match loses_rows(conn, affected_rows(&statement, has_added)).await {
                 Some(false) => {}
                 Some(true) => return Some(DataLossRisk::Rows(statement.to_string())),
                 None => return Some(DataLossRisk::Unknown(statement.to_string())),
@@ -80,10 +83,13 @@ impl DirectConnection {
     }
 }
 
-/// With `has_added`, earlier statements add rows, so a subquery will find more than it does now.
-fn touched(statement: &Statement, has_added: bool) -> AffectedRows<'_> {
+/// Returns the rows that a statement would delete or overwrite.
+///
+/// `has_added` says that earlier statements add rows. A subquery would then find more rows than it does now, so its result is unknown.
+fn affected_rows(statement: &Statement, has_added: bool) -> AffectedRows<'_> {
     let statements = count(statement, |node| matches!(node, SqlNode::Statement(_)));
     let tables = count(statement, |node| matches!(node, SqlNode::Relation));
+
     match statement {
         _ if statements > 1 => AffectedRows::Unknown,
         Statement::CreateTable(table) if !table.or_replace && table.query.is_none() => {
@@ -180,25 +186,28 @@ fn of_insert(insert: &Insert) -> AffectedRows<'_> {
     }
 }
 
-/// Returns `None` if that is not known.
-async fn loses_rows(conn: &mut Conn<'_>, touched: AffectedRows<'_>) -> Option<bool> {
-    let written = match &touched {
+/// Returns whether existing rows would be deleted or overwritten, or `None` if that is unknown.
+async fn loses_rows(conn: &mut Conn<'_>, affected: AffectedRows<'_>) -> Option<bool> {
+    let written = match &affected {
         AffectedRows::Nothing | AffectedRows::Unknown => Vec::new(),
         AffectedRows::Added { table, .. } => vec![*table],
         AffectedRows::Found { table, .. } => vec![named(table)?.0],
         AffectedRows::All { tables, .. } => tables.clone(),
     };
-    let firing = if let AffectedRows::Added { .. } = touched {
+
+    // A trigger could do anything. Triggers that need a matching row are checked at the end, once the rows are known.
+    let event = if let AffectedRows::Added { .. } = affected {
         TriggerEvent::Insert
     } else {
         TriggerEvent::NoRow
     };
     for table in &written {
-        if runs_code(conn, table, firing).await? {
+        if runs_code(conn, table, event).await? {
             return None;
         }
     }
-    let (table, condition, values) = match touched {
+
+    let (table, condition, values) = match affected {
         AffectedRows::Unknown => return None,
         AffectedRows::Nothing
         | AffectedRows::Added {
@@ -215,6 +224,8 @@ async fn loses_rows(conn: &mut Conn<'_>, touched: AffectedRows<'_>) -> Option<bo
             values,
         } => (table, condition, values),
     };
+
+    // Read the rows that the update or delete would match.
     let selected: String = values.iter().flat_map(|value| [", ", value]).collect();
     let condition = condition.map_or_else(|| "1 = 1".to_owned(), ToString::to_string);
     let sql = format!(
@@ -222,17 +233,23 @@ async fn loses_rows(conn: &mut Conn<'_>, touched: AffectedRows<'_>) -> Option<bo
         MAX_UPDATED + 1
     );
     let rows = conn.text_rows(&sql).await.ok()?.rows;
-    // An update that writes what a row already has destroys nothing. The database's own comparison may ignore case, or convert types.
+
+    // An update that writes what a row already has destroys nothing. The values are compared here, because the database's comparison
+    // may ignore case or convert types.
     let is_kept = |row: &Vec<Option<String>>| {
         !values.is_empty() && row[1..].chunks(2).all(|pair| pair.first() == pair.last())
     };
     if rows.len() > MAX_UPDATED || !rows.iter().all(is_kept) {
         return Some(true);
     }
-    (rows.is_empty() || !runs_code(conn, written[0], TriggerEvent::Any).await?).then_some(false)
+
+    if !rows.is_empty() && runs_code(conn, written[0], TriggerEvent::Any).await? {
+        return None;
+    }
+    Some(false)
 }
 
-/// What a trigger, a rule or a conflict clause has to react to.
+/// The event that fires a trigger, a rule or a conflict clause. The variants are in the order of the conditions in [`runs_code`].
 #[derive(Clone, Copy)]
 enum TriggerEvent {
     Any,
@@ -241,8 +258,9 @@ enum TriggerEvent {
     NoRow,
 }
 
-/// Returns whether a table of this name, in any schema, has such code.
-async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: TriggerEvent) -> Option<bool> {
+/// Returns whether a table of this name, in any schema, has a trigger, a rule or a conflict clause for this event. Returns `None` if
+/// the query fails.
+async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, event: TriggerEvent) -> Option<bool> {
     let (query, conditions) = match conn {
         Conn::Sqlite { .. } => (
             "select tbl_name from sqlite_schema where",
@@ -261,7 +279,8 @@ async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: TriggerEvent
             ["true", "event_manipulation = 'INSERT'", "false"],
         ),
     };
-    let sql = format!("{query} {}", conditions[firing as usize]);
+
+    let sql = format!("{query} {}", conditions[event as usize]);
     let name = &parts(table).last()?.value;
     let found = conn.text_rows(&sql).await.ok()?.rows;
     Some(
@@ -273,7 +292,7 @@ async fn runs_code(conn: &mut Conn<'_>, table: &ObjectName, firing: TriggerEvent
     )
 }
 
-/// Returns `None` if the query fails. A table that does not exist has no rows.
+/// Returns whether a table has a row, or `None` if the query fails. A table that does not exist has no rows.
 async fn is_filled(conn: &mut Conn<'_>, table: &str) -> Option<bool> {
     match conn
         .text_rows(&format!("select 1 from {table} limit 1"))
@@ -284,6 +303,7 @@ async fn is_filled(conn: &mut Conn<'_>, table: &str) -> Option<bool> {
     }
 }
 
+/// Returns whether any of the tables has a row. With `cascades`, that includes the tables that refer to them, at any depth.
 async fn any_filled(conn: &mut Conn<'_>, tables: &[&ObjectName], cascades: bool) -> Option<bool> {
     let mut tables: Vec<String> = tables.iter().map(ToString::to_string).collect();
     let mut next = 0;

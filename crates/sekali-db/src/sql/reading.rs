@@ -1,4 +1,4 @@
-//! Reads a user's statement as one database does: where its parameters are, and its syntax tree.
+//! Parses a user's statement in one database's dialect, to find its parameters and its syntax tree.
 //!
 //! The databases disagree about what is quoted. `$$a:b$$` is text on PostgreSQL, and `'it\'s :b'` and `# :b` have no
 //! parameter on MySQL.
@@ -15,14 +15,14 @@ use crate::convert::Vendor;
 
 /// A statement in one database's syntax.
 pub(super) struct ParsedStatement {
-    /// Each use of a parameter: its place in the text, and its index among the effect's parameters.
+    /// Each use of a parameter: its byte range in the text, and the parameter's index among those of the effect.
     pub(super) uses: Vec<(Range<usize>, usize)>,
     /// `None` if the parser does not know the syntax. A placeholder in it is named by its index in `uses`.
     pub(super) tree: Option<Statement>,
 }
 
 impl ParsedStatement {
-    /// Reads a statement. The error is worded to follow the name of its configuration key.
+    /// Parses a statement. The error message is meant to follow the name of the statement's configuration key.
     pub(super) fn of(
         text: &str,
         vendor: Vendor,
@@ -33,13 +33,17 @@ impl ParsedStatement {
             Vendor::Postgres => &PostgreSqlDialect {},
             Vendor::MySql => &MySqlDialect {},
         };
-        // A server may be set to read quotes as the standard does, as with `NO_BACKSLASH_ESCAPES`.
+
+        // The generic dialect is a fallback, because a server may read quotes as the standard does, as with `NO_BACKSLASH_ESCAPES`.
         let mut tokens = Tokenizer::new(dialect, text)
             .tokenize_with_location()
             .or_else(|_| Tokenizer::new(&GenericDialect {}, text).tokenize_with_location())
             .map_err(|error| error.to_string())?
             .into_iter();
-        let (mut uses, mut kept) = (Vec::new(), Vec::new());
+
+        // Replace each `:name` with a placeholder token that the parser understands.
+        let mut uses = Vec::new();
+        let mut kept = Vec::new();
         while let Some(TokenWithSpan { token, span }) = tokens.next() {
             let token = match token {
                 Token::SemiColon => {
@@ -47,13 +51,13 @@ impl ParsedStatement {
                         "write each statement as a separate list item, without ; in it".into(),
                     );
                 }
-                Token::Colon if let Some(place) = parameter_at(text, span.start) => {
-                    let name = &text[place.start + 1..place.end];
+                Token::Colon if let Some(range) = parameter_at(text, span.start) => {
+                    let name = &text[range.start + 1..range.end];
                     let index = parameters
                         .iter()
                         .position(|(known, _)| known == name)
                         .ok_or_else(|| format!("there is no parameter for :{name}"))?;
-                    uses.push((place, index));
+                    uses.push((range, index));
                     // The next token is the name.
                     tokens.next();
                     Token::Placeholder((uses.len() - 1).to_string())
@@ -62,6 +66,7 @@ impl ParsedStatement {
             };
             kept.push(TokenWithSpan { token, span });
         }
+
         let statements = Parser::new(dialect)
             .with_tokens_with_locations(kept)
             .parse_statements();
@@ -71,26 +76,29 @@ impl ParsedStatement {
         })
     }
 
-    /// Replaces each use of a parameter. `placeholder` gets the number of the use, from 1, and the parameter's index. Also
-    /// returns where each replacement is.
+    /// Replaces each use of a parameter. Returns the SQL, and the byte range of each replacement in it.
+    ///
+    /// `placeholder` gets the number of the use, counted from 1, and the parameter's index.
     pub(super) fn render(
         &self,
         text: &str,
         placeholder: impl Fn(usize, usize) -> String,
     ) -> (String, Vec<Range<usize>>) {
-        let (mut sql, mut places, mut copied) = (String::new(), Vec::new(), 0);
-        for (number, (place, index)) in (1..).zip(&self.uses) {
-            sql.push_str(&text[copied..place.start]);
+        let mut sql = String::new();
+        let mut replacements = Vec::new();
+        let mut copied = 0;
+        for (number, (range, index)) in (1..).zip(&self.uses) {
+            sql.push_str(&text[copied..range.start]);
             let start = sql.len();
             sql.push_str(&placeholder(number, *index));
-            places.push(start..sql.len());
-            copied = place.end;
+            replacements.push(start..sql.len());
+            copied = range.end;
         }
-        (sql + &text[copied..], places)
+        (sql + &text[copied..], replacements)
     }
 }
 
-/// Returns the place of `:name`, if one starts at this location.
+/// Returns the byte range of `:name`, if a parameter starts at this line and column.
 fn parameter_at(text: &str, at: Location) -> Option<Range<usize>> {
     let [line, column] = [at.line, at.column].map(|number| usize::try_from(number).ok());
     let before = text.split_inclusive('\n').take(line?.checked_sub(1)?);
@@ -99,6 +107,7 @@ fn parameter_at(text: &str, at: Location) -> Option<Range<usize>> {
         .char_indices()
         .nth(column?.checked_sub(1)?)?;
     let start = line_start + offset;
+
     let name = text[start..].strip_prefix(':')?;
     let rest = name.trim_start_matches(|next: char| next.is_ascii_alphanumeric() || next == '_');
     name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')

@@ -1,4 +1,5 @@
-//! Finds what is attached to a table itself and not to its name, and so stays with it if another table takes that name.
+//! Finds the views, triggers, grants and the like that are attached to a table itself, and not to its name. They stay with the old
+//! table if another table takes over that name.
 
 use super::describe::query_catalogue;
 use super::quoted;
@@ -7,13 +8,14 @@ use crate::{Conn, Value};
 
 /// A view, trigger, grant or the like.
 struct DependentObject {
-    /// Its kind and name, as in "view mailing_list".
+    /// The object's kind and name, as in "view mailing_list".
     label: String,
-    /// What it does, without its own name or its table's. `None` if another table cannot have an equivalent.
+    /// What the object does, without its name or its table's name. `None` if another table cannot have an equivalent.
     definition: Option<String>,
 }
 
-/// SQLite records no dependencies, but a rename rewrites whatever uses the table. So the table briefly gets this name.
+/// The name that a table briefly gets on SQLite. SQLite records no dependencies, but a rename rewrites every view and trigger that
+/// uses the table. Those can then be found by this name.
 const PROBE: &str = "sekali_swap_probe";
 
 const ON_SQLITE: &str = "select type || ' ' || name as label,
@@ -52,13 +54,13 @@ const ON_POSTGRES: &str = "with t as (select * from pg_class where oid = to_regc
         from t join pg_publication_rel r on r.prrelid = t.oid join pg_publication p on p.oid = r.prpubid
     union all select 'parent table ' || i.inhparent::regclass::text, null from t join pg_inherits i on i.inhrelid = t.oid";
 
-/// Views and grants refer to the name here, so they apply to the new table.
+/// Only triggers stay behind on MySQL. Views and grants refer to the name, so they apply to the new table.
 const ON_MYSQL: &str = "select concat('trigger ', trigger_name) as label,
         concat_ws(' ', action_timing, event_manipulation, action_statement) as definition
     from information_schema.triggers
     where event_object_schema = coalesce(nullif(?, ''), database()) and event_object_table = ?";
 
-/// Builds a statement for each sequence that the first table owns and the second uses, where PostgreSQL allows the change.
+/// Builds a statement for each sequence that the first table owns and the second uses, if PostgreSQL allows the change of owner.
 const SHARED_SEQUENCES: &str = "select format('alter sequence %s owned by %s.%I', s.oid::regclass, t.oid::regclass, a.attname) as sql
     from pg_depend owned join pg_class s on owned.classid = 'pg_class'::regclass and s.oid = owned.objid and s.relkind = 'S'
     join pg_depend used on used.classid = 'pg_attrdef'::regclass and used.refobjid = s.oid
@@ -66,7 +68,7 @@ const SHARED_SEQUENCES: &str = "select format('alter sequence %s owned by %s.%I'
     join pg_class t on (t.oid, t.relowner, t.relnamespace) = (d.adrelid, s.relowner, s.relnamespace)
     where owned.deptype = 'a' and owned.refobjid = to_regclass(?) and t.oid = to_regclass(?)";
 
-/// Gives `replacement` the sequences of `table` that it uses too, so that `table` can be dropped.
+/// Moves to `replacement` the ownership of the sequences that it shares with `table`, so that `table` can be dropped.
 ///
 /// On PostgreSQL, `create table b (like a including all)` shares the sequence of a `serial` column.
 pub async fn hand_over_sequences(
@@ -77,6 +79,7 @@ pub async fn hand_over_sequences(
     if !matches!(conn, Conn::Postgres { .. }) {
         return Ok(());
     }
+
     let names = [table, replacement].map(|name| quoted(name, '"'));
     let names = names.each_ref().map(|name| Value::Text(name));
     let statements: Vec<String> = conn
@@ -88,7 +91,9 @@ pub async fn hand_over_sequences(
     Ok(())
 }
 
-/// Names what is attached to `table`, unless `replacement` has an equivalent. It changes nothing, but needs a transaction that may write.
+/// Lists the objects that are attached to `table` and have no equivalent on `replacement`.
+///
+/// It changes nothing, but needs a transaction that may write, because of the temporary rename on SQLite.
 pub async fn read_left_behind(
     conn: &mut Conn<'_>,
     table: &str,
@@ -96,6 +101,7 @@ pub async fn read_left_behind(
 ) -> Result<Vec<String>, DbError> {
     let old = read_attached(conn, table).await?;
     let new = read_attached(conn, replacement).await?;
+
     let has_equivalent = |old: &DependentObject| {
         old.definition.is_some() && new.iter().any(|new| new.definition == old.definition)
     };
@@ -113,6 +119,7 @@ async fn read_attached(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Dependent
     if !conn.is_local() {
         return query_attached(conn, table).await;
     }
+
     conn.savepoint(true).await?;
     conn.change_tables(&format!(
         "alter table {} rename to {PROBE}",

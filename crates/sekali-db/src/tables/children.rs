@@ -27,8 +27,8 @@ impl ChildFinder {
 
     /// Returns the key of each row of these parents, with the index of its parent. A value is text or null.
     ///
-    /// The parents must be distinct. One whose values do not fit their columns has no rows. With a `limit`, at most that many
-    /// rows are returned.
+    /// The parents must be distinct. A parent has no rows if its values cannot be converted to their columns' types. With a `limit`,
+    /// at most that many rows are returned.
     pub async fn find(
         &self,
         conn: &mut Conn<'_>,
@@ -43,20 +43,24 @@ impl ChildFinder {
                 bound.push((index, write.bound_key(conn, &row)));
             }
         }
+
         let mut found = Vec::new();
-        for some in bound.chunks(PARENTS_PER_STATEMENT) {
-            let left = limit.map(|limit| limit - found.len());
-            if left == Some(0) {
+        for group in bound.chunks(PARENTS_PER_STATEMENT) {
+            let remaining = limit.map(|limit| limit - found.len());
+            if remaining == Some(0) {
                 break;
             }
-            let sql = self.select(conn, some.len(), left).await?;
-            let cells = some.iter().flat_map(|(_, cells)| cells);
+
+            // The query has each parent's condition twice: in the `case` and in the `where`.
+            let sql = self.select(conn, group.len(), remaining).await?;
+            let cells = group.iter().flat_map(|(_, cells)| cells);
             let values: Vec<_> = cells.clone().chain(cells).map(Cell::as_value).collect();
+
             let rows = conn.fetch(&sql, &values, |row| {
                 let mut texts = texts(row).into_iter();
-                let place = texts.next().flatten().and_then(|text| text.parse().ok());
-                let (index, _) = place
-                    .and_then(|place: usize| some.get(place))
+                let index_in_group = texts.next().flatten().and_then(|text| text.parse().ok());
+                let (index, _) = index_in_group
+                    .and_then(|index: usize| group.get(index))
                     .ok_or(DbError::Gone)?;
                 let key = texts.map(|text| text.map_or(Cell::Null, Cell::Text));
                 Ok((*index, key.collect()))
@@ -66,7 +70,8 @@ impl ChildFinder {
         Ok(found)
     }
 
-    /// Builds the query. The database says which parent a row has, because only it knows the columns' collations.
+    /// Builds the query. Its first column is the index of the row's parent. The database has to work that out, because only the
+    /// database knows the columns' collations.
     async fn select(
         &self,
         conn: &mut Conn<'_>,
@@ -75,11 +80,11 @@ impl ChildFinder {
     ) -> Result<String, DbError> {
         let write = self.parent.key();
         let condition = format!("({})", write.key_condition(conn).await?);
-        let places = (0..parents).map(|place| format!("when {condition} then '{place}'"));
+        let cases = (0..parents).map(|index| format!("when {condition} then '{index}'"));
         let key = self.key.iter().map(|name| as_text(conn, name));
         Ok(format!(
             "select case {} end, {} from {} t where {}{}",
-            Vec::from_iter(places).join(" "),
+            Vec::from_iter(cases).join(" "),
             Vec::from_iter(key).join(", "),
             quoted(write.table(), quote(conn)),
             vec![&*condition; parents].join(" or "),

@@ -1,4 +1,4 @@
-//! Copies values from a table into the one that replaces it. They never leave the database, so every type survives.
+//! Copies values from a table into the table that replaces it. The values never leave the database, so every type is preserved.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub struct TableCopy {
     quote: char,
     old: CopiedTable,
     new: CopiedTable,
-    /// The key by which rows of the two are matched.
+    /// The key columns by which rows of the two tables are matched.
     keys: Vec<String>,
     /// The new table's columns that the old one has too.
     shared: Vec<TableColumn>,
@@ -30,7 +30,7 @@ struct CopiedTable {
     /// The table's name, quoted.
     table: String,
     columns: Vec<TableColumn>,
-    /// Empty unless the database needs casts.
+    /// The type to cast to for each column. Empty unless the database is PostgreSQL.
     types: Arc<HashMap<String, String>>,
 }
 
@@ -62,7 +62,7 @@ impl CopiedTable {
 }
 
 impl TableCopy {
-    /// Compares the table `old` with the one that a write fills. `None` if the old one lacks the write's key.
+    /// Reads the table `old` and the table that `write` fills. Returns `None` if the old table lacks a column of the write's key.
     pub async fn read(
         conn: &mut Conn<'_>,
         old: &str,
@@ -70,10 +70,9 @@ impl TableCopy {
     ) -> Result<Option<Self>, DbError> {
         let vendor = vendor(conn);
         let quote = if vendor == Vendor::MySql { '`' } else { '"' };
-        let (old, new) = (
-            CopiedTable::read(conn, old, quote).await?,
-            CopiedTable::read(conn, write.table(), quote).await?,
-        );
+        let old = CopiedTable::read(conn, old, quote).await?;
+        let new = CopiedTable::read(conn, write.table(), quote).await?;
+
         let is_old = |name: &String| {
             old.columns
                 .iter()
@@ -86,6 +85,7 @@ impl TableCopy {
             .filter(|column| !column.is_computed && is_old(&column.name))
             .cloned()
             .collect();
+
         Ok(keys.iter().all(is_old).then_some(Self {
             vendor,
             quote,
@@ -96,7 +96,7 @@ impl TableCopy {
         }))
     }
 
-    /// Returns whether the database numbers the rows. A new row could then take a number that an old one needs.
+    /// Returns whether the database numbers the rows. A new row could then take a number that an old row needs.
     pub fn has_counter(&self) -> bool {
         self.shared.iter().any(|column| self.is_counter(column))
     }
@@ -121,13 +121,15 @@ impl TableCopy {
         let Some(old_key) = self.old_key(write, row) else {
             return Ok(false);
         };
+
         let given: Vec<_> = write
             .columns
             .names()
             .zip(row.cells())
             .filter(|(_, cell)| **cell != Cell::Keep)
             .collect();
-        let (mut filled, mut values) = (Vec::new(), Vec::new());
+        let mut filled = Vec::new();
+        let mut values = Vec::new();
         for (name, cell) in &given {
             if self.vendor == Vendor::Sqlite {
                 expect_exact(conn, write.table(), name, cell.as_value()).await?;
@@ -137,11 +139,14 @@ impl TableCopy {
                 values.push(*cell);
             }
         }
+
+        // The columns that the row does not give are copied from the old row.
         filled.extend(self.copied(|column| {
             !given
                 .iter()
                 .any(|(name, _)| column.is_named(name, self.vendor))
         }));
+
         let keys = &write.columns.keys;
         let [in_old, in_new] = [&self.old, &self.new]
             .map(|side| self.matching(side, keys, |name| side.cast("?", name)));
@@ -152,6 +157,8 @@ impl TableCopy {
                 self.new.table
             ),
         );
+
+        // The values are in the order of the placeholders: the given columns, the key in the old table, the key in the new table.
         let cells: Vec<Cell> = values
             .into_iter()
             .chain(&old_key)
@@ -180,7 +187,7 @@ impl TableCopy {
         keys.zip(row.cells()).map(convert).collect()
     }
 
-    /// Lists shared columns, each with the expression for its old value.
+    /// Lists shared columns, each with the expression for its old value. If a column has become `not null`, its default replaces null.
     fn copied(&self, is_selected: impl Fn(&TableColumn) -> bool) -> Vec<(String, String)> {
         self.shared
             .iter()
@@ -260,7 +267,7 @@ impl TableCopy {
         )
     }
 
-    /// Returns the condition under which an old and a new row are the same one.
+    /// Returns the condition under which an old and a new row are the same row.
     fn same_row(&self) -> String {
         let by_key = self.matching(&self.new, &self.keys, |name| self.old_key_value(name));
         let primary: Vec<String> = self
@@ -272,6 +279,7 @@ impl TableCopy {
         if primary.is_empty() || primary == self.keys {
             return by_key;
         }
+
         // Rows that the user's code inserted may have no provider id.
         let by_primary = self.matching(&self.new, &primary, |name| self.old_key_value(name));
         let [old_key, new_key] = [&self.old, &self.new]
@@ -279,9 +287,10 @@ impl TableCopy {
         format!("({by_key}) or ({by_primary} and ({old_key} is null or {new_key} is null))")
     }
 
+    /// Updates the rows of the new table with the current values of the old table.
     async fn refresh(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
         let (old, new, same_row) = (&self.old.table, &self.new.table, self.same_row());
-        // Old values may not fit a column that was changed, and events may be about to replace them.
+        // Columns whose definition has changed are skipped. They may refuse the old values, and events may be about to replace those.
         let is_unchanged = |new: &TableColumn| {
             self.old.columns.iter().any(|old| {
                 old.name == new.name
@@ -289,6 +298,7 @@ impl TableCopy {
                     && old.is_nullable == new.is_nullable
             })
         };
+
         let prefix = if self.vendor == Vendor::MySql {
             format!("{new}.")
         } else {
@@ -300,6 +310,7 @@ impl TableCopy {
             .map(|(name, value)| format!("{prefix}{} = {value}", quoted(name, self.quote)))
             .collect::<Vec<_>>()
             .join(", ");
+
         let sql = match self.vendor {
             _ if sets.is_empty() => return Ok(0),
             Vendor::MySql => format!("update {new} join {old} on {same_row} set {sets}"),
@@ -308,14 +319,16 @@ impl TableCopy {
         conn.execute(&sql, &[]).await
     }
 
+    /// Inserts the rows of the old table that the new table lacks.
     async fn add_absent(&self, conn: &mut Conn<'_>) -> Result<u64, DbError> {
         let new = &self.new.table;
         let absent = format!("not exists (select 1 from {new} where {})", self.same_row());
         let added = conn
             .execute(&self.insert_select(self.copied(|_| true), &absent), &[])
             .await?;
+
         for column in &self.shared {
-            // The other databases move a counter past every number that is inserted.
+            // Only PostgreSQL needs its sequence set. The other databases move a counter past every number that is inserted.
             if self.vendor == Vendor::Postgres && self.is_counter(column) {
                 let sql = format!(
                     "select setval(pg_get_serial_sequence(?, ?), greatest(max(\"{}\"), nextval(pg_get_serial_sequence(?, ?)))) from {new}",

@@ -59,7 +59,7 @@ impl Table {
             .map(|column| &*column.name)
     }
 
-    /// Returns whether the rows of a list are unique only with their parent's columns, which the second write has in its key.
+    /// Returns whether a list's rows are unique only together with their parent's columns, which `with_parent` has in its key.
     #[doc(hidden)]
     pub fn needs_parent_in_key(&self, plain: &TableWriter, with_parent: &TableWriter) -> bool {
         !self.is_unique(&plain.columns.keys) && self.is_unique(&with_parent.columns.keys)
@@ -97,17 +97,17 @@ impl TableColumn {
         self.column_type.has_decimals(&self.declared)
     }
 
-    /// Returns whether a new row needs a value for it.
+    /// Returns whether a new row needs a value for the column.
     pub(super) fn is_required(&self, vendor: Vendor) -> bool {
         !(self.is_nullable
             || self.default.is_some()
             || self.is_generated
             || self.is_row_number(vendor)
-            // MySQL takes an enum's first label.
+            // MySQL uses an enum's first label as its default.
             || (vendor == Vendor::MySql && self.type_name.starts_with("enum")))
     }
 
-    /// Returns whether a new row needs a value for it in this database.
+    /// Returns whether a new row needs a value for the column in this database.
     #[doc(hidden)]
     pub fn is_required_in(&self, database: &Database) -> bool {
         self.is_required(match database {
@@ -117,8 +117,8 @@ impl TableColumn {
         })
     }
 
-    /// Returns the path of a value with which a new row can start, as an application would fill it. Returns `None` if there is
-    /// no such value, as for a column that refers to another table.
+    /// Suggests a value source that could fill the column in a new row, as an application would. Returns `None` if there is no
+    /// sensible value, as for a column that refers to another table.
     #[doc(hidden)]
     pub fn starting_value(&self) -> Option<&'static str> {
         let is_id = self.name.to_ascii_lowercase().ends_with("_id") || self.name.ends_with("Id");
@@ -139,7 +139,7 @@ impl TableColumn {
         })
     }
 
-    /// SQLite auto-increments an `integer` primary key implicitly.
+    /// Returns whether the column is SQLite's `integer` primary key, which auto-increments implicitly.
     pub(super) fn is_row_number(&self, vendor: Vendor) -> bool {
         vendor == Vendor::Sqlite && self.is_primary && self.type_name == "integer"
     }
@@ -159,7 +159,7 @@ pub struct UniqueIndex {
     pub is_usable: bool,
 }
 
-// Each list has the query for SQLite, for PostgreSQL and for MySQL. The three name their columns alike.
+// Each list has the queries for SQLite, PostgreSQL and MySQL. All three return the same column names.
 const COLUMNS: [&str; 3] = [SQLITE_COLUMNS, POSTGRES_COLUMNS, MYSQL_COLUMNS];
 
 const SQLITE_COLUMNS: &str = r#"
@@ -177,7 +177,8 @@ const SQLITE_COLUMNS: &str = r#"
 /// `base` unwraps domains and arrays, one step per row. Its deepest row is the declared type: a domain over
 /// `varchar(9)[]` gives `character varying(9)[]`, and an enum gives its labels, as in `enum('new','paid')`.
 ///
-/// `pg_get_expr` waits for the lock of the table that it is given. Only a computed column's expression needs one.
+/// `pg_get_expr` waits for the lock of the table that it is given. So it gets the table only for a computed column, whose expression
+/// cannot be printed without it.
 const POSTGRES_COLUMNS: &str = "
     select a.attname::text as column_name,
         case t.typtype when 'e' then 'enum' else lower(format_type(a.atttypid, null)) end as type_name,
@@ -299,7 +300,7 @@ impl Transaction for ReadTable {
     }
 }
 
-/// Returns no columns if there is no such table.
+/// Reads the columns of a table. The list is empty if there is no such table.
 pub(crate) async fn read_columns(
     conn: &mut Conn<'_>,
     name: &str,
@@ -322,6 +323,7 @@ pub(crate) async fn read_columns(
         })
     })
     .await?;
+
     // MariaDB's `json` is a `longtext` with a check.
     if matches!(conn, Conn::MySql { .. })
         && columns.iter().any(|column| column.declared == "longtext")
@@ -346,6 +348,7 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
     if columns.is_empty() {
         return Ok(None);
     }
+
     let mut unique = BTreeMap::<String, UniqueIndex>::new();
     let parts = query_catalogue(conn, name, UNIQUE, |row| {
         Ok((
@@ -359,6 +362,7 @@ pub(super) async fn read_table(conn: &mut Conn<'_>, name: &str) -> Result<Option
         index.columns.push(column.unwrap_or_default());
         index.is_usable = is_usable;
     }
+
     Ok(Some(Table {
         columns,
         unique: unique.into_values().collect(),
@@ -423,7 +427,7 @@ impl Transaction for SampleValues {
     }
 }
 
-/// Runs this database's query about a table. Each takes the table's name in the way that its catalogue needs.
+/// Runs this database's query about a table. The table's name is bound in the form that the database's catalogue needs.
 pub(super) async fn query_catalogue<T: Send>(
     conn: &mut Conn<'_>,
     table: &str,

@@ -8,7 +8,7 @@ use crate::conn::rendered;
 use crate::error::DbError;
 use crate::{Cell, Conn, Value};
 
-/// How many rows MySQL gets in one statement. Its parser is recursive, so the number must be bounded.
+/// The most keys in one MySQL statement. The server's parser is recursive, so the number must be bounded.
 pub(super) const MYSQL_KEYS_PER_STATEMENT: usize = 500;
 
 /// A search for rows by key.
@@ -57,7 +57,7 @@ impl RowFinder {
         }
     }
 
-    /// Lists the distinct values of its last key column in order, `limit` at a time. `fixed` has the values of the others.
+    /// Lists the distinct values of the last key column in order, `limit` at a time. `fixed` has the values of the other key columns.
     pub async fn values_after(
         &self,
         conn: &mut Conn<'_>,
@@ -67,17 +67,21 @@ impl RowFinder {
     ) -> Result<Vec<String>, DbError> {
         let write = &*self.write;
         let name = write.columns.keys.last().ok_or(DbError::Gone)?;
+
+        // Turn the last equality of the key's condition into the start of the page.
         let equal = write.key_condition(conn).await?;
         let (start, placeholder) = equal.rsplit_once(" = ").ok_or(DbError::Gone)?;
         let condition = match after {
             Some(_) => format!("{start} > {placeholder}"),
             None => format!("{start} is not null"),
         };
+
         let [table, column] = [write.table(), name].map(|name| quoted(name, super::quote(conn)));
         let text = super::read::as_text(conn, name);
         let sql = format!(
             "select {text} from {table} t where {condition} group by t.{column} order by t.{column} limit {limit}"
         );
+
         let values: Vec<_> = fixed
             .iter()
             .map(Cell::as_value)
@@ -91,13 +95,13 @@ impl RowFinder {
         &self.write
     }
 
-    /// Returns the column that it reads.
+    /// Returns the column to read.
     pub fn take(&self) -> Option<&str> {
         self.take.as_deref()
     }
 
-    /// Returns an entry for each key: `None` if no row has it, and otherwise the value of the column that it reads. The inner
-    /// error names a value that does not fit its column.
+    /// Returns an entry for each key: `None` if no row has the key, and otherwise the value of the column to read. The inner error
+    /// names a value that its column refuses.
     pub async fn find(
         &self,
         conn: &mut Conn<'_>,
@@ -111,6 +115,7 @@ impl RowFinder {
                 Err(problem) => return Ok(Err(problem)),
             }
         }
+
         match (self.find_converted(conn, &rows).await, &rows[..]) {
             (Err(error), [row]) if error.is_about_value() => {
                 Ok(Err(row.explain(&error.to_string())))
@@ -119,7 +124,7 @@ impl RowFinder {
         }
     }
 
-    /// Finds rows whose values are converted already. Their write must have the same key columns.
+    /// Finds rows whose values are already converted. The write that converted them must have the same key columns.
     pub async fn find_converted(
         &self,
         conn: &mut Conn<'_>,
@@ -178,7 +183,7 @@ fn on_sqlite(
     Ok(found)
 }
 
-/// Each key gets a query of its own, so that the server compares it by the column's collation.
+/// Finds rows on MySQL. Each key gets its own `select`, so that the server compares the key by the column's collation.
 pub(super) async fn on_mysql(
     write: &TableWriter,
     take: Option<&str>,
@@ -187,23 +192,29 @@ pub(super) async fn on_mysql(
     rows: &[&ConvertedRow<'_>],
 ) -> Result<Vec<Option<Cell>>, DbError> {
     let taken = take.map_or("null".to_owned(), |name| quoted(name, '`'));
-    let one = format!(
+    let select = format!(
         "select cast(? as signed), cast({taken} as char) from {} where {}",
         quoted(write.table(), '`'),
         equal(&write.columns.keys, '`', " and ")
     );
-    let one = if locks {
-        format!("({one} for update)")
+    let select = if locks {
+        format!("({select} for update)")
     } else {
-        one
+        select
     };
     let queries: Vec<String> = (0..)
         .zip(rows)
-        .map(|(index, row)| rendered(&one, &[vec![Value::Int(index)], write.key_of(row)].concat()))
+        .map(|(index, row)| {
+            rendered(
+                &select,
+                &[vec![Value::Int(index)], write.key_of(row)].concat(),
+            )
+        })
         .collect();
+
     let mut found = vec![None; rows.len()];
-    for some in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
-        let sql = AssertSqlSafe(some.join(" union all "));
+    for group in queries.chunks(MYSQL_KEYS_PER_STATEMENT) {
+        let sql = AssertSqlSafe(group.join(" union all "));
         for result in sqlx::raw_sql(sql).fetch_all(&mut *db).await? {
             let index = usize::try_from(result.try_get::<i64, _>(0)?).map_err(|_| DbError::Gone)?;
             found[index] = Some(cell(result.try_get_unchecked(1)?, false));
@@ -212,7 +223,7 @@ pub(super) async fn on_mysql(
     Ok(found)
 }
 
-/// Turns a stored value into a cell. SQLite may not convert text when it stores it, so its integers stay integers.
+/// Turns a stored value into a cell. An integer from SQLite stays an integer, because SQLite may store text without converting it.
 pub(super) fn cell(text: Option<String>, is_integer: bool) -> Cell {
     match text {
         None => Cell::Null,

@@ -22,7 +22,7 @@ use crate::conn::{
 };
 use crate::error::{DbError, DbErrorKind};
 
-/// Up to this many rows get a statement each, which is sure to use the index and so locks no other row.
+/// Up to this many rows get a statement each. Such a statement is sure to use the index, so it locks no other row.
 const FEW_ROWS: usize = 8;
 
 /// Writes the rows of one effect.
@@ -45,6 +45,8 @@ impl MySqlRowWriter {
             delete_together(write, db, rows).await?;
             return Ok(WriteOutcome::ALL_WRITTEN);
         }
+
+        // Choose the rows for the multi-row upsert. The others are written separately.
         let may_batch = write.kind.inserts()
             && write.columns.updated().next().is_some()
             && !self.is_row_by_row.load(Ordering::Relaxed);
@@ -52,7 +54,7 @@ impl MySqlRowWriter {
             .iter()
             .partition(|row| may_batch && row.is_insertable());
         if may_batch && separate.len() > FEW_ROWS {
-            // The statement cannot be kept from inserting, so it only gets rows that are known to exist.
+            // An upsert would insert these rows if they were absent, so it only gets those that are known to exist.
             let found = find::on_mysql(write, None, false, db, &separate).await?;
             let mut found = found.iter();
             batched.extend(separate.extract_if(.., |row| {
@@ -61,6 +63,8 @@ impl MySqlRowWriter {
                     && row.lacking().next().is_none()
             }));
         }
+
+        // If the upsert is refused or hits a wrong row, all rows are written separately, which reveals the cause.
         let is_refused = !batched.is_empty()
             && match run_batched(write, db, wire, &batched, uses_guard).await {
                 Ok(is_written) => !is_written,
@@ -72,11 +76,13 @@ impl MySqlRowWriter {
         if is_refused {
             separate = rows.iter().collect();
         }
+
         let Some(absent) = run_row_by_row(single(write, uses_guard), db, &separate).await? else {
             return Ok(WriteOutcome::BlockedByGuard);
         };
         if is_refused {
-            // Nothing is wrong with the rows, so the cause is the table: it numbers its rows itself, for example.
+            // The rows could be written separately, so the cause is the table. It may number its rows itself, for example. Later
+            // writes skip the multi-row upsert.
             self.is_row_by_row.store(true, Ordering::Relaxed);
         }
         Ok(WriteOutcome::without(rows, &absent))
@@ -108,14 +114,12 @@ async fn delete_together(
     db: &mut MySqlConnection,
     rows: &[ConvertedRow<'_>],
 ) -> Result<(), DbError> {
-    let (table, one) = (
-        quoted(write.table(), '`'),
-        equal(&write.columns.keys, '`', " and "),
-    );
-    let statements = rows.chunks(MYSQL_KEYS_PER_STATEMENT).map(|some| {
-        let conditions: Vec<String> = some
+    let table = quoted(write.table(), '`');
+    let key_condition = equal(&write.columns.keys, '`', " and ");
+    let statements = rows.chunks(MYSQL_KEYS_PER_STATEMENT).map(|group| {
+        let conditions: Vec<String> = group
             .iter()
-            .map(|row| rendered(&one, &write.key_of(row)))
+            .map(|row| rendered(&key_condition, &write.key_of(row)))
             .collect();
         format!("delete from {table} where {}", conditions.join(" or "))
     });
@@ -134,16 +138,15 @@ fn single(write: &TableWriter, uses_guard: bool) -> SingleRow<'_> {
 /// Returns statements that need the same columns and privileges as the write.
 pub(super) fn to_check(write: &TableWriter) -> Vec<String> {
     let columns = &write.columns;
-    let (table, names) = (
-        quoted(&columns.table, '`'),
-        [&columns.keys[..], &columns.others].concat(),
-    );
+    let table = quoted(&columns.table, '`');
+    let names = [&columns.keys[..], &columns.others].concat();
     let compared = equal(
         &[&columns.keys[..], columns.version.as_slice()].concat(),
         '`',
         " and ",
     );
     let insert = single(write, false).insert_into(&names);
+
     match write.kind {
         WriteKind::Delete => vec![format!("delete from {table} where {compared}")],
         _ if columns.updated().next().is_none() => vec![insert],
@@ -168,6 +171,7 @@ async fn run_row_by_row<'r, 'c>(
     db: &mut MySqlConnection,
     rows: &[&'r ConvertedRow<'c>],
 ) -> Result<Option<Vec<&'r ConvertedRow<'c>>>, DbError> {
+    // First round trip: update or delete the rows.
     let changes: Vec<_> = rows.iter().map(|row| single.change(row)).collect();
     let texts = changes
         .iter()
@@ -175,20 +179,25 @@ async fn run_row_by_row<'r, 'c>(
         .map(|(sql, values)| rendered(sql, values))
         .collect();
     let mut results = run_several(db, texts).await?.into_iter();
-    // Each untouched row: whether its guard may be the cause, and how to insert it if it is absent.
-    let (mut untouched, mut finds) = (Vec::new(), Vec::new());
+
+    // Second round trip: find out whether the untouched rows exist. Each entry of `untouched` has the row, whether the version guard
+    // may have blocked it, and the statement that inserts it.
+    let mut untouched = Vec::new();
+    let mut finds = Vec::new();
     for (row, change) in rows.iter().zip(&changes) {
         if change.is_some() && results.next().is_some_and(|result| result.changed > 0) {
             continue;
         }
-        let (is_guarded, insert) = (single.uses_guard && change.is_some(), single.insert(row));
+        let is_guarded = single.uses_guard && change.is_some();
+        let insert = single.insert(row);
         if is_guarded || insert.is_some() || row.must_exist {
             let (sql, key) = single.find(row);
             finds.push(rendered(&sql, &key) + " for update");
             untouched.push((*row, is_guarded, insert));
         }
     }
-    let (mut inserts, mut absent) = (Vec::new(), Vec::new());
+    let mut inserts = Vec::new();
+    let mut absent = Vec::new();
     for (result, (row, is_guarded, insert)) in run_several(db, finds).await?.iter().zip(&untouched)
     {
         if result.found == 0 {
@@ -198,11 +207,13 @@ async fn run_row_by_row<'r, 'c>(
             return Ok(None);
         }
     }
+
+    // Third round trip: insert the rows that are absent.
     run_several(db, inserts).await?;
     Ok(Some(absent))
 }
 
-/// Writes all rows. Returns whether each one was inserted or updated the intended row.
+/// Writes all rows with multi-row upserts. Returns whether each row was inserted or updated the intended row.
 async fn run_batched(
     write: &TableWriter,
     db: &mut MySqlConnection,
@@ -211,6 +222,8 @@ async fn run_batched(
     uses_guard: bool,
 ) -> Result<bool, DbError> {
     let mut statements = vec!["do last_insert_id(0)".to_owned()];
+
+    // Split the rows so that each statement fits into a packet. A value may double in size as a hex literal.
     let mut rest = rows;
     while !rest.is_empty() {
         let mut len = 0;
@@ -218,10 +231,12 @@ async fn run_batched(
             len += row.values().map(|value| value.size()).sum::<usize>() * 2;
             len < PACKET_BYTES
         };
-        let (some, more) = rest.split_at(rest.iter().take_while(fits).count().max(1));
-        statements.push(upsert_sql(write, some, uses_guard));
-        rest = more;
+        let (group, remaining) = rest.split_at(rest.iter().take_while(fits).count().max(1));
+        statements.push(upsert_sql(write, group, uses_guard));
+        rest = remaining;
     }
+
+    // This query returns a row if an upsert has signalled a conflicting row that it must not update.
     statements.push("select 1 from dual where last_insert_id() > 0".to_owned());
     if block::suits(wire, &statements) {
         statements = vec![block::of(&statements)];
@@ -230,25 +245,32 @@ async fn run_batched(
     Ok(results.iter().all(|result| result.found == 0))
 }
 
-/// Builds the one statement for these rows.
+/// Builds the multi-row upsert for these rows.
 fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool) -> String {
     let columns = &write.columns;
     let table = quoted(&columns.table, '`');
     let old = |name: &String| format!("{table}.`{name}`");
     let new = |name: &String| format!("values(`{name}`)");
+
+    // The conflicting row may be updated only if it has the same key, and no higher version.
     let mut may_update: Vec<String> = columns
         .keys
         .iter()
         .map(|name| format!("{} <=> {}", old(name), new(name)))
         .collect();
     if let Some(version) = columns.version.as_ref().filter(|_| uses_guard) {
-        // It is assigned last, so the other assignments still see its old value.
+        // The version is assigned last, so the other assignments still see its old value.
         may_update.push(format!("({} > {}) is not true", old(version), new(version)));
     }
-    let (may_update, row) = (may_update.join(" and "), new(&columns.keys[0]));
-    let set = |(place, (index, name)): (usize, (usize, &String))| {
-        let (old, mut new) = (old(name), new(name));
-        // The inserted row cannot say which of its values are only defaults, so the rows that keep theirs are named by key.
+    let may_update = may_update.join(" and ");
+
+    let first_key = new(&columns.keys[0]);
+    let set = |(set_index, (index, name)): (usize, (usize, &String))| {
+        let old = old(name);
+        let mut new = new(name);
+
+        // A row that lacks a value is sent with `default`, and the update cannot distinguish that from a real value. So the rows
+        // that keep their old value are listed by key.
         let keeping: Vec<_> = rows
             .iter()
             .filter(|row| *row.cell(index) == Cell::Keep)
@@ -261,14 +283,17 @@ fn upsert_sql(write: &TableWriter, rows: &[&ConvertedRow<'_>], uses_guard: bool)
                 list(&columns.keys, '`')
             );
         }
-        let kept = match place {
-            // A constant would be evaluated before any row is looked at.
-            0 => format!("if(last_insert_id(1 + ifnull(length({row}), 0)) = 0, null, {old})"),
+
+        // If the row may not be updated, it keeps its old value. The first assignment then also signals that through
+        // `last_insert_id(…)`. Its argument depends on the row, because a constant would be evaluated before any row is read.
+        let kept = match set_index {
+            0 => format!("if(last_insert_id(1 + ifnull(length({first_key}), 0)) = 0, null, {old})"),
             _ => old,
         };
         format!("`{name}` = if({may_update}, {new}, {kept})")
     };
     let sets: Vec<String> = columns.updated().enumerate().map(set).collect();
+
     let names = list(&[&columns.keys[..], &columns.others].concat(), '`');
     format!(
         "insert into {table} ({names}) values {} on duplicate key update {}",

@@ -1,8 +1,8 @@
 //! When Sekali writes a column of a user's table.
 //!
 //! Every column of an effect has exactly one [`WritePolicy`]. Workers, `rebuild`, `import` and the reports all ask that policy,
-//! and never the configuration key from which it came. To add a policy, add a variant. The compiler then asks each question below
-//! about it, and the callers follow.
+//! and never the configuration key from which it came. To add a policy, add a variant. The compiler then makes you decide each method
+//! below for it, and the callers need no change.
 
 /// When Sekali writes a column.
 ///
@@ -46,8 +46,8 @@ impl WritePolicy {
         }
     }
 
-    /// Returns whether the column only gets a starting value. Whatever an existing row has there is right, so it is neither
-    /// compared with an event nor credited to one.
+    /// Returns whether the column only gets a starting value. Any value in an existing row is right, so that value is neither
+    /// compared with an event nor attributed to one.
     pub fn only_fills_new_row(self) -> bool {
         match self {
             Self::InsertOnly => true,

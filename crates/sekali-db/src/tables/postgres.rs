@@ -1,4 +1,4 @@
-//! PostgreSQL: all rows in one statement.
+//! Writes rows on PostgreSQL, all in one statement.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -37,6 +37,7 @@ impl<'w> PostgresWrite<'w> {
         if !rows.iter().all(ConvertedRow::is_whole) {
             return self.run_partial(db, &column_types, rows).await;
         }
+
         let rows = &rows.iter().collect::<Vec<_>>();
         let changed = bound(&self.text(&names, &column_types)?, names.len(), rows)
             .execute(&mut *db)
@@ -46,7 +47,8 @@ impl<'w> PostgresWrite<'w> {
         if changed_all || !self.uses_guard {
             return Ok(WriteOutcome::ALL_WRITTEN);
         }
-        // A delete may also have found no row.
+
+        // An upsert skips a row only because of the guard. A delete may also have found no row.
         let exists =
             self.write.kind.inserts() || self.any_row_exists(db, &column_types, rows).await?;
         Ok(if exists {
@@ -78,15 +80,18 @@ impl<'w> PostgresWrite<'w> {
         columns.keys.iter().chain(others).collect()
     }
 
+    /// Builds the statement that upserts or deletes whole rows.
     fn text(&self, names: &[&String], types: &HashMap<String, String>) -> Result<String, DbError> {
         let columns = &self.write.columns;
-        let (table, keys) = (quoted(&columns.table, '"'), &names[..columns.keys.len()]);
+        let table = quoted(&columns.table, '"');
+        let keys = &names[..columns.keys.len()];
         let rows = rows_of(names.len());
         let version = columns
             .version
             .as_ref()
             .filter(|_| self.uses_guard)
             .map(|name| quoted(name, '"'));
+
         if self.write.kind.deletes() {
             let guard = match (&version, names.last()) {
                 (Some(version), Some(name)) => {
@@ -100,6 +105,7 @@ impl<'w> PostgresWrite<'w> {
                 "delete from {table} using {rows} where {matching}{guard}"
             ));
         }
+
         let values: Result<Vec<String>, DbError> = names
             .iter()
             .enumerate()
@@ -112,6 +118,7 @@ impl<'w> PostgresWrite<'w> {
             values?.join(", "),
             list(&columns.keys, '"')
         );
+
         let set = |(_, name): (usize, &String)| format!("{0} = excluded.{0}", quoted(name, '"'));
         let sets: Vec<String> = columns.updated().map(set).collect();
         if sets.is_empty() {
@@ -145,6 +152,7 @@ impl<'w> PostgresWrite<'w> {
             rows_of(keys),
             self.matching(&types)?
         );
+
         let mut found = vec![None; rows.len()];
         for result in bound(&sql, keys, rows).fetch_all(db).await? {
             let number =
@@ -169,6 +177,7 @@ impl<'w> PostgresWrite<'w> {
         Ok(bound(&sql, keys, rows).fetch_optional(db).await?.is_some())
     }
 
+    /// Builds the condition that joins the table with the bound rows by key.
     fn matching(&self, types: &HashMap<String, String>) -> Result<String, DbError> {
         let table = quoted(&self.write.columns.table, '"');
         let pair = |(index, name): (usize, &String)| {
@@ -219,11 +228,12 @@ pub(super) fn cast(text: &str, kind: &str) -> String {
     }
 }
 
+/// Builds the table expression `webhook_rows`, which has the bound rows with `width` text columns and their `number`.
 fn rows_of(width: usize) -> String {
     let arrays: Vec<String> = (1..=width)
         .map(|number| {
             if number == 1 {
-                // Hides the length from the planner. For a short array it would otherwise make a new plan every time.
+                // The `select` hides the array's length from the planner, which would otherwise plan again for each short array.
                 "(select $1::text[])".to_owned()
             } else {
                 format!("${number}::text[]")
@@ -238,6 +248,7 @@ fn rows_of(width: usize) -> String {
     )
 }
 
+/// Creates a query, and binds the first `width` columns of the rows as arrays of text.
 fn bound<'q>(
     sql: &str,
     width: usize,

@@ -7,14 +7,14 @@ use crate::convert::{Cell, Likeness};
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::{Conn, Row, Transaction};
 
-/// Longer values are cut.
+/// Longer values are truncated.
 const MAX_CHARS: usize = 2_000;
 
 /// Reads the columns of `write` from the row that has the key of `expected`.
 pub struct ReadRow {
     /// Names the table and its columns.
     pub write: TableWriter,
-    /// A cell for each column, keys first. It is [`Cell::KeepDuration`] if the value is unknown.
+    /// A cell for each column, keys first. It is [`Cell::Keep`] if the value is unknown.
     pub expected: Vec<Cell>,
     /// The UTC offset to assume for times that have none.
     pub time_offset: Option<String>,
@@ -23,7 +23,7 @@ pub struct ReadRow {
 /// A value in a user's table.
 pub struct StoredValue {
     pub text: Option<String>,
-    /// Whether it is certainly not the expected value.
+    /// Whether the value certainly differs from the expected one.
     pub differs: bool,
 }
 
@@ -47,10 +47,12 @@ impl Transaction for ReadRow {
                 .step(Self::STEP)?;
         }
         let expected = expected.map_err(|problem| Error::Conflict { problem })?;
+
         let texts = write
             .select_texts(conn, &expected, Some(MAX_CHARS))
             .await
             .step(Self::STEP)?;
+
         let value = |(index, text): (usize, Option<String>)| match text {
             Some(text) if text.chars().count() >= MAX_CHARS => StoredValue {
                 text: Some(text + "…"),
@@ -66,7 +68,7 @@ impl Transaction for ReadRow {
 }
 
 impl TableWriter {
-    /// Reads its columns as text, from the row that has the key of `row`.
+    /// Reads the written columns as text, from the row that has the key of `row`.
     pub async fn read_texts(
         &self,
         conn: &mut Conn<'_>,
@@ -154,7 +156,7 @@ pub(super) fn as_text(conn: &Conn<'_>, column: &str) -> String {
     format!("cast(t.{} as {text})", quoted(column, quote(conn)))
 }
 
-/// Returns a row's values. The application may have stored bytes that are no text. Such a value is read as `\u{fffd}`.
+/// Returns a row's values. The application may have stored bytes that are not valid text. Such a value is read as `\u{fffd}`.
 #[expect(clippy::disallowed_methods, reason = "the columns are the user's")]
 pub(super) fn texts(row: &Row<'_>) -> Vec<Option<String>> {
     let text = |index| {

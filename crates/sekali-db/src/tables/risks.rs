@@ -8,13 +8,14 @@ use super::{RowFinder, WrittenColumns, list, quoted, vendor};
 use crate::error::DbError;
 use crate::{ColumnType, Conn, Value};
 
-/// Returns the role if row-level security applies to it and no policy gives it every row.
+/// Selects the role's name if row-level security applies to the role, and no policy gives it access to every row.
 const HIDDEN_FROM: &str = "select quote_ident(current_user) from pg_class c \
     where c.oid = to_regclass(?) and row_security_active(c.oid) and ( \
     select bool_and(p.polpermissive) and bool_or(p.polcmd = '*' and pg_get_expr(p.polqual, c.oid) = 'true' \
     and coalesce(pg_get_expr(p.polwithcheck, c.oid), 'true') = 'true') from pg_policy p where p.polrelid = c.oid \
     and exists (select from unnest(p.polroles) r where r = 0 or pg_has_role(r, 'usage'))) is not true";
 
+/// Warns if PostgreSQL's row-level security may hide rows of a table from the role.
 pub(super) async fn row_security(
     conn: &mut Conn<'_>,
     table: &str,
@@ -28,13 +29,15 @@ pub(super) async fn row_security(
         .await?;
     Ok(role.map(|role| {
         let message = format!(
-            "row-level security may hide rows of {table} from the role {role}, so that writes fail and deletes do nothing; \
+            "row-level security may hide rows of {table} from the role {role}, so that writes \
+             fail and deletes do nothing; \
              run: create policy sekali on {name} to {role} using (true) with check (true);"
         );
         Warning::new(WarningCode::RowSecurity, message)
     }))
 }
 
+/// Warns if the table has no unique index on an upsert's key, or has required columns that the upsert does not fill.
 pub(super) async fn of_upsert(
     conn: &mut Conn<'_>,
     written: &WrittenColumns,
@@ -57,6 +60,7 @@ fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Op
         table: name, keys, ..
     } = written;
     let is_mysql = matches!(conn, Conn::MySql { .. });
+
     // `on conflict` needs exactly the key's columns. MySQL finds the row by any part of them that is unique.
     let usable = table
         .unique
@@ -70,6 +74,7 @@ fn no_unique_key(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Op
         Some(false) => "only a partial, deferrable or invalid unique index",
         None => "no unique index",
     };
+
     let (quote, result) = if is_mysql {
         ('`', "each event adds another row")
     } else {
@@ -108,7 +113,7 @@ fn unfilled(conn: &Conn<'_>, table: &Table, written: &WrittenColumns) -> Vec<War
     warnings
 }
 
-/// Says how a required column gets a value in a new row. It never advises NULL, which would turn `credits + 100` into NULL.
+/// Returns advice on how to fill a required column in a new row. It never advises NULL, which would turn `credits + 100` into NULL.
 fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
     let name = &column.name;
     let Some(start) = column.starting_value() else {
@@ -119,6 +124,7 @@ fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
     let setting = format!(
         "map it if events may overwrite it, or write columns.{name} = {{ from = {start:?}, insert_only = true }}"
     );
+
     let default = match (start, conn) {
         (_, Conn::Sqlite { .. }) | ("uuid:v4", _) => return setting,
         // MySQL gives these types a default only if the whole column is declared again.
@@ -134,12 +140,13 @@ fn remedy(conn: &Conn<'_>, table: &str, column: &TableColumn) -> String {
         ("literal:false", _) => "false".to_owned(),
         (literal, _) => format!("'{}'", literal.trim_start_matches("literal:")),
     };
+
     let quote = super::quote(conn);
     let (table, name) = (quoted(table, quote), quoted(name, quote));
     format!("{setting}, or run: alter table {table} alter {name} set default {default};")
 }
 
-/// Returns why a lookup cannot work although the database accepts its query. A missing table is left to that query.
+/// Returns why a lookup cannot work although the database accepts its query. The check of that query reports a missing table.
 pub(super) async fn unusable_lookup(
     conn: &mut Conn<'_>,
     finder: &RowFinder,
@@ -156,12 +163,14 @@ pub(super) async fn unusable_lookup(
             .iter()
             .find(|column| column.is_named(name, vendor(conn)))
     };
+
     let (quote, by) = (super::quote(conn), &keys[0]);
     // A partial index, such as Rails' `where stripe_id is not null`, still makes the value unique.
     let is_unique = table
         .unique
         .iter()
         .any(|index| matches!(&index.columns[..], [only] if only.eq_ignore_ascii_case(by)));
+
     Ok(if column(by).is_some() && !is_unique && !table.is_view {
         Some(format!(
             "a lookup needs a unique index on {name}.{by}, or it could find the wrong row; run: create unique index {}_{by}_sekali on {} ({});",

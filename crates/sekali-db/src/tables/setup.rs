@@ -72,10 +72,12 @@ impl CheckAll {
                 .step(Self::STEP)?;
             setup.run(conn).await?;
         }
+
         let mut found = Vec::with_capacity(self.checks.len());
         for check in &self.checks {
             found.push(check.warnings(conn).await?);
         }
+
         if self.setup.is_some() {
             conn.script(ROLL_BACK).await.step(Self::STEP)?;
         }

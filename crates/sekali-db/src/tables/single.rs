@@ -19,7 +19,7 @@ pub(super) struct SingleRow<'w> {
 }
 
 impl SingleRow<'_> {
-    /// Updates or deletes the row if it exists. `None` if there is nothing to set.
+    /// Builds the statement that updates or deletes the row if it exists. Returns `None` if there is nothing to set.
     pub(super) fn change<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         let (columns, table) = (&self.write.columns, self.table());
         let (mut sql, mut values) = match self.write.kind {
@@ -64,6 +64,7 @@ impl SingleRow<'_> {
         })
     }
 
+    /// Builds the query that checks whether the row exists.
     pub(super) fn find<'r>(self, row: &'r ConvertedRow<'_>) -> BoundStatement<'r> {
         let keys = equal(&self.write.columns.keys, self.quote, " and ");
         (
@@ -72,7 +73,7 @@ impl SingleRow<'_> {
         )
     }
 
-    /// `None` if the row is not to be inserted.
+    /// Builds the statement that inserts the row. Returns `None` if the row must not be inserted.
     pub(super) fn insert<'r>(self, row: &'r ConvertedRow<'_>) -> Option<BoundStatement<'r>> {
         if row.must_exist || !self.write.kind.inserts() {
             return None;

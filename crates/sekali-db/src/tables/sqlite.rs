@@ -42,6 +42,8 @@ impl SqliteWrites {
         for (name, value) in write.columns.names().zip(&values) {
             expect_exact(conn, write.table(), name, *value).await?;
         }
+
+        // `changed` is `None` if a partial row has nothing to set, so that no statement runs.
         let single = SingleRow {
             write,
             quote: '"',
@@ -66,6 +68,8 @@ impl SqliteWrites {
         if changed > Some(0) {
             return Ok(WriteOutcome::ALL_WRITTEN);
         }
+
+        // No row was changed. If the row exists, either the version guard blocked the write or there was nothing to change.
         let (find, key) = single.find(row);
         if conn.fetch_one(&find, &key, |_| Ok(())).await?.is_some() {
             return Ok(if uses_guard && changed.is_some() {
@@ -74,6 +78,8 @@ impl SqliteWrites {
                 WriteOutcome::ALL_WRITTEN
             });
         }
+
+        // The row is absent. A partial row has only been tried as an update, so it may still have to be inserted.
         if let Some((sql, values)) = single.insert(row).filter(|_| !row.is_whole()) {
             conn.execute(&sql, &values).await?;
         }
@@ -83,7 +89,9 @@ impl SqliteWrites {
     }
 }
 
-/// SQLite has no `set column = default`. In a default it also reads a name as text, which it does not in an expression.
+/// Turns a column's default into an expression, because SQLite has no `set column = default`.
+///
+/// In a default, SQLite reads a bare or double-quoted name as text. In an expression it would be a column, so it is quoted here.
 fn expression(default: &str) -> String {
     const KEYWORDS: [&str; 6] = [
         "null",

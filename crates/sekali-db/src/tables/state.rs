@@ -20,7 +20,7 @@ pub struct StateColumn {
 }
 
 impl StateColumn {
-    /// `value_sources` has the value source of each key column, then that of the state.
+    /// Creates the description of a state column. `value_sources` has the value source of each key column, then that of the state.
     pub fn new(
         table: String,
         keys: Vec<String>,
@@ -44,7 +44,7 @@ impl StateColumn {
         &self.write.columns.table
     }
 
-    /// Returns a write with its key columns and the state column. It is never run.
+    /// Returns a write that has the key columns and the state column. The write is never run.
     pub fn write(&self) -> &TableWriter {
         &self.write
     }
@@ -115,7 +115,8 @@ impl StateChange<'_> {
 
     /// Writes the new state if it may follow the stored one, and returns whether it did.
     pub async fn change(&self, conn: &mut Conn<'_>, machine: &Machine) -> Result<bool, DbError> {
-        let (mut from, mut from_null) = (Vec::new(), false);
+        let mut from = Vec::new();
+        let mut from_null = false;
         for state in machine.before(self.to) {
             from_null |= state == machine.initial();
             from.extend(self.converted(state));
@@ -124,6 +125,7 @@ impl StateChange<'_> {
                 from.push(Cell::Text(state.to_owned()));
             }
         }
+
         let sql = StateDialect::of(conn, self.column)
             .await?
             .update(from.len(), from_null)?;

@@ -1,8 +1,8 @@
-//! Warns of unique indexes that the elements of a list violate while they change places.
+//! Warns about unique indexes that would be violated while two elements of a list swap their values.
 //!
-//! Rows are written one after the other. If A and B swap their positions, A gets the one that B still has. Only a constraint that
-//! PostgreSQL checks at the commit allows that. One that is merely `deferrable` is checked after each statement, and a list may take
-//! several.
+//! Rows are written one after the other. If A and B swap their positions, A gets the position that B still has. Only a constraint that
+//! PostgreSQL checks at the commit allows that. A constraint that is merely `deferrable` is checked after each statement, and a list may
+//! take several statements.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ const INDEXES: [&str; 3] = [
     left join pg_constraint c on c.conindid = i.indexrelid and c.conrelid = i.indrelid and c.contype in ('p', 'u')
     where i.indrelid = to_regclass(?) and i.indisunique and k.place <= i.indnkeyatts
     order by k.place",
-    // A generated column is MySQL's way to a partial index.
+    // MySQL has no partial indexes. Users emulate them with an index on a generated column.
     "select s.index_name as index_name, s.column_name as column_name, nullif(cast(c.generation_expression as char), '') as definition,
         cast(s.index_name = 'PRIMARY' as signed) as is_primary, cast(0 as signed) as is_constraint, cast(0 as signed) as is_deferred
     from information_schema.statistics s
@@ -49,7 +49,7 @@ const INDEXES: [&str; 3] = [
 /// A unique index.
 #[derive(Debug, Default)]
 struct SwapIndex {
-    /// An expression has an empty name.
+    /// The index's columns. An expression has an empty name.
     columns: Vec<String>,
     /// The SQL of its expressions and its condition. Empty if it has neither.
     definition: String,
@@ -68,10 +68,10 @@ impl SwapIndex {
     fn has(&self, column: &str) -> bool {
         self.columns
             .iter()
-            .any(|own| own.eq_ignore_ascii_case(column))
+            .any(|indexed| indexed.eq_ignore_ascii_case(column))
     }
 
-    /// Returns the first of these columns that decides a row's entry.
+    /// Returns the first of these columns that the index depends on, directly or through an expression or condition.
     fn depends_on<'c>(&self, columns: &'c [String]) -> Option<&'c String> {
         let is_in_definition = |column: &str| {
             self.definition
@@ -119,7 +119,7 @@ impl SwapIndex {
     }
 }
 
-/// Warns of each such index. `moving` has the columns that the list updates with a value of each element.
+/// Warns about each unique index that a swap would violate. `moving` has the columns that get a value of each element.
 pub(super) async fn collisions(
     conn: &mut Conn<'_>,
     written: &WrittenColumns,
@@ -127,8 +127,10 @@ pub(super) async fn collisions(
 ) -> Result<Vec<Warning>, DbError> {
     let table = &written.table;
     let indexes = read_indexes(conn, table).await?;
-    // Two rows never agree in the key, or in a unique column that stays as it is, such as a generated id.
-    let tells_rows_apart = |index: &SwapIndex| {
+
+    // An index is safe if it includes columns in which two rows always differ. Those are the effect's key, or the columns of another
+    // unique index that the list does not change, such as a generated id.
+    let is_always_distinct = |index: &SwapIndex| {
         index.has_all(&written.keys)
             || indexes.values().any(|other| {
                 other.definition.is_empty()
@@ -136,11 +138,12 @@ pub(super) async fn collisions(
                     && index.has_all(&other.columns)
             })
     };
+
     let mut warnings = Vec::new();
     for (name, index) in &indexes {
         if let Some(column) = index.depends_on(moving)
             && !index.is_deferred
-            && !tells_rows_apart(index)
+            && !is_always_distinct(index)
         {
             let message = format!(
                 "{table} has {}, so if two elements of the list swap their {column}, none of the event's effects is \

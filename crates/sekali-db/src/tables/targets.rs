@@ -12,11 +12,11 @@ use crate::convert::{Cell, ColumnType, Conversion, Converter, Likeness, Vendor, 
 use crate::error::DbError;
 use crate::{Conn, Value};
 
-/// How long a description is used. A [`TableWatch`](super::TableWatch) ends it sooner, but commands have none, and it does not
-/// see every new index.
+/// How long a table's description is cached. A [`TableWatch`](super::TableWatch) invalidates it as soon as the table changes. But
+/// commands have no watch, and a watch does not see every new index.
 const CACHE_TTL: Duration = Duration::from_secs(10);
 
-/// When the reading of a description began.
+/// The time and the epoch at which the reading of a table's description began.
 #[derive(Clone, Copy, Debug)]
 struct ReadAt {
     instant: Instant,
@@ -40,20 +40,20 @@ impl ReadAt {
 #[derive(Debug, PartialEq, Eq)]
 struct TargetColumn {
     name: String,
-    /// Where its value comes from.
+    /// Where the column's value comes from.
     value_source: String,
     declared: String,
     column_type: ColumnType,
-    /// Whether rows are found by it.
+    /// Whether the column is part of the write's key.
     is_key: bool,
     is_nullable: bool,
-    /// Whether a new row needs a value for it.
+    /// Whether a new row needs a value for the column.
     is_required: bool,
-    /// Its default, as SQL.
+    /// The column's default, as SQL.
     default: Option<String>,
-    /// Whether it is optional in the effect and `not null` with a default in the table.
+    /// Whether the default replaces a null. It does if the column is optional in the effect, and `not null` with a default in the table.
     replaces_null: bool,
-    /// Whether it gets a Unix time as text, although SQLite would take the number.
+    /// Whether a Unix time is converted to text, although SQLite would accept the number.
     spells_time: bool,
 }
 
@@ -68,6 +68,7 @@ impl TargetColumn {
         } else {
             converter.convert(cell, &self.column_type)
         };
+
         match conversion {
             // A required column has no default to reset to.
             _ if *cell == Cell::Default && self.is_required => Conversion::Becomes(Cell::Keep),
@@ -90,7 +91,7 @@ impl TargetColumn {
         )
     }
 
-    /// Returns whether its type and name say that it holds amounts such as 19.99.
+    /// Returns whether the column's type and name suggest that it holds amounts such as 19.99.
     fn holds_main_units(&self) -> bool {
         let name = self.name.to_ascii_lowercase();
         self.column_type.has_decimals(&self.declared)
@@ -98,37 +99,35 @@ impl TargetColumn {
             && !name.contains("minor")
     }
 
-    /// Returns `None` if the sample has no type.
+    /// Returns whether the column refuses every value like the sample, or `None` if the sample has no type.
     fn never_accepts(&self, converter: Converter<'_>, sample: &ExpectedValue) -> Option<bool> {
         let (ExpectedValue::Constant(cell) | ExpectedValue::Like(cell)) = sample else {
             return None;
         };
-        Some(
-            match (
-                &self.column_type,
-                converter.convert(cell, &self.column_type),
-            ) {
-                // The sample is only an example. A real value may be shorter, or a valid enum label.
-                (ColumnType::Text { .. } | ColumnType::Enum(_), _)
-                    if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
-                {
-                    false
-                }
-                (ColumnType::Enum(labels), Conversion::Doubtful) => !labels.iter().any(|label| {
-                    cell.to_text()
-                        .is_some_and(|text| text.eq_ignore_ascii_case(label))
-                }),
-                (
-                    ColumnType::Integer(_)
-                    | ColumnType::Number { .. }
-                    | ColumnType::Boolean
-                    | ColumnType::Flag(_),
-                    Conversion::Doubtful,
-                )
-                | (_, Conversion::Refused(_)) => true,
-                _ => false,
-            },
-        )
+
+        let conversion = converter.convert(cell, &self.column_type);
+        let is_never_accepted = match (&self.column_type, conversion) {
+            // The sample is only an example. A real value may be shorter, or a valid enum label.
+            (ColumnType::Text { .. } | ColumnType::Enum(_), _)
+                if matches!(sample, ExpectedValue::Like(Cell::Text(_) | Cell::Int(_))) =>
+            {
+                false
+            }
+            (ColumnType::Enum(labels), Conversion::Doubtful) => !labels.iter().any(|label| {
+                cell.to_text()
+                    .is_some_and(|text| text.eq_ignore_ascii_case(label))
+            }),
+            (
+                ColumnType::Integer(_)
+                | ColumnType::Number { .. }
+                | ColumnType::Boolean
+                | ColumnType::Flag(_),
+                Conversion::Doubtful,
+            )
+            | (_, Conversion::Refused(_)) => true,
+            _ => false,
+        };
+        Some(is_never_accepted)
     }
 }
 
@@ -143,11 +142,11 @@ pub enum ExpectedValue {
     MinorUnits,
 }
 
-/// The targets of a write, in the order of a row's values.
+/// The columns that a write fills, in the order of a row's values.
 #[derive(Debug)]
 struct TargetColumns {
     columns: Vec<TargetColumn>,
-    /// The other columns that a new row needs a value for.
+    /// The columns that a new row needs a value for, and that the write does not fill.
     unfilled: Vec<String>,
     read_at: ReadAt,
 }
@@ -176,14 +175,14 @@ impl TargetCache {
     }
 }
 
-/// Spells the values of a write's columns, so that equal values are equal text.
+/// Normalises the values of a write's columns, so that equal values have equal text.
 pub struct KeySpeller<'o> {
     targets: Arc<TargetColumns>,
     converter: Converter<'o>,
 }
 
 impl KeySpeller<'_> {
-    /// Returns the spelling of a value in the column with this index, or `None` for null.
+    /// Returns the canonical text of a value in the column with this index, or `None` for null.
     pub fn spell(&self, column: usize, cell: &Cell) -> Option<String> {
         self.converter
             .spell(cell, &self.targets.columns[column].column_type)
@@ -196,10 +195,10 @@ impl KeySpeller<'_> {
 
     /// Returns whether the column with this index takes only numbers, times or booleans.
     pub fn refuses_words(&self, column: usize) -> bool {
-        let own = &self.targets.columns[column].column_type;
-        own.is_numeric()
+        let column_type = &self.targets.columns[column].column_type;
+        column_type.is_numeric()
             || matches!(
-                own,
+                column_type,
                 ColumnType::Boolean
                     | ColumnType::Flag(_)
                     | ColumnType::Date
@@ -213,14 +212,14 @@ impl KeySpeller<'_> {
     }
 }
 
-/// A row whose values suit their columns.
+/// A row whose values are converted to the types of their columns.
 pub struct ConvertedRow<'c> {
     targets: Arc<TargetColumns>,
     received: Cow<'c, [Cell]>,
     conversions: Vec<Conversion>,
-    /// Whether it only updates an existing row. The outcome of the write says if there is none.
+    /// Whether the write only updates an existing row. If there is none, the write's outcome reports the row as absent.
     pub must_exist: bool,
-    /// Whether its version is only checked, and not written.
+    /// Whether the row's version is only checked, and not written.
     pub keeps_version: bool,
 }
 
@@ -309,7 +308,7 @@ impl<'c> ConvertedRow<'c> {
             .unwrap_or("null")
     }
 
-    /// Names the columns that a new row needs and this one lacks.
+    /// Lists the columns that a new row needs and this row lacks.
     pub fn lacking(&self) -> impl Iterator<Item = &str> {
         self.targets
             .columns
@@ -333,12 +332,12 @@ impl<'c> ConvertedRow<'c> {
         !self.must_exist && self.lacking().next().is_none()
     }
 
-    /// Returns whether a plain upsert writes it.
+    /// Returns whether a plain upsert can write the row: it may be inserted, and has a value for each of the write's columns.
     pub(super) fn is_whole(&self) -> bool {
         self.is_insertable() && self.cells().all(Cell::is_value)
     }
 
-    /// Describes its key, for messages.
+    /// Describes the row's key, for messages.
     pub fn describe_key(&self) -> String {
         let keys = self.columns().filter(|((target, _), _)| target.is_key);
         let pairs: Vec<String> = keys
@@ -347,7 +346,7 @@ impl<'c> ConvertedRow<'c> {
         pairs.join(" and ")
     }
 
-    /// Returns whether a database's message may be about one of its values.
+    /// Returns whether a database's message may be about one of the row's doubtful values.
     pub fn is_quoted_in(&self, message: &str) -> bool {
         self.columns().any(|((_, cell), conversion)| {
             *conversion == Conversion::Doubtful
@@ -365,19 +364,23 @@ impl<'c> ConvertedRow<'c> {
                 explained = explained.replace(&format!("'{converted}'"), &cell.to_string());
             }
         }
-        [vec![explained], self.suspects(message)]
+        [vec![explained], self.likely_causes(message)]
             .concat()
             .join("; ")
     }
 
-    /// Describes the values that may have caused the error.
-    fn suspects(&self, message: &str) -> Vec<String> {
+    /// Describes the values that may have caused an error.
+    ///
+    /// These are the values whose column the message quotes, and the doubtful values that it quotes. If there are none, all doubtful
+    /// values are described.
+    fn likely_causes(&self, message: &str) -> Vec<String> {
         let quoted: Vec<&str> = message.split(['\'', '"', '`']).collect();
         let is_doubtful = |target: &TargetColumn, conversion: &Conversion| {
             *conversion == Conversion::Doubtful
                 || matches!(target.column_type, ColumnType::Array(_))
         };
-        let mut suspects: Vec<_> = self
+
+        let mut candidates: Vec<_> = self
             .columns()
             .filter(|((target, cell), conversion)| {
                 quoted.contains(&&*target.name)
@@ -385,13 +388,14 @@ impl<'c> ConvertedRow<'c> {
                         && cell.to_text().is_some_and(|text| quoted.contains(&&*text)))
             })
             .collect();
-        if suspects.is_empty() {
-            suspects.extend(
+        if candidates.is_empty() {
+            candidates.extend(
                 self.columns()
                     .filter(|((target, _), conversion)| is_doubtful(target, conversion)),
             );
         }
-        suspects
+
+        candidates
             .iter()
             .map(|((target, cell), _)| target.describe(cell))
             .collect()
@@ -428,7 +432,8 @@ impl TableWriter {
         self.confirm(conn, row, converter).await
     }
 
-    /// Converts a row again if one of its values is refused. A refusal is final, so it is never based on cached types.
+    /// Converts a row again with freshly read types, if one of its values is refused. A refusal is final, so it must not be based on
+    /// cached types.
     async fn confirm(
         &self,
         conn: &mut Conn<'_>,
@@ -438,6 +443,7 @@ impl TableWriter {
         if row.check().is_ok() {
             return Ok(Ok(()));
         }
+
         let fresh = self.refresh(conn).await?;
         *row = ConvertedRow {
             must_exist: row.must_exist,
@@ -452,7 +458,7 @@ impl TableWriter {
         Ok(row.check())
     }
 
-    /// Returns what spells the values of its columns.
+    /// Returns a [`KeySpeller`] for the write's columns.
     pub async fn speller<'o>(
         &self,
         conn: &mut Conn<'_>,
@@ -472,7 +478,7 @@ impl TableWriter {
         })
     }
 
-    /// Returns the description of its table, which is empty if there is no such table.
+    /// Returns the description of the write's table. The description is empty if there is no such table.
     pub async fn described_table(&self, conn: &mut Conn<'_>) -> Result<Arc<Table>, DbError> {
         let cached = self.targets.table().clone();
         if let Some((table, _)) = cached.filter(|(_, read_at)| read_at.is_current()) {
@@ -510,6 +516,7 @@ impl TableWriter {
             vendor: vendor(conn),
             time_offset: None,
         };
+
         let mut warnings = Vec::new();
         for (target, samples) in self.read_targets(conn).await?.columns.iter().zip(samples) {
             let from = &target.value_source;
@@ -517,6 +524,7 @@ impl TableWriter {
                 "{}.{} ({})",
                 self.columns.table, target.name, target.declared
             );
+
             if target.holds_main_units()
                 && samples
                     .iter()
@@ -527,6 +535,7 @@ impl TableWriter {
                 );
                 warnings.push(Warning::new(WarningCode::WrongUnits, message));
             }
+
             let refusals: Vec<bool> = samples
                 .iter()
                 .filter_map(|sample| target.never_accepts(converter, sample))
@@ -545,9 +554,11 @@ impl TableWriter {
     }
 
     async fn read_targets(&self, conn: &mut Conn<'_>) -> Result<TargetColumns, DbError> {
-        let (written, vendor) = (&self.columns, vendor(conn));
+        let written = &self.columns;
+        let vendor = vendor(conn);
         let read_at = ReadAt::now();
         let existing = read_columns(conn, &written.table).await?;
+
         // The database reports a missing column when the row is written.
         let missing = TableColumn::default();
         let target = |(name, value_source): (&String, &String)| {
@@ -581,6 +592,7 @@ impl TableWriter {
                     && column.default.is_some(),
             }
         };
+
         Ok(TargetColumns {
             columns: written
                 .names()

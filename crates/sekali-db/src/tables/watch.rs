@@ -1,7 +1,8 @@
 //! Notices that users' tables were altered, so that no value is converted by a type that is out of date.
 //!
 //! Types are cached, because reading them costs more than a write. A transaction therefore compares a cheap signature of
-//! each table with the last one. It does so after its writes: their locks keep the table from changing before the commit.
+//! each table with the last known signature. It does that after its writes, because their locks keep the table from changing before
+//! the commit.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,16 +14,18 @@ use super::quoted;
 use crate::Conn;
 use crate::error::{DbError, DbErrorKind};
 
-/// Rises whenever a table has changed. Every effect has caches of its own, and one number reaches all of them.
+/// A counter that rises whenever a table has changed. Every effect has its own caches, and this one number invalidates them all.
 static EPOCH: AtomicU64 = AtomicU64::new(0);
 
-/// Returns the number that a cache must store before it reads a table's types. They are valid while it stays the same.
+/// Returns the current epoch. A cache stores it before reading a table's types, which are valid while the epoch stays the same.
 pub(crate) fn epoch() -> u64 {
     EPOCH.load(Ordering::Acquire)
 }
 
-/// Any change to a column writes a new version of its row in `pg_attribute`. The inner `select` hides how short the list is.
-/// Otherwise the server would plan the query again each time, which takes five times as long as running it.
+/// Selects the signature of each table. Any change to a column writes a new version of its row in `pg_attribute`, with a new `xmin`.
+///
+/// The inner `select` hides from the planner how short the list of tables is. Otherwise the server would plan the query again each
+/// time, which takes five times as long as running it.
 const POSTGRES: &str = "select (select string_agg(a.attrelid || '.' || a.xmin, ',' order by a.attnum) from pg_attribute a \
     where a.attrelid = to_regclass(t.name) and a.attnum > 0) \
     from unnest(string_to_array((select ?::text), ' ')) with ordinality t (name, place) order by t.place";
@@ -63,7 +66,9 @@ impl TableWatch {
             self.refresh(conn, tables).await?;
         }
         let begun = self.changes();
-        // MySQL keeps the types that it first derived for a statement's parameters. It would go on comparing `007` as a number.
+
+        // MySQL keeps the types that it first derived for a statement's parameters. If a column has changed from a number to text,
+        // the statement would go on comparing `007` as a number. So prepared statements are dropped in each new epoch.
         if let Conn::MySql { db, wire } = conn
             && let Some(prepared_in) = wire.prepared_in
             && let now = epoch()
@@ -81,10 +86,11 @@ impl TableWatch {
         tables: &BTreeSet<&str>,
         begun: u64,
     ) -> Result<(), DbError> {
-        // SQLite's writer has locked the whole file since the beginning.
+        // On SQLite, the writer has locked the whole file since the transaction began.
         if conn.is_local() {
             return Ok(());
         }
+
         self.refresh(conn, tables).await?;
         if self.changes() == begun {
             Ok(())
@@ -103,6 +109,7 @@ impl TableWatch {
             return Ok(());
         }
         let signatures = read_signatures(conn, tables).await?;
+
         let mut known = self.lock();
         for (table, signature) in tables.iter().zip(signatures) {
             if known.by_table.get(*table) != Some(&signature) {
@@ -155,7 +162,7 @@ pub(super) async fn reload_sqlite_schema(conn: &mut Conn<'_>) -> Result<(), DbEr
         .map(drop)
 }
 
-/// Returns the definition without the table's options, one of which is the next `auto_increment`.
+/// Returns a table's definition as its signature. The table's options are left out, because they include the next `auto_increment`.
 async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<String>, DbError> {
     match conn
         .text_rows(&format!("show create table {}", quoted(table, '`')))
@@ -169,7 +176,7 @@ async fn mysql_signature(conn: &mut Conn<'_>, table: &str) -> Result<Option<Stri
                     .to_owned()
             }))
         }
-        // A role that has privileges on single columns may still list those.
+        // A role with privileges only on single columns may not show the table, but may still list those columns.
         Err(error) if error.kind() == DbErrorKind::Forbidden => {
             let columns = super::read_columns(conn, table).await?;
             Ok(Some(format!("{columns:?}")))

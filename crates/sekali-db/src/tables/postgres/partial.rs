@@ -1,7 +1,7 @@
-//! Rows that lack different columns: one update for all of them, and one insert for those that are absent.
+//! Writes partial rows, which may each lack different columns. One update runs for all rows, and one insert for those that are absent.
 //!
-//! Each row has a mask with a letter for each column: `v` for its value, `d` for its default, `k` to keep what it has. So the
-//! statements are the same whatever the rows lack, and are planned once.
+//! Each row has a mask with a letter for each column: `v` writes the row's value, `d` the column's default, and `k` keeps the stored
+//! value. So the statements are the same whatever the rows lack, and are planned only once.
 
 use std::collections::{HashMap, HashSet};
 
@@ -27,6 +27,7 @@ impl PostgresWrite<'_> {
         if self.is_blocked_by_guard(db, types, &incomplete).await? {
             return Ok(WriteOutcome::BlockedByGuard);
         }
+
         // A trigger may fill what a row lacks, so the database decides whether it can be inserted.
         let (missed, absent): (Vec<_>, Vec<_>) = new
             .into_iter()
@@ -36,6 +37,7 @@ impl PostgresWrite<'_> {
         if self.insert(db, types, &absent).await? == absent.len() as u64 {
             return Ok(done);
         }
+
         // A row exists after all: the version guard blocked its update, or another session has just inserted it.
         let untouched = self.update(db, types, &absent).await?;
         Ok(if self.is_blocked_by_guard(db, types, &untouched).await? {
@@ -63,12 +65,12 @@ impl PostgresWrite<'_> {
         types: &TypesByColumn,
         rows: &[&'r ConvertedRow<'c>],
     ) -> Result<Vec<&'r ConvertedRow<'c>>, DbError> {
-        let (columns, names) = (&self.write.columns, self.names());
-        let (table, bound_rows, matching) = (
-            quoted(&columns.table, '"'),
-            rows_of(names.len() + 1),
-            self.matching(types)?,
-        );
+        let columns = &self.write.columns;
+        let names = self.names();
+        let table = quoted(&columns.table, '"');
+        let bound_rows = rows_of(names.len() + 1);
+        let matching = self.matching(types)?;
+
         let mut sets = Vec::new();
         for (index, name) in columns.updated() {
             let kept = format!("when 'k' then {table}.\"{name}\"");
@@ -77,6 +79,7 @@ impl PostgresWrite<'_> {
                 self.by_mask(rows[0], index, &kept, types)?
             ));
         }
+
         let guard = match columns.version.as_ref().filter(|_| self.uses_guard) {
             Some(name) => format!(
                 " and ({table}.\"{name}\" > {}) is not true",
@@ -92,6 +95,7 @@ impl PostgresWrite<'_> {
                 "update {table} set {sets} from {bound_rows} where {matching}{guard} returning webhook_rows.number"
             )
         };
+
         let found = bound(&sql, names.len(), rows)
             .bind(self.masks(rows))
             .fetch_all(db)
@@ -107,7 +111,7 @@ impl PostgresWrite<'_> {
             .collect())
     }
 
-    /// Returns how many rows were inserted.
+    /// Inserts the rows that do not exist, and returns how many those were.
     pub(in crate::tables) async fn insert(
         &self,
         db: &mut PgConnection,
@@ -117,6 +121,7 @@ impl PostgresWrite<'_> {
         let Some(first) = rows.first() else {
             return Ok(0);
         };
+
         let columns = &self.write.columns;
         let names: Vec<String> = columns.names().cloned().collect();
         let values: Vec<String> = (0..names.len())
@@ -130,6 +135,7 @@ impl PostgresWrite<'_> {
             rows_of(names.len() + 1),
             list(&columns.keys, '"')
         );
+
         Ok(bound(&sql, names.len(), rows)
             .bind(self.masks(rows))
             .execute(db)
@@ -137,7 +143,8 @@ impl PostgresWrite<'_> {
             .rows_affected())
     }
 
-    /// Builds the expression for a column. The keyword `default` is not allowed inside one, so the catalogue's text is used.
+    /// Builds the expression that chooses a column's value by the mask. The keyword `default` is not allowed inside an expression, so
+    /// the default's SQL from the catalogue is used.
     fn by_mask(
         &self,
         row: &ConvertedRow<'_>,
