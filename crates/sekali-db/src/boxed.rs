@@ -1,7 +1,7 @@
-//! A [`Transaction`] without its type.
+//! A type-erased [`Transaction`].
 //!
-//! There are some two hundred kinds of transaction, and four backends. A backend that is generic over the transaction
-//! is compiled once for each kind. With this type it is compiled once, for a few allocations in each transaction.
+//! There are some two hundred kinds of transaction, and four backends. A backend that was generic over the transaction would be
+//! compiled once for each kind. With this type, each backend is compiled only once. The price is a few allocations per transaction.
 
 use std::any::Any;
 use std::time::Duration;
@@ -14,13 +14,14 @@ use crate::{Conn, StatementBatch, Transaction};
 /// The output of a [`BoxedTransaction`]. The code that boxed the transaction knows its type.
 pub(crate) type BoxedOutput = Box<dyn Any + Send>;
 
-/// What a backend runs. The fields are those of [`Transaction`].
+/// The transaction that a backend runs. The fields hold what the methods of [`Transaction`] return.
 pub(crate) struct BoxedTransaction {
     pub(crate) step: &'static str,
     pub(crate) within: Duration,
     pub(crate) statement_timeout: Duration,
     pub(crate) runs_only_own_statements: bool,
-    /// Whether it ends with a [`ForeignLock`](crate::ForeignLock) as its output, if it waits for one.
+    /// Whether the transaction is given up if it waits long for another session's lock. Its output is then the
+    /// [`ForeignLock`](crate::ForeignLock).
     pub(crate) gives_way_to_locks: bool,
     statements: Box<dyn BoxedStatements>,
 }

@@ -4,8 +4,11 @@
 //! described in [`super::rows`]. The methods are `async` for the networked databases. On SQLite they never yield, and
 //! run on the store's own thread.
 //!
-//! The drivers' futures are boxed. They are deeply nested, and the compiler would search them again for every
-//! transaction, to prove it `SendArgs`.
+//! On MySQL, a transaction can end without an error: a user's statement can commit it, and a cluster can roll it back. A savepoint
+//! at the start of the transaction detects both. The module `network::mysql` has the details.
+//!
+//! The drivers' futures are boxed. They are deeply nested, and the compiler would otherwise search them again for every
+//! transaction, to prove that the transaction's future is `Send`.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -136,6 +139,7 @@ impl Conn<'_> {
             Self::Postgres { wire, .. } => (wire, postgres::NOW),
             Self::MySql { wire, .. } => (wire, mysql::NOW),
         };
+
         match (wire.clock, wire.now) {
             (Clock::Manual(_), _) => Ok(wire.clock.now_ms()),
             (Clock::System, Some(now)) => Ok(now),
@@ -217,7 +221,7 @@ impl Conn<'_> {
         Ok(found)
     }
 
-    /// Runs a query and passes on each row. It is not generic, so all queries share its code.
+    /// Runs a query and calls `visit` with each row. This function is not generic, so all queries share its code.
     async fn visit_rows(
         &mut self,
         sql: &str,
@@ -318,6 +322,7 @@ impl Conn<'_> {
             self.script(sql).await?;
             return self.script(&path.for_both()).await;
         }
+
         self.script(sql).await?;
         match self {
             Self::MySql { db, .. } => mysql::script(db, savepoint!()).boxed().await,
@@ -344,12 +349,13 @@ impl Conn<'_> {
         self.expect_open().await
     }
 
-    /// Fails if the transaction has ended early. On MySQL, a user's statement can end it.
+    /// Fails if the transaction has ended early. On MySQL, a user's statement can commit it, which removes its savepoint.
     pub(crate) async fn expect_open(&mut self) -> Result<(), DbError> {
         const RENEW_SAVEPOINT: &str = concat!("release ", savepoint!(), "; ", savepoint!());
         let Self::MySql { db, .. } = self else {
             return Ok(());
         };
+
         match mysql::script(db, RENEW_SAVEPOINT).boxed().await {
             Err(error) if lacks_savepoint(&error) => Err(DbError::Committed),
             result => result,
@@ -397,7 +403,8 @@ async fn collect_output<E, R>(
     items: impl Stream<Item = sqlx::Result<Either<E, R>>> + Send,
     changed: fn(&E) -> u64,
 ) -> Result<QueryOutput<R>, DbError> {
-    let (mut output, mut items) = (QueryOutput::default(), pin!(items));
+    let mut output = QueryOutput::default();
+    let mut items = pin!(items);
     while let Some(item) = items.try_next().await? {
         match item {
             Either::Left(end) => output.changed += changed(&end),

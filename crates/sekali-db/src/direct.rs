@@ -18,7 +18,7 @@ use crate::{Conn, Database};
 /// How long a statement on SQLite waits for another process that writes.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A connection that runs statements as they are written. Each commits by itself.
+/// A connection that runs statements as they are written, in autocommit mode.
 pub struct DirectConnection {
     pub(crate) driver: DriverConnection,
     pub(crate) clock: Clock,
@@ -104,12 +104,15 @@ impl DirectConnection {
     }
 }
 
-/// Opens an existing file. A read-only connection could not remove the log that opening creates.
+/// Opens an existing file for reading and writing. A read-only connection could not remove the write-ahead log that opening creates.
 pub(crate) fn open_file(path: &Path) -> Result<Connection> {
     if !path.exists() {
-        let (what, name) = ("database", path.display().to_string());
-        return Err(Error::NotFound { what, name });
+        return Err(Error::NotFound {
+            what: "database",
+            name: path.display().to_string(),
+        });
     }
+
     let open = || {
         let db = Connection::open_with_flags(path, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
         db.busy_timeout(BUSY_TIMEOUT)?;

@@ -1,4 +1,6 @@
 //! The engine's errors, grouped by what the caller can do about them.
+//!
+//! Most variants of [`Error`] are not about databases. The type is in this crate because it holds the drivers' errors.
 
 use sekali_model::error::Failure;
 
@@ -41,7 +43,7 @@ pub enum Error {
         /// What was tried, as a sentence without its full stop.
         problem: String,
     },
-    /// Another worker took the event over; this one must not commit.
+    /// Another worker has taken the event over, so this worker must not commit.
     #[error("the lease on event {seq} was lost")]
     LostLease {
         /// The event's number in the inbox.
@@ -136,9 +138,9 @@ impl<T> StepContext<T> for Result<T, DbError> {
     }
 }
 
-/// A constraint that refused a write, as far as a stored error shows it.
+/// The kind of constraint that refused a write, as far as a stored error message shows it.
 ///
-/// Only the database's own words are stored, so this is a guess. Nothing may rely on it that a wrong guess would break.
+/// Only the text of the database's error is stored, so this is a guess. Do not use it for anything that a wrong guess would break.
 #[derive(Clone, Copy, Debug)]
 pub enum Violation {
     /// A row refers to one that does not exist, or is still referred to.
@@ -148,7 +150,7 @@ pub enum Violation {
 }
 
 impl Violation {
-    /// Returns whether an error has the English words of SQLite, PostgreSQL, MySQL or MariaDB for it.
+    /// Returns whether an error has the English words with which SQLite, PostgreSQL, MySQL or MariaDB report this violation.
     pub fn is_named_in(self, error: &str) -> bool {
         let error = error.to_ascii_lowercase();
         match self {

@@ -20,7 +20,7 @@ use crate::Database;
 use crate::error::{DbError, Error, Result, StepContext as _};
 use crate::network::driver::Driver;
 
-/// A row by its column names in lower case. A value is in its text form, unless it is binary.
+/// A row, keyed by its column names in lower case. A value is in its text form, unless it is binary.
 pub type TextRow = HashMap<String, Option<Vec<u8>>>;
 
 /// Runs a read-only query, and sends its rows until they end or the channel is closed.
@@ -56,6 +56,7 @@ fn from_sqlite(path: &Path, sql: &str, rows: &Sender<TextRow>) -> Result<(), DbE
         .into_iter()
         .map(str::to_lowercase)
         .collect();
+
     let mut result = statement.query([])?;
     while let Some(row) = result.next()? {
         let mut values = TextRow::new();
@@ -92,10 +93,12 @@ where
             DB::Connection::connect_with(&DB::tls_fallback(options, &error).ok_or(error)?).await?
         }
     };
+
     sqlx::raw_sql(read_only).execute(&mut db).await?;
-    // Preparing refuses a second statement, which could follow one that allows writes again.
+    // Preparing fails if the text has several statements. Otherwise the first could allow writes again, and the second could write.
     db.prepare(AssertSqlSafe(sql.clone()).into_sql_str())
         .await?;
+
     // A statement that is not prepared returns every type as text.
     let mut result = sqlx::raw_sql(AssertSqlSafe(sql)).fetch(&mut db);
     while let Some(row) = result.try_next().await? {

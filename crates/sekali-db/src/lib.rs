@@ -5,7 +5,14 @@
 //! but one other transaction may run after each of its transactions. Reads use separate connections. PostgreSQL and
 //! MySQL use connection pools, and retry a transaction that conflicts with another.
 //!
-//! Queries on Sekali's own tables belong in the crates above this one. Some of those have a form for each dialect.
+//! Three rules hold throughout:
+//!
+//! - Only this crate calls the database drivers. The exception is a Rust handler, which may borrow the driver's connection through
+//!   [`Conn`].
+//! - Every transaction on a server has a [deadline](Transaction::within). A connection is reused only after a clean end.
+//! - Every value that is written to a user's column, or compared with one, is converted by that column's type.
+//!
+//! Queries on Sekali's own tables belong in the crates above this one. Some of those queries have a form for each dialect.
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
 //! Programs depend on `sekali`.
@@ -83,7 +90,8 @@ pub use tables::{
 
 /// One unit of work against the database; it commits or rolls back as a whole.
 ///
-/// It may run more than once. After a conflict with another transaction, it is rolled back and retried.
+/// It may run more than once. After a conflict with another transaction, it is rolled back and retried. That is why [`Self::run`]
+/// takes `&self`.
 pub trait Transaction: Send + Sync + 'static {
     /// The result of the transaction.
     type Output: Send + 'static;
@@ -100,14 +108,16 @@ pub trait Transaction: Send + Sync + 'static {
         self.within()
     }
 
-    /// Returns whether Sekali wrote all of its statements, and none goes on after one has failed. On MySQL, such a
-    /// transaction cannot end unnoticed, so it takes fewer statements to begin and to commit.
+    /// Returns whether all statements are Sekali's own, and the transaction stops at the first one that fails.
+    ///
+    /// On a MySQL server that is not in a cluster, such a transaction cannot end unnoticed. It therefore skips the savepoint that
+    /// detects an early end, and takes fewer statements to begin and to commit.
     #[doc(hidden)]
     fn runs_only_own_statements(&self) -> bool {
         false
     }
 
-    /// Returns the user's statement batches that it runs, so that the session can install them first.
+    /// Returns the user's statement batches that the transaction runs, so that the session can install them first.
     fn statement_batches(&self) -> impl Iterator<Item = &StatementBatch> + Send {
         #[expect(deprecated, reason = "an older program may override it")]
         self.routines()
@@ -142,16 +152,17 @@ impl Database {
             "sqlite" => {
                 let path = rest.strip_prefix("//").unwrap_or(rest);
                 match path {
-                    "" => Err("the file path is missing; write it like sqlite:sekali.db".to_owned()),
+                    "" => {
+                        Err("the file path is missing; write it like sqlite:sekali.db".to_owned())
+                    }
                     path => Ok(Self::Sqlite(path.into())),
                 }
             }
             "postgres" | "postgresql" => Ok(Self::Postgres(url.to_owned())),
             "mysql" | "mariadb" => Ok(Self::MySql(url.to_owned())),
-            _ => Err(
-                "write it like sqlite:sekali.db, postgres://user@host/name or mysql://user@host/name"
-                    .to_owned(),
-            ),
+            _ => Err("write it like sqlite:sekali.db, postgres://user@host/name \
+                 or mysql://user@host/name"
+                .to_owned()),
         }
     }
 
@@ -196,6 +207,7 @@ impl fmt::Display for Database {
             Self::Sqlite(path) => return write!(f, "{}", path.display()),
             Self::Postgres(url) | Self::MySql(url) => url,
         };
+
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
         if query.contains('@') && !url.contains('@') {
             // The question mark may be part of a password.
@@ -240,10 +252,10 @@ enum Backend {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Priority {
     Admission,
-    /// Admission's pool, but the normal queue. On SQLite, admission's queue interrupts a slow effect.
+    /// A node's report. It uses admission's pool. On SQLite it uses the normal queue, since admission's would interrupt a slow effect.
     Report,
     Normal,
-    /// The normal pool. On SQLite, a reader's connection and no queue.
+    /// The normal pool. On SQLite, a read has its own connection and waits in no queue.
     Read,
 }
 
@@ -259,6 +271,7 @@ impl Store {
             return Err(Error::config("store.pooler", problem));
         }
         namespace::check_settings(&options)?;
+
         let backend = match &options.database {
             Database::Sqlite(path) => Backend::Sqlite(sqlite::SqliteStore::open(path, &options)?),
             Database::Postgres(url) => {
@@ -309,8 +322,9 @@ impl Store {
             .map(unboxed)
     }
 
-    /// Runs a transaction that writes, but rolls it back and returns the lock if it has to wait long for another session's.
-    /// That is a wait of about a second for a table, or any wait that ends in a timeout. Locks on Sekali's own tables do not count.
+    /// Runs a transaction that writes. If it has to wait long for another session's lock, it is rolled back and that lock is returned.
+    ///
+    /// A long wait is one of about a second for a table, or any wait that ends in a timeout. Locks on Sekali's own tables do not count.
     #[doc(hidden)]
     pub async fn write_unless_locked<T: Transaction>(
         &self,
@@ -369,7 +383,9 @@ impl Store {
             .map(unboxed)
     }
 
-    /// The future is boxed, because that of an `async fn` is compiled again in each crate that awaits it.
+    /// Runs a transaction on the store's backend.
+    ///
+    /// The future is boxed, because the future of an `async fn` is compiled again in each crate that awaits it.
     fn run_boxed(
         &self,
         transaction: BoxedTransaction,
@@ -405,7 +421,7 @@ impl Store {
         matches!(&self.inner.backend, Backend::MySql(store) if !store.is_cluster)
     }
 
-    /// Returns whether this node can notify others. It can behind a pooler too, and they may connect directly.
+    /// Returns whether this node can notify other nodes. That also works behind a pooler, and reaches nodes that connect directly.
     #[doc(hidden)]
     pub fn can_notify(&self) -> bool {
         matches!(self.inner.backend, Backend::Postgres(_))

@@ -31,12 +31,14 @@ impl Conn<'_> {
         matches!(self, Self::Sqlite { .. })
     }
 
-    /// Returns whether the role has a privilege, `select`, `insert` or `delete`, on one of Sekali's tables. Asking first
-    /// matters on PostgreSQL, where a refused statement aborts the transaction.
+    /// Returns whether the role has a privilege (`select`, `insert` or `delete`) on one of Sekali's tables.
+    ///
+    /// Callers ask first because on PostgreSQL a refused statement aborts the transaction. On MySQL, this function tries a statement
+    /// that matches no row.
     #[doc(hidden)]
     pub async fn may(&mut self, privilege: &str, table: &str) -> Result<bool, DbError> {
         const ON_POSTGRES: &str = "select has_table_privilege(?, ?)";
-        let nothing = match (&*self, privilege) {
+        let probe = match (&*self, privilege) {
             (Self::Sqlite { .. }, _) => return Ok(true),
             (Self::Postgres { .. }, _) => {
                 let may = self
@@ -50,16 +52,18 @@ impl Conn<'_> {
             (Self::MySql { .. }, "delete") => format!("delete from {table} where false"),
             (Self::MySql { .. }, _) => format!("select 1 from {table} where false"),
         };
-        match self.script(&nothing).await {
+
+        match self.script(&probe).await {
             Err(error) if error.kind() == DbErrorKind::Forbidden => Ok(false),
             result => result.map(|()| true),
         }
     }
 
-    /// Inserts no rows into one of Sekali's tables that has a column `source`. That fails if the role may not insert there.
+    /// Runs an insert of zero rows, which fails if the role may not insert. `table` is one of Sekali's and has a column `source`.
     #[doc(hidden)]
     pub async fn insert_nothing(&mut self, table: &str) -> Result<(), DbError> {
-        // MariaDB wants a value for each column without a default, even for no rows. PostgreSQL takes none for an identity column.
+        // MariaDB requires a value for each column without a default, even if there are no rows. PostgreSQL refuses a value for an
+        // identity column.
         let sql = match self {
             Self::MySql { .. } => format!("insert into {table} select * from {table} where 1 = 0"),
             Self::Sqlite { .. } | Self::Postgres { .. } => {
@@ -69,19 +73,21 @@ impl Conn<'_> {
         self.execute(&sql, &[]).await.map(drop)
     }
 
-    /// Returns whether a failed statement ends the transaction, so that it cannot be tried to see whether it works.
+    /// Returns whether a failed statement aborts the transaction. If so, a caller cannot run a statement just to see if it works.
     pub fn aborts_on_errors(&self) -> bool {
         matches!(self, Self::Postgres { .. })
     }
 
-    /// Returns whether the role may update a column of a table that it inserts into and updates. Only PostgreSQL is
-    /// asked, because on MySQL an insert that skips existing rows needs that privilege on all columns.
+    /// Returns whether the role may update a column of a table that Sekali both inserts into and updates.
+    ///
+    /// Only PostgreSQL is asked. On MySQL, an insert that skips existing rows already needs that privilege on all columns.
     #[doc(hidden)]
     pub async fn may_update(&mut self, table: &str, column: &str) -> Result<bool, DbError> {
         const GRANTED: &str = "select 1 where has_column_privilege(?, ?, 'update')";
         if !matches!(self, Self::Postgres { .. }) {
             return Ok(true);
         }
+
         let granted = self
             .fetch_one(GRANTED, &[table.into(), column.into()], |_| Ok(()))
             .await?;

@@ -11,18 +11,19 @@ use crate::rows::{BulkWrite, Insert, NativeStatement, Select, ValueRows};
 impl Conn<'_> {
     /// Inserts the rows that do not exist yet. Returns the id of each new row, and `None` for each existing one.
     ///
-    /// The first `key` columns identify a row. MySQL does not report which rows are new, so there the last column must
+    /// The first `key_len` columns identify a row. MySQL does not report which rows are new, so there the last column must
     /// hold a marker that is unique to this insert.
     #[doc(hidden)]
     pub async fn insert_new(
         &mut self,
         insert: &Insert,
-        key: usize,
+        key_len: usize,
         rows: &ValueRows<'_>,
     ) -> Result<Vec<Option<i64>>, DbError> {
         if rows.is_empty() {
             return Ok(Vec::new());
         }
+
         match self {
             Self::Sqlite { db, .. } => {
                 let mut statement = db.prepare_cached(&insert.texts().sqlite)?;
@@ -33,8 +34,12 @@ impl Conn<'_> {
                 }
                 Ok(inserted_ids)
             }
-            Self::Postgres { db, .. } => postgres::insert_new(db, insert, key, rows).boxed().await,
-            Self::MySql { db, .. } => mysql::insert_new(db, insert, key, rows).boxed().await,
+            Self::Postgres { db, .. } => {
+                postgres::insert_new(db, insert, key_len, rows)
+                    .boxed()
+                    .await
+            }
+            Self::MySql { db, .. } => mysql::insert_new(db, insert, key_len, rows).boxed().await,
         }
     }
 
@@ -48,6 +53,7 @@ impl Conn<'_> {
     ) -> Result<(Vec<u64>, Option<i64>), DbError> {
         let new = BulkWrite::insert(insert, row);
         let all: Vec<_> = non_empty(changes).chain([&new]).collect();
+
         let (changed, id) = match self {
             Self::Sqlite { .. } => {
                 let changed = self.change_all(changes).await?;
@@ -68,13 +74,14 @@ impl Conn<'_> {
                 (changed, ended.last().map(|ended| ended.first_id))
             }
         };
+
         Ok((
             counts(changes, changed),
             id.and_then(|id| id.try_into().ok()),
         ))
     }
 
-    /// Runs inserts as a transaction of their own in one round trip, and returns the ids that the first and the last one generated.
+    /// Runs inserts as a whole transaction in one round trip. Returns the ids that the first and the last insert generated.
     ///
     /// It is for [`Store::write_autocommit`](crate::Store::write_autocommit) on MySQL and MariaDB. On a member of a
     /// cluster it runs nothing, and returns no ids.
@@ -104,12 +111,12 @@ impl Conn<'_> {
         let changed = match self {
             _ if non_empty.is_empty() => Vec::new(),
             Self::Sqlite { db, .. } => {
-                let one = |change: &&BulkWrite<'_>| {
+                let run_write = |change: &&BulkWrite<'_>| {
                     execute_per_row(db, &change.texts().sqlite, &change.rows)
                 };
                 non_empty
                     .iter()
-                    .map(one)
+                    .map(run_write)
                     .collect::<Result<Vec<u64>, DbError>>()?
             }
             Self::Postgres { db, .. } => postgres::change_all(db, &non_empty).boxed().await?,
@@ -151,6 +158,7 @@ impl Conn<'_> {
     ) -> Result<Vec<T>, DbError> {
         let texts = select.texts();
         let mut names = ResultNames::default();
+
         match self {
             _ if rows.is_empty() => Ok(Vec::new()),
             Self::Sqlite { db, .. } => {
@@ -186,6 +194,7 @@ impl Conn<'_> {
                 } else {
                     mysql::fetch_all(db, &texts.mysql, rows).boxed().await?
                 };
+
                 results
                     .iter()
                     .map(|row| {
@@ -202,7 +211,7 @@ fn non_empty<'w, 'v>(changes: &'w [BulkWrite<'v>]) -> impl Iterator<Item = &'w B
     changes.iter().filter(|change| !change.rows.is_empty())
 }
 
-/// Returns how many rows each write changed, given the counts of the [`non_empty`] ones.
+/// Returns how many rows each write changed. `changed` has counts only for the [`non_empty`] writes, and the others get 0.
 fn counts(changes: &[BulkWrite<'_>], changed: Vec<u64>) -> Vec<u64> {
     let mut changed = changed.into_iter();
     let count = |change: &BulkWrite<'_>| {
@@ -221,27 +230,29 @@ fn input_index(row: &Row<'_>) -> Result<usize, DbError> {
     Ok(usize::try_from(number - 1).unwrap_or_default())
 }
 
-/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the key columns.
+/// Returns the id of each input row that was inserted. Each row in `new` has the id, followed by the `key_len` key columns.
 #[expect(clippy::disallowed_methods, reason = "each insert has its own key")]
 pub(super) fn inserted_ids<'r>(
     new: impl ExactSizeIterator<Item = Row<'r>>,
-    key: usize,
+    key_len: usize,
     rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let mut ids_by_key: HashMap<Vec<String>, i64> = HashMap::with_capacity(new.len());
     for row in new {
-        let key: Result<Vec<String>, DbError> = (1..=key).map(|index| row.text(index)).collect();
+        let key: Result<Vec<String>, DbError> =
+            (1..=key_len).map(|index| row.text(index)).collect();
         ids_by_key.insert(key?, row.int(0)?);
     }
-    let number = |row: &[Value<'_>]| {
+
+    let id_of = |row: &[Value<'_>]| {
         let text = |value: &Value<'_>| match *value {
             Value::Text(text) => Some(text.to_owned()),
             _ => None,
         };
-        let key: Option<Vec<String>> = row.iter().take(key).map(text).collect();
+        let key: Option<Vec<String>> = row.iter().take(key_len).map(text).collect();
         ids_by_key.get(&key?).copied()
     };
-    Ok(rows.iter().map(number).collect())
+    Ok(rows.iter().map(id_of).collect())
 }
 
 /// Runs a statement once per row and returns the total number of changed rows.

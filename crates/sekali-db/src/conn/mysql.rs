@@ -1,7 +1,8 @@
 //! Runs statements on MySQL and MariaDB. Inserts send their rows as literals, other bulk statements as one JSON
 //! document.
 //!
-//! Only features that both servers have are used.
+//! Several statements can share one packet, and so one round trip. MariaDB gets the statements of a short packet as one [`block`].
+//! Apart from that, only features that both servers have are used.
 
 use std::fmt::Write as _;
 use std::pin::pin;
@@ -31,6 +32,7 @@ pub(super) const NOW: &str = "select cast(unix_timestamp(now(3)) * 1000 as signe
 
 type MySqlQuery<'q> = Query<'q, MySql, MySqlArguments>;
 
+/// Creates a query with each value bound to its placeholder.
 fn bound<'q>(sql: &str, values: &[Value<'q>]) -> MySqlQuery<'q> {
     let query = sqlx::query(AssertSqlSafe(sql.to_owned()));
     values.iter().fold(query, |query, value| match *value {
@@ -43,6 +45,7 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> MySqlQuery<'q> {
     })
 }
 
+/// Creates a query whose only parameter is the JSON document of the rows.
 fn bound_all<'q>(sql: &str, rows: &ValueRows<'_>) -> MySqlQuery<'q> {
     sqlx::query(AssertSqlSafe(sql.to_owned())).bind(json(rows))
 }
@@ -133,27 +136,31 @@ pub(super) async fn change_all(
         let changed = execute_all(db, &change.texts().mysql, &change.rows);
         return Ok(vec![changed.await?]);
     }
+
     let statements: Vec<_> = changes
         .iter()
         .map(|change| literal_change(change))
         .collect();
+
     if block::suits(wire, &statements) {
-        // An insert adds or matches each of its rows, so the server need not be asked.
+        // A block has only one answer, so it must collect the counts with `row_count()`. An insert needs no such call, because
+        // it adds or matches each of its rows.
         let mut counts: Vec<u64> = changes
             .iter()
             .map(|change| change.rows.len() as u64)
             .collect();
-        let wanted: Vec<usize> = (0..changes.len())
+        let indexes_to_count: Vec<usize> = (0..changes.len())
             .filter(|index| !changes[*index].is_literal())
             .collect();
-        for (index, count) in wanted
+        for (index, count) in indexes_to_count
             .iter()
-            .zip(block::run(db, statements, "row_count()", &wanted).await?)
+            .zip(block::run(db, statements, "row_count()", &indexes_to_count).await?)
         {
             counts[*index] = count;
         }
         return Ok(counts);
     }
+
     let ended = run_several(db, statements).await?;
     Ok(ended.into_iter().map(|ended| ended.changed).collect())
 }
@@ -191,13 +198,14 @@ pub(super) async fn fetch_each(
 pub(super) async fn insert_new(
     db: &mut MySqlConnection,
     insert: &Insert,
-    key: usize,
+    key_len: usize,
     rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let inserting = insert
         .texts()
         .mysql
         .replacen('?', &literal::rows(rows.iter()), 1);
+
     if rows.len() == 1 {
         // The server returns the id of a new row, and 0 for an existing one. An existing row that a trigger changed
         // counts as two affected rows.
@@ -208,15 +216,17 @@ pub(super) async fn insert_new(
                 .filter(|number| *number > 0 && done.rows_affected() == 1),
         ]);
     }
-    let mark = rows.iter().next().and_then(|row| row.last().copied());
+
+    // All rows have the same marker, so a query right after the insert can select those that the insert created.
+    let marker = rows.iter().next().and_then(|row| row.last().copied());
     let len = i64::try_from(rows.len()).unwrap_or(i64::MAX);
-    let new_rows = [mark.unwrap_or(Value::Null(Kind::Key)), len.into()];
+    let marker_and_limit = [marker.unwrap_or(Value::Null(Kind::Key)), len.into()];
     let text = format!(
         "{RESET_LAST_INSERT_ID}; {inserting}; {}",
-        literal::rendered(&insert.new_rows(), &new_rows)
+        literal::rendered(&insert.new_rows(), &marker_and_limit)
     );
     let new = sqlx::raw_sql(AssertSqlSafe(text)).fetch_all(db).await?;
-    inserted_ids(new.iter().map(|row| Row::MySql(row, 0)), key, rows)
+    inserted_ids(new.iter().map(|row| Row::MySql(row, 0)), key_len, rows)
 }
 
 /// Resets `last_insert_id`. An insert without new rows keeps the earlier id, and the search for new rows would then
@@ -249,6 +259,7 @@ pub(crate) async fn run_several(
             text.push(';');
             text.push_str(&next);
         }
+
         let mut answers = pin!(sqlx::raw_sql(AssertSqlSafe(text)).fetch_many(&mut *db));
         let mut found = 0;
         while let Some(answer) = answers.try_next().await? {
@@ -265,7 +276,9 @@ pub(crate) async fn run_several(
     Ok(all)
 }
 
-/// Runs inserts as a transaction of one packet, and returns the ids that the first and the last one generated.
+/// Runs inserts as a whole transaction in one packet. Returns the ids that the first and the last insert generated.
+///
+/// A member of a cluster may roll back between two statements of the packet, so there it runs nothing and returns no ids.
 pub(super) async fn commit_at_once(
     db: &mut MySqlConnection,
     wire: ConnectionState<'_>,
@@ -274,36 +287,41 @@ pub(super) async fn commit_at_once(
     let Some(session) = wire.session.filter(|session| session.server.is_alone) else {
         return Ok(Vec::new());
     };
+
     let mut statements = vec![opening(session, CommitMode::Plain)];
-    let before = statements[0].split(';').count();
+    let opening_len = statements[0].split(';').count();
     statements.extend(
         inserts
             .iter()
             .map(|(sql, values)| literal::rendered(sql, values)),
     );
     statements.push(closing(session, CommitMode::Plain, "COMMIT"));
-    let wanted = [before, before + inserts.len() - 1];
+
+    let first_and_last = [opening_len, opening_len + inserts.len() - 1];
     let ids = if block::suits(wire, &statements) {
-        block::run(db, statements, "last_insert_id()", &wanted).await
+        block::run(db, statements, "last_insert_id()", &first_and_last).await
     } else {
         run_several(db, vec![statements.join(";")])
             .await
             .map(|all| {
-                wanted
+                first_and_last
                     .iter()
                     .filter_map(|index| Some(all.get(*index)?.first_id))
                     .collect()
             })
     };
+
+    // The server stops at the first error, so the packet's commit may not have run.
     let ids = match ids {
         Ok(ids) => ids,
         Err(error) => {
             let rollback = script(db, &closing(session, CommitMode::Plain, "rollback")).await;
-            // This kind of error closes the connection, on which the transaction may still be open.
+            // If the rollback fails, the transaction may still be open. An I/O error makes the pool close the connection.
             rollback.map_err(|_| sqlx::Error::Io(std::io::Error::other(error.to_string())))?;
             return Err(error);
         }
     };
+
     let id = |id: &u64| i64::try_from(*id).unwrap_or_default();
     Ok(ids.iter().map(id).collect())
 }

@@ -1,8 +1,8 @@
 //! Reads the columns of a result row by name.
 //!
-//! A column that is selected as it is keeps its name, without the table's prefix. Every expression needs an alias,
-//! because each database names expressions differently. Choose an alias that is not reserved on MySQL. It must also
-//! differ from the columns in `order by`, `group by` and `having`, where it would take their place.
+//! A plain column keeps its name, without the table's prefix. Every expression needs an alias, because each database names
+//! expressions differently. Choose an alias that is not reserved on MySQL. The alias must also differ from the columns in
+//! `order by`, `group by` and `having`, because the database would read such a column's name as the alias.
 
 #![expect(clippy::disallowed_methods, reason = "turns names into positions")]
 
@@ -25,7 +25,7 @@ pub struct NamedRow<'r> {
 }
 
 impl<'r> NamedRow<'r> {
-    /// Wraps a row without the check of [`ResultNames`].
+    /// Wraps a row without checking for duplicate column names, which [`ResultNames`] does.
     pub(super) fn new(row: &'r Row<'r>) -> Self {
         Self {
             row,
@@ -81,7 +81,7 @@ impl<'r> NamedRow<'r> {
     }
 }
 
-/// Wraps the rows of one result. They share their column names, so only the first is checked for ambiguous ones.
+/// Wraps the rows of one result. All rows have the same column names, so only the first row is checked for duplicate names.
 #[derive(Default)]
 pub(super) struct ResultNames {
     are_checked: bool,
@@ -105,7 +105,7 @@ fn unreadable(column: &str, problem: impl Into<sqlx::error::BoxDynError>) -> DbE
     })
 }
 
-/// Reads a [`NamedRow`] into a struct. A field without a value comes from the column of its name.
+/// Reads a [`NamedRow`] into a struct. A field without an expression is read from the column that has the field's name.
 ///
 /// ```
 /// # use sekali_db::{NamedRow, error::DbError, from_row};
@@ -166,8 +166,8 @@ impl FromColumn for Vec<u8> {
     }
 }
 
-/// Reads codes with their parsers. A code is always optional, because a later release may have written one that is
-/// unknown here.
+/// Implements [`FromColumn`] for enums that are stored as codes. A code is always read as an `Option`, because a later release may
+/// have written a code that this release does not know.
 macro_rules! codes {
     ($($name:ident::$parse:ident),+) => {$(
         impl FromColumn for Option<$name> {

@@ -30,7 +30,8 @@ type PostgresQuery<'q> = Query<'q, Postgres, PgArguments>;
 /// Replaces `?` with `$1`, `$2`, … outside of string literals.
 fn numbered(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len() + 16);
-    let (mut number, mut is_quoted) = (0, false);
+    let mut number = 0;
+    let mut is_quoted = false;
     for character in sql.chars() {
         match character {
             '\'' => is_quoted = !is_quoted,
@@ -46,6 +47,7 @@ fn numbered(sql: &str) -> String {
     out
 }
 
+/// Creates a query with each value bound to its placeholder.
 fn bound<'q>(sql: &str, values: &[Value<'q>]) -> PostgresQuery<'q> {
     let query = sqlx::query(AssertSqlSafe(numbered(sql)));
     values.iter().fold(query, |query, value| match *value {
@@ -58,6 +60,7 @@ fn bound<'q>(sql: &str, values: &[Value<'q>]) -> PostgresQuery<'q> {
     })
 }
 
+/// Creates a bulk query with its rows bound.
 fn bound_all<'q>(
     sql: &PostgresText,
     kinds: impl Iterator<Item = Kind>,
@@ -166,7 +169,7 @@ pub(super) async fn change_all(
     change_together(db, changes, None).await
 }
 
-/// Works like [`change_all`]. If `last_id` names a column, the last write yields its value instead of a count.
+/// Runs bulk writes like [`change_all`]. If `last_id` names a column, the last write returns that column's value instead of a count.
 pub(super) async fn change_together(
     db: &mut PgConnection,
     changes: &[&BulkWrite<'_>],
@@ -183,6 +186,7 @@ pub(super) async fn change_together(
     let query = changes.iter().fold(query, |query, change| {
         with_rows(query, change.kinds().into_iter(), &change.rows, binding)
     });
+
     let counts = query.fetch_one(db).await?;
     #[expect(clippy::disallowed_methods, reason = "there is one column per write")]
     let count = |index| Row::Postgres(&counts, 0).int(index);
@@ -195,12 +199,16 @@ pub(super) async fn change_together(
 pub(super) async fn insert_new(
     db: &mut PgConnection,
     insert: &Insert,
-    key: usize,
+    key_len: usize,
     rows: &ValueRows<'_>,
 ) -> Result<Vec<Option<i64>>, DbError> {
     let sql = &insert.texts().postgres;
     let answer = fetch_all(db, sql, insert.kinds(), rows).await?;
-    inserted_ids(answer.iter().map(|row| Row::Postgres(row, 0)), key, rows)
+    inserted_ids(
+        answer.iter().map(|row| Row::Postgres(row, 0)),
+        key_len,
+        rows,
+    )
 }
 
 pub(super) async fn script(db: &mut PgConnection, sql: &str) -> Result<(), DbError> {
@@ -242,6 +250,7 @@ impl ColumnTypes {
         {
             return Ok(cached.clone());
         }
+
         let rows = fetch(db, COLUMNS, &[Value::Text(&quoted(table, '"'))]).await?;
         let pair = |row| {
             let row = Row::Postgres(row, 0);
@@ -250,6 +259,8 @@ impl ColumnTypes {
         };
         let columns: Result<HashMap<_, _>, DbError> = rows.iter().map(pair).collect();
         let columns = Arc::new(columns?);
+
+        // A missing table is not cached, because it may be created at any time.
         if !columns.is_empty() {
             self.lock()
                 .insert(table.to_owned(), (epoch, columns.clone()));

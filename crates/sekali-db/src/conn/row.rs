@@ -12,7 +12,7 @@ use sqlx::{Row as _, TypeInfo as _, ValueRef as _};
 
 use crate::error::DbError;
 
-/// One row of a query result. The `usize` is the number of leading columns to skip.
+/// One row of a query result. In a server's row, the `usize` is the number of leading columns to skip.
 pub enum Row<'r> {
     /// A row of SQLite.
     Sqlite(&'r rusqlite::Row<'r>),

@@ -21,7 +21,7 @@ pub struct ConnectionState<'c> {
     pub(super) now: Option<i64>,
     /// The statement batches installed in the session.
     pub(crate) functions: &'c SessionFunctions,
-    /// The epoch of table definitions in which the statements of a pooled connection were prepared.
+    /// The epoch of table definitions in which a pooled connection prepared its statements. See [`TableWatch`](crate::TableWatch).
     pub(crate) prepared_in: Option<&'c AtomicU64>,
     /// The settings of a pooled connection.
     pub(super) session: Option<&'c SessionSettings>,
@@ -39,6 +39,7 @@ impl<'c> ConnectionState<'c> {
         }
     }
 
+    /// Adds the state that only a pooled connection has.
     pub(crate) fn pooled(self, session: &'c SessionSettings, epoch: &'c AtomicU64) -> Self {
         Self {
             prepared_in: Some(epoch),

@@ -39,7 +39,8 @@ pub enum DbError {
     Gone,
 }
 
-/// A stored order that cannot be decoded. [`DbError`] cannot get another variant, so it travels as a decoding error.
+/// The error for a stored order of events that cannot be decoded. [`DbError`] is released and cannot get another variant, so this is
+/// wrapped in the driver's decoding error.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct UndecodableOrder(pub(super) String);
@@ -90,22 +91,33 @@ impl fmt::Display for DbError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Sqlite(error) => error.fmt(f),
-            Self::Network(sqlx::Error::Decode(cause)) if self.is_undecodable_order() => write!(f, "{cause}"),
-            // The driver appends a line of PostgreSQL's own source code, which readers take for a line of their SQL.
+            Self::Network(sqlx::Error::Decode(cause)) if self.is_undecodable_order() => {
+                write!(f, "{cause}")
+            }
+            // The driver would append a line number of PostgreSQL's source code, which users mistake for a line of their SQL.
             Self::Network(error) => match from_postgres(error) {
                 Some(error) => write!(f, "error returned from database: {}", error.message()),
                 None => error.fmt(f),
             },
             Self::TooSlow(limit) => write!(f, "the statement ran longer than {}", seconds(*limit)),
-            Self::NoColumn { table, column } => write!(f, "there is no column {column} in table {table}"),
+            Self::NoColumn { table, column } => {
+                write!(f, "there is no column {column} in table {table}")
+            }
             Self::Rounded { number, place } => {
-                write!(f, "{place} would round {number}: SQLite keeps 15 digits of a number; keep it as text")
+                write!(
+                    f,
+                    "{place} would round {number}: SQLite keeps 15 digits of a number; \
+                     keep it as text"
+                )
             }
             Self::Broken => f.write_str("the database aborted the transaction"),
             Self::Committed => f.write_str(
-                "a statement committed the transaction; effects and the procedures they call must not commit, alter tables or lock tables",
+                "a statement committed the transaction; effects and the procedures they call \
+                 must not commit, alter tables or lock tables",
             ),
-            Self::OtherStore => f.write_str("the query is for a different kind of database than the configured one"),
+            Self::OtherStore => {
+                f.write_str("the query is for a different kind of database than the configured one")
+            }
             Self::Gone => f.write_str("the database did not return an expected row"),
         }
     }
@@ -149,7 +161,7 @@ impl DbError {
     #[doc(hidden)]
     pub fn violates_foreign_key(&self) -> bool {
         match self {
-            // `on delete restrict` has the code of a trigger, but the same message.
+            // `on delete restrict` fails with a trigger's error code, so only the message identifies every case.
             Self::Sqlite(rusqlite::Error::SqliteFailure(_, Some(message))) => {
                 message == "FOREIGN KEY constraint failed"
             }
@@ -200,7 +212,7 @@ impl DbError {
         }
     }
 
-    /// Returns whether a column's type refused a value, and not a constraint or a trigger.
+    /// Returns whether a column's type refused a value. A refusal by a constraint or a trigger does not count.
     #[doc(hidden)]
     pub fn is_about_value(&self) -> bool {
         match self {

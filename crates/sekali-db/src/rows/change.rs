@@ -70,28 +70,35 @@ impl<'v> BulkWrite<'v> {
     }
 }
 
-/// Combines bulk writes into one PostgreSQL statement that returns how many rows each one changed. All of them see the
-/// same snapshot, and no two may change the same row. If `last_id` names a column, the last write yields that instead.
+/// Combines bulk writes into one PostgreSQL statement that returns how many rows each write changed.
+///
+/// All writes see the same snapshot, and no two may change the same row. If `last_id` names a column, the last write returns that
+/// column's value instead of a count.
 pub(crate) fn combine_writes(
     changes: &[&BulkWrite<'_>],
     binding: Binding,
     last_id: Option<&str>,
 ) -> String {
-    let (mut parts, mut counts, mut values) = (Vec::new(), Vec::new(), 0);
+    let mut parts = Vec::new();
+    let mut counts = Vec::new();
+    let mut parameter_count = 0;
     for (index, change) in changes.iter().enumerate() {
-        let text = renumbered(change.texts().postgres.get(binding), values);
-        values += change.kinds().len();
+        let text = renumbered(change.texts().postgres.get(binding), parameter_count);
+        parameter_count += change.kinds().len();
+
         let returning = if text.contains(" returning ") {
             ""
         } else {
             " returning 1"
         };
         parts.push(format!("w{index} as ({text}{returning})"));
+
         let result = last_id.filter(|_| index + 1 == changes.len());
         counts.push(format!(
             "(select {} from w{index})",
             result.unwrap_or("count(*)")
         ));
     }
+
     format!("with {} select {}", parts.join(", "), counts.join(", "))
 }

@@ -51,7 +51,7 @@ pub(super) fn mysql(text: &str, kinds: &[Kind]) -> String {
     })
 }
 
-/// How PostgreSQL gets rows.
+/// How the rows of a bulk statement are bound on PostgreSQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Binding {
     /// As an array for each column.
@@ -80,13 +80,14 @@ impl Binding {
                     Kind::Bytes => "bytea",
                 };
                 match self {
-                    // The `select` hides the length. The server would otherwise plan a query again for each short array.
+                    // The `select` hides the array's length from the planner, which would otherwise plan again for each short array.
                     Self::Arrays if is_numbered && number == 1 => format!("(select $1::{name}[])"),
                     Self::Arrays => format!("${number}::{name}[]"),
                     Self::Values => format!("${number}::{name}"),
                 }
             })
             .collect();
+
         let parameters = parameters.join(", ");
         match (self, is_numbered) {
             (Self::Arrays, true) => format!("unnest({parameters}) with ordinality"),

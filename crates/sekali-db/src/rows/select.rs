@@ -22,14 +22,14 @@ pub struct Select {
     texts: OnceLock<DialectTexts>,
 }
 
-/// Takes the first matches of each row.
+/// Limits a query to the first matches of each input row.
 #[derive(Clone, Copy, Debug)]
 struct MatchLimit {
     /// The `order by` expression.
     order: &'static str,
     /// The column of the input row that holds the limit.
     limit: usize,
-    /// MySQL's name for the index with this order.
+    /// The name of the MySQL index that is sorted by `order`.
     index: &'static str,
     /// The locking clause.
     lock: &'static str,
@@ -139,6 +139,7 @@ impl Select {
             lock,
         } = take;
         let first = format!("where {matching} order by {order} limit {{{limit}}}");
+
         DialectTexts {
             sqlite: sqlite(&format!("select {columns} from {from} {first}")),
             // The offset hides the values from the planner, so that the plan does not depend on a queue's statistics.
@@ -163,8 +164,10 @@ impl Select {
             ""
         };
         let limit = if self.first_only { " limit 1" } else { "" };
+
         // An offset stops PostgreSQL from flattening the subquery into a join. It runs once per row and uses the index.
         let no_flattening = if self.first_only { limit } else { " offset 0" };
+
         // MySQL refuses to lock a table function (error 3569), and MariaDB has no `for update of`. On both, a locking
         // clause does not reach into a derived table.
         let input = if self.locks {
@@ -172,6 +175,7 @@ impl Select {
         } else {
             json_table(self.kinds)
         };
+
         DialectTexts {
             sqlite: format!(
                 "select {columns} from {from} where {}{limit}",

@@ -88,12 +88,12 @@ impl Insert {
         self.returning.split(',').next().unwrap_or_default()
     }
 
-    /// Returns the MySQL query for the rows that the preceding insert created. It scans from the first new id.
+    /// Returns the MySQL query for the rows that the preceding insert created. The query scans from the first new id.
     pub(crate) fn new_rows(&self) -> String {
         let (returning, table, marker) = (self.returning, self.table, self.marker);
-        let number = self.id();
+        let id = self.id();
         format!(
-            "select {returning} from {table} where {number} >= last_insert_id() and {marker} = ? limit ?"
+            "select {returning} from {table} where {id} >= last_insert_id() and {marker} = ? limit ?"
         )
     }
 
@@ -102,47 +102,71 @@ impl Insert {
     }
 
     pub(crate) fn texts(&self) -> &DialectTexts {
-        self.texts.get_or_init(|| {
-            let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
-            let kinds: Vec<Kind> = self.kinds().collect();
-            let placeholders: Vec<String> = (0..names.len()).map(|index| format!("{{{index}}}")).collect();
-            let (table, placeholders) = (self.table, placeholders.join(", "));
-            let head = format!("insert into {table} ({})", names.join(", "));
-            let (on_conflict, on_duplicate_key) = match self.on_conflict {
-                OnConflict::Fail => (String::new(), String::new()),
-                OnConflict::Ignore => (
-                    " on conflict do nothing".to_owned(),
-                    format!(" on duplicate key update {0} = {table}.{0}", names[0]),
-                ),
-                OnConflict::Add { key, column } => (
-                    format!(" on conflict ({key}) do update set {column} = {table}.{column} + excluded.{column}"),
-                    format!(" on duplicate key update {column} = {table}.{column} + values({column})"),
-                ),
-                OnConflict::Update { key, columns } => {
-                    let set = |new: fn(&str) -> String| {
-                        columns.iter().map(|name| format!("{name} = {}", new(name))).collect::<Vec<_>>().join(", ")
-                    };
-                    let excluded = set(|name| format!("excluded.{name}"));
-                    (
-                        format!(" on conflict ({key}) do update set {excluded}"),
-                        format!(" on duplicate key update {}", set(|name| format!("values({name})"))),
-                    )
-                }
-            };
-            let returning = match self.returning {
-                "" => String::new(),
-                columns => format!(" returning {columns}"),
-            };
-            DialectTexts {
-                sqlite: format!("{head} values ({}){on_conflict}", sqlite(&placeholders)),
-                postgres: PostgresText::new(|binding| format!(
+        self.texts.get_or_init(|| self.build_texts())
+    }
+
+    fn build_texts(&self) -> DialectTexts {
+        let names: Vec<&str> = self.columns.iter().map(|(name, _)| *name).collect();
+        let kinds: Vec<Kind> = self.kinds().collect();
+        let placeholders: Vec<String> = (0..names.len())
+            .map(|index| format!("{{{index}}}"))
+            .collect();
+        let placeholders = placeholders.join(", ");
+
+        let head = format!("insert into {} ({})", self.table, names.join(", "));
+        let (on_conflict, on_duplicate_key) = self.conflict_clauses(&names);
+        let returning = match self.returning {
+            "" => String::new(),
+            columns => format!(" returning {columns}"),
+        };
+
+        DialectTexts {
+            sqlite: format!("{head} values ({}){on_conflict}", sqlite(&placeholders)),
+            postgres: PostgresText::new(|binding| {
+                format!(
                     "{head} select {} from {}{on_conflict}{returning}",
                     postgres(&placeholders),
                     binding.table(&kinds, false)
-                )),
-                mysql: format!("{head} values ?{on_duplicate_key}"),
+                )
+            }),
+            mysql: format!("{head} values ?{on_duplicate_key}"),
+        }
+    }
+
+    /// Returns the clause that handles an existing row: first for SQLite and PostgreSQL, then for MySQL.
+    fn conflict_clauses(&self, names: &[&str]) -> (String, String) {
+        let table = self.table;
+        match self.on_conflict {
+            OnConflict::Fail => (String::new(), String::new()),
+            OnConflict::Ignore => (
+                " on conflict do nothing".to_owned(),
+                format!(" on duplicate key update {0} = {table}.{0}", names[0]),
+            ),
+            OnConflict::Add { key, column } => (
+                format!(
+                    " on conflict ({key}) do update \
+                     set {column} = {table}.{column} + excluded.{column}"
+                ),
+                format!(" on duplicate key update {column} = {table}.{column} + values({column})"),
+            ),
+            OnConflict::Update { key, columns } => {
+                let set = |new: fn(&str) -> String| {
+                    columns
+                        .iter()
+                        .map(|name| format!("{name} = {}", new(name)))
+                        .collect::<Vec<_>>()
+                        .join(", ")
+                };
+                let excluded = set(|name| format!("excluded.{name}"));
+                (
+                    format!(" on conflict ({key}) do update set {excluded}"),
+                    format!(
+                        " on duplicate key update {}",
+                        set(|name| format!("values({name})"))
+                    ),
+                )
             }
-        })
+        }
     }
 }
 
@@ -196,6 +220,7 @@ impl Update {
         if !is_number || rows.iter().any(|row| row[1..] != first[1..]) {
             return None;
         }
+
         let numbers: Vec<String> = rows.iter().map(|row| literal(&row[0])).collect();
         let value = |index: usize| literal(&first[index]);
         Some(format!(

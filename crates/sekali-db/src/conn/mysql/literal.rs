@@ -7,7 +7,7 @@ use std::fmt::Write as _;
 
 use crate::Value;
 
-/// A longer value is written as base64, which takes less of the largest packet that the server accepts.
+/// A value above this size is written as base64. That is shorter than hex, and the server limits the size of a packet.
 const MAX_HEX_BYTES: usize = 64 * 1024;
 
 /// Writes rows as `(…), (…)`.
@@ -74,11 +74,12 @@ pub(crate) fn push(out: &mut String, value: &Value<'_>) {
     }
 }
 
-/// Returns whether the text is printable ASCII that can be taken neither for the end of its literal or statement, nor for a placeholder.
+/// Returns whether the text can be written without encoding. It must be printable ASCII, and have no character that could be read as
+/// an escape, a placeholder, or the end of its literal or statement.
 fn is_plain(text: &str) -> bool {
     let is_harmless =
         |byte: u8| matches!(byte, b' '..=b'~') && !matches!(byte, b'\'' | b'\\' | b';' | b'?');
-    // Without an early exit, the processor checks many bytes at once.
+    // `fold` has no early exit, unlike `all`. That lets the processor check many bytes at once.
     text.bytes().fold(true, |all, byte| all & is_harmless(byte))
 }
 
