@@ -1,8 +1,8 @@
 //! Remembers what the handlers of each application do, so that one that goes missing is noticed.
 //!
-//! A node collects the answers in memory, and merges them into the database every few seconds. So no event costs a write. The
-//! price is that a node which is killed forgets its last answers. `health` turns the memory into problems, and no
-//! event depends on it.
+//! Each node collects the applications' answers in memory, in a [`HandlerLog`]. Every few seconds it merges them into one row for
+//! each application in `webhook_applications`, so an event costs no extra write. The price is that a node which is killed loses its
+//! last answers. That is acceptable because no event depends on these rows: `health` reads them to report missing handlers.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -21,7 +21,7 @@ mod store;
 pub(crate) use memory::ApplicationRecord;
 pub use overview::{HandlerLine, HandlerOverview, HandlerState, UnmatchedType};
 pub use store::DismissHandlers;
-pub(crate) use store::ReadMemories;
+pub(crate) use store::ReadApplicationRecords;
 
 /// Identifies an application: a destination with `kind = "app"`, or one source's forward with `format = "app"`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,14 +62,14 @@ impl std::fmt::Display for ApplicationId {
 /// An application in the configuration.
 #[derive(Clone, Debug)]
 pub struct ConfiguredApplication {
-    /// How its events reach it.
+    /// The destination or forward through which it gets events.
     pub id: ApplicationId,
     /// The sources that send it events.
     pub sources: Vec<String>,
 }
 
 impl ConfiguredApplication {
-    /// Returns whether a source sends it events.
+    /// Returns whether this source sends events to the application.
     pub fn gets(&self, source: &str) -> bool {
         self.sources.iter().any(|id| id == source)
     }
@@ -81,34 +81,34 @@ pub async fn record_listing(
     id: &ApplicationId,
     report: &HandlerReport,
 ) -> Result<()> {
-    let mut memory = ApplicationRecord::default();
-    memory.observe_listing(report, Clock::System.now_ms());
-    let record = store::RecordMemories(BTreeMap::from([(id.clone(), memory)]));
-    if_granted(store.write(record).await).map(drop)
+    let mut record = ApplicationRecord::default();
+    record.observe_listing(report, Clock::System.now_ms());
+    let merge = store::MergeApplicationRecords(BTreeMap::from([(id.clone(), record)]));
+    if_granted(store.write(merge).await).map(drop)
 }
 
-/// Lists the handlers that get a source's events, as their applications last listed them, each after its destination.
+/// Lists the handlers that get a source's events, as their applications last listed them. Each comes with its destination's id.
 pub async fn registrations(store: &Store, source: &Source) -> Result<Vec<(String, Registration)>> {
     let mut found = Vec::new();
-    for (id, memory) in if_granted(store.read(ReadMemories).await)?.unwrap_or_default() {
+    for (id, record) in if_granted(store.read(ReadApplicationRecords).await)?.unwrap_or_default() {
         let is_sent = match &id.forward_of {
-            Some(own) => **own == *source.id && source.forward().is_some(),
+            Some(forwarded) => **forwarded == *source.id && source.forward().is_some(),
             None => source
                 .effects
                 .iter()
                 .any(|effect| effect.destination() == Some(&id.destination)),
         };
-        let handlers = memory
+        let handlers = record
             .listing
             .into_iter()
             .flat_map(|listing| listing.handlers);
-        let own = handlers.filter(|handler| is_sent && *handler.source == *source.id);
-        found.extend(own.map(|handler| (id.destination.clone(), handler)));
+        let of_source = handlers.filter(|handler| is_sent && *handler.source == *source.id);
+        found.extend(of_source.map(|handler| (id.destination.clone(), handler)));
     }
     Ok(found)
 }
 
-/// The answers that the database does not know yet.
+/// The applications' answers that this node has not written to the database yet.
 #[derive(Default)]
 pub struct HandlerLog(Mutex<BTreeMap<ApplicationId, ApplicationRecord>>);
 
@@ -119,29 +119,34 @@ impl HandlerLog {
             Some(id) => ApplicationId::of_destination(id),
             None => ApplicationId::of_forward(handled.source),
         };
-        let mut memories = self.memories();
-        memories
+        let mut records = self.records();
+        records
             .entry(id)
             .or_default()
             .observe(handled, Clock::System.now_ms());
     }
 
-    /// Writes the answers to the database. If that fails, they stay in memory, unless the role lacks the table.
+    /// Writes the answers to the database. If that fails, they stay in memory for the next try. If the database role has no grant
+    /// for the table, they are dropped.
     pub async fn record(&self, store: &Store) -> Result<()> {
-        let taken = std::mem::take(&mut *self.memories());
+        let taken = std::mem::take(&mut *self.records());
         if taken.is_empty() {
             return Ok(());
         }
-        let written = if_granted(store.report(store::RecordMemories(taken.clone())).await);
+        let written = if_granted(
+            store
+                .report(store::MergeApplicationRecords(taken.clone()))
+                .await,
+        );
         if written.is_err() {
-            for (id, memory) in taken {
-                self.memories().entry(id).or_default().merge(memory);
+            for (id, record) in taken {
+                self.records().entry(id).or_default().merge(record);
             }
         }
         written.map(drop)
     }
 
-    fn memories(&self) -> MutexGuard<'_, BTreeMap<ApplicationId, ApplicationRecord>> {
+    fn records(&self) -> MutexGuard<'_, BTreeMap<ApplicationId, ApplicationRecord>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,10 +1,12 @@
-//! Decides whether everything is all right. Alerts, the console, the gauge, `doctor` and `status` all ask here, so they agree.
+//! Detects the receiver's problems.
 //!
-//! Everything comes from the database, so each node gives the same answer.
+//! Alerts, the console, the gauge, `doctor` and `status` all get their conditions from [`Health`], and the cause of a failed request
+//! from [`FailureCause`], so they cannot disagree. Do not add a condition to one of them directly. The facts come from the database,
+//! so each node gives the same answer.
 //!
 //! `kinds` declares the problems. Each of `receiver`, `sources`, `handlers`, `queues`, `ignored`, `order` and `provider` has
-//! a detector for some of them, in two halves: `read` asks the database if [`HealthFacts`] lacks something, and `detect` is a pure
-//! function from those facts to findings. `CONTRIBUTING.md` has the steps to add a problem.
+//! a detector for some of them, in two halves. `read` queries whatever [`HealthFacts`] lacks, and `detect` is a pure function from
+//! those facts to problems and notes. `CONTRIBUTING.md` has the steps to add a problem.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -52,7 +54,7 @@ pub const ALERTS: &str = "sekali";
 pub struct HealthSettings {
     /// The configured sources.
     pub sources: Vec<WatchedSource>,
-    /// The sources again, for watching the order of their tables. `None` if their settings are invalid.
+    /// The sources whose tables are checked for a lost order. `None` if their settings are invalid.
     pub order: Option<WatchedOrder>,
     /// The ids of the configured destinations.
     pub destinations: Vec<String>,
@@ -66,7 +68,7 @@ pub struct HealthSettings {
     pub secret_ends: Duration,
     /// The shortest silence of a source that can be a problem.
     pub silence: Duration,
-    /// The report of the calling process, if that is a node. It is known even if the node cannot store it.
+    /// The report of the calling process, if that is a node. It is available even if the node cannot store it.
     pub own_node: Option<watch::Receiver<NodeReport>>,
 }
 
@@ -85,17 +87,17 @@ impl HealthSettings {
     }
 }
 
-/// What the rules need to know about a source.
+/// What the detectors need to know about a source.
 #[derive(Clone, Debug)]
 pub struct WatchedSource {
     id: String,
-    /// Whether it can be compared with its provider's log.
+    /// Whether the source can be reconciled with its provider's event log.
     has_log: bool,
-    /// What asks its provider on a schedule.
+    /// The scheduled jobs that call the provider's API.
     jobs: Vec<ProviderJob>,
-    /// Whether its sender does not retry.
+    /// Whether a refused delivery is lost, because the sender does not retry.
     loses_refused: bool,
-    /// The expiry of each secret that has one, in milliseconds UTC.
+    /// When each secret expires, in milliseconds UTC. `None` for a secret that never does.
     secret_ends: Vec<Option<i64>>,
     /// The source itself, unless its settings are invalid.
     built: Option<Arc<Source>>,
@@ -133,9 +135,9 @@ pub struct Health {
     pub problems: Vec<HealthProblem>,
     /// What could not be checked.
     pub notes: Vec<String>,
-    /// Those of the notes that can be dismissed like a problem.
+    /// The notes that can be dismissed like a problem. Their texts are in `notes` too.
     pub dismissable_notes: Vec<HealthProblem>,
-    /// Why each destination has failed since it last took a message, if that is known.
+    /// Why each destination has been failing since it last accepted a message, if that is known.
     pub causes: BTreeMap<String, FailureCause>,
     /// What the database showed.
     pub facts: HealthFacts,
@@ -152,7 +154,7 @@ impl Health {
         Box::pin(Self::read(store, settings, &|_, _| false))
     }
 
-    /// Reads the problems. Some last longer once they have raised an alert, so that they do not flap.
+    /// Reads the problems. Some have a laxer threshold while their alert is active, so that the alert does not flap.
     pub async fn read(
         store: &Store,
         settings: &HealthSettings,
@@ -191,6 +193,7 @@ impl Health {
             causes,
             facts,
         };
+
         for finding in findings {
             match finding {
                 DetectedProblem::Problem(problem) => {
@@ -209,6 +212,7 @@ impl Health {
                 }
             }
         }
+
         health
     }
 

@@ -1,7 +1,9 @@
-//! What an application's answers have shown about its handlers. Pure.
+//! Records what an application's answers have shown about its handlers. It does no I/O.
 //!
-//! Each fact is the latest time at which something was seen. So two memories merge by taking the later times, and it does not
-//! matter which node saw an answer, or which one writes first. The serialized names are stored.
+//! Each fact is the latest time at which something was seen. So two records merge by taking the later times, and it does not
+//! matter which node saw an answer, or which node writes first.
+//!
+//! The records are stored as JSON, so the names of their fields must not change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +15,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::watch::traffic::HOUR_MS;
 
-/// The most event types of a source that are remembered. Senders choose the types.
+/// The most event types that are remembered for a source. There is a limit because senders choose the types.
 const MAX_TYPES: usize = 250;
-/// A handler may write beside its transaction for only some events. So it counts as mended if it runs this much later without.
-const BESIDE_LASTS_MS: i64 = HOUR_MS;
+/// A handler may write outside its transaction for only some events, so one clean run proves nothing. It counts as fixed once it
+/// runs this long after its last such write.
+const OUTSIDE_WRITE_LASTS_MS: i64 = HOUR_MS;
 
-/// A handler that has come and gone for this long is missing, since a rolling deploy would be over.
+/// A handler that has kept appearing and disappearing for this long counts as missing, since a rolling deploy would be over.
 const LONGEST_DEPLOY_MS: i64 = 10 * 60_000;
-/// It has stopped doing so after this long without a loss.
+/// A handler counts as steady again after this long without being absent from an answer.
 const STEADY_AFTER_MS: i64 = 60_000;
 
 /// What is known about one application. All times are in milliseconds UTC.
@@ -29,13 +32,13 @@ const STEADY_AFTER_MS: i64 = 60_000;
 pub(crate) struct ApplicationRecord {
     pub(super) listing: Option<HandlerListing>,
     named_sources: Option<NamedSources>,
-    /// The sources that have sent it events.
-    pub(super) sources: BTreeMap<String, SourceMemory>,
+    /// The sources that have sent events to the application.
+    pub(super) sources: BTreeMap<String, SourceRecord>,
     /// The unknown sources that an operator has dismissed.
     dismissed_sources: BTreeSet<String>,
 }
 
-/// The last list of handlers. A library of 0.1.2 sends none.
+/// The application's latest list of its handlers. A library of 0.1.2 sends no list.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct HandlerListing {
     pub(super) at: i64,
@@ -50,28 +53,30 @@ struct NamedSources {
     ids: BTreeSet<String>,
 }
 
+/// What is known about the handlers for one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct SourceMemory {
+pub(super) struct SourceRecord {
     /// When an answer last showed that the source has handlers.
     had_handlers_at: i64,
-    pub(super) types: BTreeMap<String, TypeMemory>,
-    /// When each handler last wrote beside its transaction.
+    pub(super) types: BTreeMap<String, EventTypeRecord>,
+    /// When each handler last wrote outside its event's transaction.
     beside: BTreeMap<String, i64>,
-    /// The handlers that may do so.
+    /// The handlers for which an operator has dismissed such writes.
     dismissed_beside: BTreeSet<String>,
 }
 
+/// What is known about the handlers for one event type.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct TypeMemory {
+pub(super) struct EventTypeRecord {
     /// When the application last finished an event of the type.
     pub(super) seen_at: i64,
     /// When an answer or a list last showed all handlers of the type.
     checked_at: i64,
-    /// Whether any of its events had a handler.
+    /// Whether any event of the type had a handler.
     pub(super) has_matched: bool,
-    /// The pattern that missed the last event narrowly.
+    /// A handler's pattern that almost matched the last event, and so may be a typo.
     similar: Option<String>,
     pub(super) handlers: BTreeMap<String, HandlerRecord>,
 }
@@ -80,17 +85,18 @@ pub(super) struct TypeMemory {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct HandlerRecord {
-    /// When it was last known to take the type.
+    /// When the handler was last known to match the type.
     matched_at: i64,
     ran_at: Option<i64>,
     losses: Option<LossPeriod>,
-    /// When an event last went without it, after it had run for the type.
+    /// When an event last ran without the handler, after the handler had run for the type.
     bypassed_at: Option<i64>,
 }
 
-/// The first and the last time at which a handler was lost, without a steady time between them.
+/// A period in which a handler was repeatedly absent from answers, with no gap longer than [`STEADY_AFTER_MS`].
 ///
-/// If only one of two processes has the handler, it runs every moment, and still misses half of the events.
+/// The time of the last match cannot show this. If only one of two processes has the handler, it has always run a moment ago, and
+/// still misses half of the events.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 struct LossPeriod {
     first_at: i64,
@@ -98,6 +104,7 @@ struct LossPeriod {
 }
 
 impl LossPeriod {
+    /// Joins two periods. If the handler was steady between them, only the later period counts.
     fn join(self, other: Self) -> Self {
         let (earlier, later) = if self.last_at <= other.last_at {
             (self, other)
@@ -134,38 +141,38 @@ impl HandlerRecord {
             .reduce(LossPeriod::join);
     }
 
-    /// `checked_at` is when all handlers of the type were last shown.
+    /// Returns whether the handler is gone, or keeps disappearing. `checked_at` is when all handlers of the type were last shown.
     fn is_missing(self, checked_at: i64, now_ms: i64) -> bool {
         let is_gone = self.matched_at < checked_at
             && now_ms - self.matched_at >= timings::HANDLER_MISSING_AFTER.ms();
-        is_gone
-            || self.losses.is_some_and(|losses| {
-                losses.outlast_a_deploy() && now_ms - losses.last_at <= STEADY_AFTER_MS
-            })
+        let keeps_disappearing = |losses: LossPeriod| {
+            losses.outlast_a_deploy() && now_ms - losses.last_at <= STEADY_AFTER_MS
+        };
+        is_gone || self.losses.is_some_and(keeps_disappearing)
     }
 }
 
-/// A handler that has run for a type, and no longer takes it.
+/// A handler that has run for a type, and no longer handles it.
 #[derive(Debug, PartialEq)]
 pub(crate) struct MissingHandler<'m> {
     pub(crate) source: &'m str,
     pub(crate) event_type: &'m str,
     pub(crate) handler: &'m str,
-    /// When it was last known to take the type.
+    /// When the handler was last known to match the type.
     pub(crate) matched_at: i64,
     pub(crate) ran_at: i64,
 }
 
-/// A handler that writes beside its transaction.
+/// A handler that writes outside its event's transaction.
 pub(crate) struct OutsideWriter<'m> {
     pub(crate) source: &'m str,
     pub(crate) handler: &'m str,
-    /// When it last did.
+    /// When it last did so, in milliseconds UTC.
     pub(crate) at: i64,
 }
 
 impl ApplicationRecord {
-    /// Adds what an answer says about all handlers, whatever its event was.
+    /// Adds what an answer says about the application as a whole: its handlers, or the sources that it has handlers for.
     pub(super) fn observe_listing(&mut self, report: &HandlerReport, now_ms: i64) {
         let ids = match &report.handlers {
             Some(handlers) => {
@@ -174,7 +181,10 @@ impl ApplicationRecord {
                     handlers: handlers.clone(),
                     strict: report.strict,
                 });
-                handlers.iter().map(|one| one.source.clone()).collect()
+                handlers
+                    .iter()
+                    .map(|handler| handler.source.clone())
+                    .collect()
             }
             None if report.sources.is_empty() => return,
             None => report.sources.iter().cloned().collect(),
@@ -189,7 +199,8 @@ impl ApplicationRecord {
         let source = self.sources.entry(handled.source.to_owned()).or_default();
         let beside = report.beside.iter().map(|name| (name.clone(), now_ms));
         source.beside.extend(beside);
-        // A failed attempt does not name all handlers, and its `ran` may be a stored one.
+
+        // The answer to a failed attempt does not name all handlers, and its `ran` may be left from an earlier attempt.
         if !handled.is_done {
             return;
         }
@@ -203,7 +214,7 @@ impl ApplicationRecord {
         }
     }
 
-    /// Adds another memory of the same application.
+    /// Merges in another record of the same application.
     pub(super) fn merge(&mut self, other: Self) {
         let listings = self.listing.take().into_iter().chain(other.listing);
         self.listing = listings.max_by_key(|listing| listing.at);
@@ -213,8 +224,9 @@ impl ApplicationRecord {
             .into_iter()
             .chain(other.named_sources);
         self.named_sources = named.max_by_key(|named| named.at);
-        for (id, theirs) in other.sources {
-            self.sources.entry(id).or_default().merge(theirs);
+
+        for (id, incoming) in other.sources {
+            self.sources.entry(id).or_default().merge(incoming);
         }
         if let Some(listing) = &self.listing {
             for (id, source) in &mut self.sources {
@@ -223,11 +235,11 @@ impl ApplicationRecord {
         }
     }
 
-    /// Lists the handlers that have run for a type, and that its events now miss.
+    /// Lists the handlers that have run for a type, but no longer get its events.
     pub(crate) fn missing(&self, now_ms: i64) -> Vec<MissingHandler<'_>> {
         let mut missing = Vec::new();
-        for (source, memory) in &self.sources {
-            for (event_type, of_type) in &memory.types {
+        for (source, record) in &self.sources {
+            for (event_type, of_type) in &record.types {
                 missing.extend(of_type.handlers.iter().filter_map(|(handler, seen)| {
                     Some(MissingHandler {
                         source,
@@ -244,24 +256,28 @@ impl ApplicationRecord {
         missing
     }
 
-    /// Returns the pattern that misses a type narrowly. A list that is newer than the type's last event has today's patterns.
+    /// Returns a handler's pattern that almost matches a type. If the list of handlers is newer than the type's last event, the list
+    /// decides, because the pattern may have been corrected since.
     pub(crate) fn typo_of(&self, source: &str, event_type: &str) -> Option<String> {
         let of_type = self.sources.get(source)?.types.get(event_type)?;
         match &self.listing {
             Some(listing) if listing.at > of_type.seen_at => {
-                let handlers = listing.handlers.iter().filter(|one| one.source == source);
-                let patterns: Vec<_> = handlers.flat_map(|one| one.types.clone()).collect();
+                let handlers = listing
+                    .handlers
+                    .iter()
+                    .filter(|handler| handler.source == source);
+                let patterns: Vec<_> = handlers.flat_map(|handler| handler.types.clone()).collect();
                 similar_pattern(&patterns, event_type).cloned()
             }
             _ => of_type.similar.clone(),
         }
     }
 
-    /// Lists the handlers that are back after events have gone without them, each with its source and the time of the last such event.
+    /// Lists the handlers that are back after events have run without them, as source, handler and the time of the last such event.
     pub(crate) fn returned(&self) -> Vec<(&str, &str, i64)> {
         let mut returned = Vec::new();
-        for (source, memory) in &self.sources {
-            for of_type in memory.types.values() {
+        for (source, record) in &self.sources {
+            for of_type in record.types.values() {
                 let handlers = of_type.handlers.iter();
                 let present = handlers.filter(|(_, seen)| seen.matched_at >= of_type.checked_at);
                 returned.extend(present.filter_map(|(handler, seen)| {
@@ -272,13 +288,13 @@ impl ApplicationRecord {
         returned
     }
 
-    /// Lists the handlers that write beside their transaction, unless an operator has dismissed that.
+    /// Lists the handlers that write outside their event's transaction, unless an operator has dismissed that.
     pub(crate) fn beside(&self) -> Vec<OutsideWriter<'_>> {
         let mut found = Vec::new();
-        for (source, memory) in &self.sources {
-            let open = memory.beside.iter().filter(|(handler, at)| {
-                let is_mended = memory.ran_at(handler) > Some(*at + BESIDE_LASTS_MS);
-                !is_mended && !memory.dismissed_beside.contains(*handler)
+        for (source, record) in &self.sources {
+            let open = record.beside.iter().filter(|(handler, at)| {
+                let is_fixed = record.ran_at(handler) > Some(*at + OUTSIDE_WRITE_LASTS_MS);
+                !is_fixed && !record.dismissed_beside.contains(*handler)
             });
             found.extend(open.map(|(handler, &at)| OutsideWriter {
                 source,
@@ -291,7 +307,8 @@ impl ApplicationRecord {
 
     /// Lists the sources that have handlers and are not configured, with the time of that report.
     pub(crate) fn unknown_sources(&self, exists: impl Fn(&str) -> bool) -> Vec<(&str, i64)> {
-        // A library of 0.1.2 names its sources only for an event of another one. Once that one has handlers, it says no more.
+        // A library of 0.1.2 names its sources only when it gets an event of a source that it has no handlers for. Once that source
+        // has handlers, the library stops naming any. So the list is outdated if an unlisted source has had handlers since.
         let is_current = |named: &&NamedSources| {
             let mut sources = self.sources.iter();
             sources.all(|(id, source)| named.ids.contains(id) || source.had_handlers_at <= named.at)
@@ -315,10 +332,17 @@ impl ApplicationRecord {
         {
             self.dismissed_sources.insert(name.to_owned());
         }
-        for beside in before.beside().iter().filter(|one| one.handler == name) {
+
+        for beside in before
+            .beside()
+            .iter()
+            .filter(|writer| writer.handler == name)
+        {
             let source = self.sources.entry(beside.source.to_owned()).or_default();
             source.dismissed_beside.insert(name.to_owned());
         }
+
+        // A missing handler is forgotten altogether. One that is back only loses its note about bypassed events.
         for of_type in self
             .sources
             .values_mut()
@@ -334,11 +358,12 @@ impl ApplicationRecord {
                 seen.bypassed_at = None;
             }
         }
+
         *self != before
     }
 }
 
-impl SourceMemory {
+impl SourceRecord {
     /// Returns when a handler last ran, for any type.
     pub(super) fn ran_at(&self, handler: &str) -> Option<i64> {
         let types = self.types.values();
@@ -350,42 +375,45 @@ impl SourceMemory {
     fn merge(&mut self, other: Self) {
         self.had_handlers_at = self.had_handlers_at.max(other.had_handlers_at);
         for (handler, at) in other.beside {
-            let own = self.beside.entry(handler).or_default();
-            *own = at.max(*own);
+            let latest = self.beside.entry(handler).or_default();
+            *latest = at.max(*latest);
         }
-        for (event_type, theirs) in other.types {
-            self.types.entry(event_type).or_default().merge(theirs);
+        for (event_type, incoming) in other.types {
+            self.types.entry(event_type).or_default().merge(incoming);
         }
         self.limit_types();
     }
 
-    /// Takes a list as an answer about every known type. So a handler is missed before the next event of its type is.
+    /// Treats a list of handlers as an answer about every known type. So a missing handler is noticed before the next event of its
+    /// type arrives.
     fn apply_listing(&mut self, id: &str, listing: &HandlerListing) {
         for (event_type, of_type) in &mut self.types {
             of_type.checked_at = of_type.checked_at.max(listing.at);
             for handler in listing
                 .handlers
                 .iter()
-                .filter(|one| one.matches(id, event_type))
+                .filter(|handler| handler.matches(id, event_type))
             {
-                of_type.sight(&handler.name, HandlerRecord::matched(listing.at));
+                of_type.observe_handler(&handler.name, HandlerRecord::matched(listing.at));
             }
             let is_of_interest = |_: &String, seen: &mut HandlerRecord| {
                 seen.ran_at.is_some() || seen.matched_at >= of_type.checked_at
             };
             of_type.handlers.retain(is_of_interest);
         }
+
+        // A newer list ends the problem of a write outside the transaction, if it is `strict` or no longer has the handler.
         let is_listed = |name: &str| {
             listing
                 .handlers
                 .iter()
-                .any(|one| one.source == id && one.name == name)
+                .any(|handler| handler.source == id && handler.name == name)
         };
         self.beside
             .retain(|name, at| *at >= listing.at || !listing.strict && is_listed(name));
     }
 
-    /// Forgets the oldest types, and first those without a handler.
+    /// Forgets types until [`MAX_TYPES`] are left. Types without a handler go first, and the oldest first among equals.
     fn limit_types(&mut self) {
         while self.types.len() > MAX_TYPES {
             let types = self.types.iter();
@@ -397,20 +425,21 @@ impl SourceMemory {
     }
 }
 
-impl TypeMemory {
+impl EventTypeRecord {
     fn observe(&mut self, handled: HandlerResults<'_>, now_ms: i64) {
         let report = handled.report;
         let matched = HandlerRecord::matched(now_ms);
         for name in report.skipped.iter().chain(&report.missed) {
-            self.sight(name, matched);
+            self.observe_handler(name, matched);
         }
-        // The other names of a duplicate are from the time of its receipt.
+
+        // For a duplicate, `late` and `ran` are copied from its receipt. They say nothing about the handlers that exist now.
         if !report.duplicate {
             for name in &report.late {
-                self.sight(name, matched);
+                self.observe_handler(name, matched);
             }
             for name in &report.ran {
-                self.sight(
+                self.observe_handler(
                     name,
                     HandlerRecord {
                         ran_at: Some(now_ms),
@@ -423,19 +452,21 @@ impl TypeMemory {
                 self.note_losses();
             }
         }
+
         self.seen_at = now_ms;
         self.has_matched |= report.duplicate || !self.handlers.is_empty();
         self.similar = similar_pattern(&report.types, handled.event_type).cloned();
     }
 
-    fn sight(&mut self, handler: &str, seen: HandlerRecord) {
-        let own = self.handlers.entry(handler.to_owned()).or_default();
-        own.matched_at = own.matched_at.max(seen.matched_at);
-        own.ran_at = own.ran_at.max(seen.ran_at);
-        own.add_losses(seen.losses);
+    /// Merges one observation of a handler into its record.
+    fn observe_handler(&mut self, handler: &str, seen: HandlerRecord) {
+        let record = self.handlers.entry(handler.to_owned()).or_default();
+        record.matched_at = record.matched_at.max(seen.matched_at);
+        record.ran_at = record.ran_at.max(seen.ran_at);
+        record.add_losses(seen.losses);
     }
 
-    /// Notes each handler that is absent. A loss has the time of the last match, so a long absence counts once.
+    /// Records a loss for each absent handler. A loss has the time of the last match, so a long absence counts only once.
     fn note_losses(&mut self) {
         for seen in self.handlers.values_mut() {
             let at = seen.matched_at;
@@ -448,14 +479,17 @@ impl TypeMemory {
 
     fn merge(&mut self, other: Self) {
         if other.seen_at >= self.seen_at {
-            (self.seen_at, self.similar) = (other.seen_at, other.similar);
+            self.seen_at = other.seen_at;
+            self.similar = other.similar;
         }
         self.checked_at = self.checked_at.max(other.checked_at);
         self.has_matched |= other.has_matched;
         for (handler, seen) in other.handlers {
-            self.sight(&handler, seen);
+            self.observe_handler(&handler, seen);
         }
-        // A node's memory has this time from an event's answer. Lists are applied after the merge.
+
+        // In a node's record, `checked_at` is the time of an answer to an event, because lists are applied only after the merge.
+        // So a handler that did not match then has really missed an event.
         for seen in self.handlers.values_mut() {
             if seen.ran_at.is_some() && seen.matched_at < other.checked_at {
                 seen.bypassed_at = seen.bypassed_at.max(Some(other.checked_at));
@@ -473,7 +507,7 @@ mod tests {
 
     const LATER: i64 = HOUR_MS;
 
-    /// Merges answers about one type, each from a node of its own. The result must not depend on which node writes first.
+    /// Merges answers about one type, each from a different node. Asserts that it does not matter which node writes first.
     fn after(answers: &[Value]) -> ApplicationRecord {
         let of_node = |(answer, at): (&Value, i64)| {
             let handled = HandlerResults {
@@ -484,9 +518,9 @@ mod tests {
                 is_done: answer["result"].is_null(),
                 report: &serde_json::from_value(answer.clone()).unwrap(),
             };
-            let mut memory = ApplicationRecord::default();
-            memory.observe(handled, answer["at"].as_i64().unwrap_or(at));
-            memory
+            let mut record = ApplicationRecord::default();
+            record.observe(handled, answer["at"].as_i64().unwrap_or(at));
+            record
         };
         let nodes: Vec<ApplicationRecord> = answers.iter().zip(1..).map(of_node).collect();
         let (mut forwards, mut backwards) =
@@ -527,8 +561,11 @@ mod tests {
             (json!({ "ran": ["keep"], "late": ["pay"] }), false),
             (json!({ "ran": ["keep"], "skipped": ["pay"] }), false),
         ] {
-            let memory = after(&[ran.clone(), next.clone()]);
-            let has_pay = memory.missing(LATER).iter().any(|one| one.handler == "pay");
+            let record = after(&[ran.clone(), next.clone()]);
+            let has_pay = record
+                .missing(LATER)
+                .iter()
+                .any(|missing| missing.handler == "pay");
             assert_eq!(has_pay, is_missing, "{next}");
         }
     }
@@ -536,12 +573,12 @@ mod tests {
     #[test]
     fn a_handler_that_only_some_processes_have_is_missing_once_a_deploy_would_be_over() {
         let is_missing = |mixed_for_ms: i64, then_ms: i64| {
-            let mut memory = ApplicationRecord::default();
+            let mut record = ApplicationRecord::default();
             for at in (1..mixed_for_ms).step_by(5000) {
-                memory.merge(after(&[json!({ "at": at })]));
-                memory.merge(after(&[json!({ "ran": ["pay"], "at": at + 1 })]));
+                record.merge(after(&[json!({ "at": at })]));
+                record.merge(after(&[json!({ "ran": ["pay"], "at": at + 1 })]));
             }
-            !memory.missing(mixed_for_ms + then_ms).is_empty()
+            !record.missing(mixed_for_ms + then_ms).is_empty()
         };
         assert!(!is_missing(LONGEST_DEPLOY_MS / 2, 0));
         assert!(is_missing(2 * LONGEST_DEPLOY_MS, 0));
@@ -557,8 +594,8 @@ mod tests {
             (json!({ "missed": ["pay"], "duplicate": true }), 0),
             (ran.clone(), 0),
         ] {
-            let memory = after(&[ran.clone(), none.clone(), last.clone()]);
-            assert_eq!(memory.missing(LATER).len(), missing, "{last}");
+            let record = after(&[ran.clone(), none.clone(), last.clone()]);
+            assert_eq!(record.missing(LATER).len(), missing, "{last}");
         }
     }
 
@@ -570,7 +607,10 @@ mod tests {
                 json!({ "ran": ["pay"], "handlers": listing("shop", "*") }),
                 1,
             ),
-            (json!({ "ran": ["pay"], "at": 2 * BESIDE_LASTS_MS }), 0),
+            (
+                json!({ "ran": ["pay"], "at": 2 * OUTSIDE_WRITE_LASTS_MS }),
+                0,
+            ),
             (
                 json!({ "handlers": listing("shop", "*"), "strict": true }),
                 0,
@@ -605,14 +645,14 @@ mod tests {
             ),
             (json!({ "result": "failed", "handlers": [] }), None),
         ] {
-            let memory = after(&[mistyped.clone(), next.clone()]);
-            assert_eq!(memory.typo_of("shop", "paid").as_deref(), typo, "{next}");
+            let record = after(&[mistyped.clone(), next.clone()]);
+            assert_eq!(record.typo_of("shop", "paid").as_deref(), typo, "{next}");
         }
     }
 
     #[test]
     fn a_flood_of_types_does_not_displace_one_with_a_handler() {
-        let mut memory = after(&[json!({ "ran": ["pay"] }), json!({})]);
+        let mut record = after(&[json!({ "ran": ["pay"] }), json!({})]);
         for number in 0..2 * MAX_TYPES {
             let handled = HandlerResults {
                 destination: Some("app"),
@@ -622,9 +662,9 @@ mod tests {
                 is_done: true,
                 report: &HandlerReport::default(),
             };
-            memory.observe(handled, 10);
+            record.observe(handled, 10);
         }
-        assert_eq!(memory.sources["shop"].types.len(), MAX_TYPES);
-        assert_eq!(memory.missing(LATER).len(), 1);
+        assert_eq!(record.sources["shop"].types.len(), MAX_TYPES);
+        assert_eq!(record.missing(LATER).len(), 1);
     }
 }

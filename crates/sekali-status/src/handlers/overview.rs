@@ -1,4 +1,4 @@
-//! Lists an application's handlers for `doctor` and the console. Pure.
+//! Lists an application's handlers for `doctor` and the console. It does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use sekali_model::timings;
 
 use super::{ApplicationId, ApplicationRecord, ConfiguredApplication};
 
-/// The handlers of one application, and the events that none of them takes.
+/// The handlers of one application, and the event types that none of them handles.
 #[derive(Clone, Debug)]
 pub struct HandlerOverview {
     /// The application.
     pub id: ApplicationId,
-    /// When it last listed its handlers, in milliseconds UTC. Otherwise only those that its answers named are known.
+    /// When it last listed its handlers, in milliseconds UTC. If `None`, only the handlers that its answers named are known.
     pub listed_at: Option<i64>,
     /// Its handlers, by source and name.
     pub handlers: Vec<HandlerLine>,
@@ -28,11 +28,11 @@ pub struct HandlerLine {
     pub source: String,
     /// Its name.
     pub name: String,
-    /// Its kind, if it is listed.
+    /// Its kind, if the application has listed the handler.
     pub kind: Option<HandlerKind>,
-    /// The types that it names. If it is not listed, those that it has had.
+    /// The type patterns that it is registered for. If it is not listed, the types that it was seen to match.
     pub types: Vec<String>,
-    /// Those of its types that no event has matched.
+    /// The entries of `types` that no event has matched.
     pub unused_types: Vec<String>,
     /// When it last ran, in milliseconds UTC.
     pub ran_at: Option<i64>,
@@ -46,7 +46,7 @@ pub enum HandlerState {
     /// It gets events.
     #[default]
     Active,
-    /// It no longer takes a type that it has run for.
+    /// It no longer handles a type that it has run for.
     Missing,
     /// Its source is not configured.
     UnknownSource,
@@ -54,16 +54,16 @@ pub enum HandlerState {
     NotSent,
 }
 
-/// A type of events that has had no handler.
+/// An event type that has never had a handler.
 #[derive(Clone, Debug)]
 pub struct UnmatchedType {
     /// The events' source.
     pub source: String,
     /// The type, which the sender chose.
     pub event_type: String,
-    /// When the last one was sent, in milliseconds UTC.
+    /// When the last event of the type was sent, in milliseconds UTC.
     pub seen_at: i64,
-    /// A handler's type that may be a typo of it.
+    /// A handler's pattern that may be a typo of the type.
     pub similar: Option<String>,
 }
 
@@ -71,19 +71,24 @@ impl HandlerOverview {
     /// Describes one of `all` applications. `sources` has the ids of the sources that exist.
     pub(crate) fn new(
         application: &ConfiguredApplication,
-        memory: &ApplicationRecord,
+        record: &ApplicationRecord,
         all: &[ConfiguredApplication],
         sources: &[String],
         now_ms: i64,
     ) -> Self {
-        let is_sent = |source: &str| all.iter().any(|one| one.gets(source));
-        // The verdict gives a deploy some time, but the list must not call an absent handler active.
-        let missing = memory.missing(now_ms + timings::HANDLER_MISSING_AFTER.ms());
-        let mut handlers = lines(application, memory);
-        // One process may be several destinations. Each shows only its own share of the handlers.
+        let is_sent = |source: &str| all.iter().any(|other| other.gets(source));
+
+        // `health` gives a deploy some time before it reports a handler as missing. This list must not call an absent handler
+        // active, so it asks as if that time had passed.
+        let missing = record.missing(now_ms + timings::HANDLER_MISSING_AFTER.ms());
+
+        // One process may serve several destinations, and lists all of its handlers to each. Leave out the handlers whose source
+        // sends only to another destination.
+        let mut handlers = lines(application, record);
         handlers.retain(|line| application.gets(&line.source) || !is_sent(&line.source));
+
         for line in &mut handlers {
-            let source = memory.sources.get(&line.source);
+            let source = record.sources.get(&line.source);
             let is_used = |pattern: &str| {
                 let mut seen = source.into_iter().flat_map(|source| source.types.keys());
                 seen.any(|event_type| matches_pattern(pattern, event_type))
@@ -91,41 +96,43 @@ impl HandlerOverview {
             line.unused_types = line
                 .types
                 .iter()
-                .filter(|one| !is_used(one))
+                .filter(|pattern| !is_used(pattern))
                 .cloned()
                 .collect();
             line.ran_at = source.and_then(|source| source.ran_at(&line.name));
+
             line.state = if !sources.contains(&line.source) {
                 HandlerState::UnknownSource
             } else if !is_sent(&line.source) {
                 HandlerState::NotSent
             } else if missing
                 .iter()
-                .any(|one| one.source == line.source && one.handler == line.name)
+                .any(|lost| lost.source == line.source && lost.handler == line.name)
             {
                 HandlerState::Missing
             } else {
                 HandlerState::Active
             };
         }
+
         Self {
             id: application.id.clone(),
-            listed_at: memory.listing.as_ref().map(|listing| listing.at),
+            listed_at: record.listing.as_ref().map(|listing| listing.at),
             handlers,
-            unmatched: unmatched(application, memory),
+            unmatched: unmatched(application, record),
         }
     }
 }
 
 /// Returns the names and types of the listed handlers, and of those that only answers have named.
-fn lines(application: &ConfiguredApplication, memory: &ApplicationRecord) -> Vec<HandlerLine> {
+fn lines(application: &ConfiguredApplication, record: &ApplicationRecord) -> Vec<HandlerLine> {
     let mut lines: BTreeMap<(&str, &str), HandlerLine> = BTreeMap::new();
-    for handler in memory.listing.iter().flat_map(|listing| &listing.handlers) {
+    for handler in record.listing.iter().flat_map(|listing| &listing.handlers) {
         let line = lines.entry((&handler.source, &handler.name)).or_default();
         line.kind = Some(handler.kind);
         line.types.extend_from_slice(&handler.types);
     }
-    for (id, source) in memory.sources.iter().filter(|(id, _)| application.gets(id)) {
+    for (id, source) in record.sources.iter().filter(|(id, _)| application.gets(id)) {
         for (event_type, of_type) in &source.types {
             for name in of_type.handlers.keys() {
                 let line = lines.entry((id, name)).or_default();
@@ -145,10 +152,10 @@ fn lines(application: &ConfiguredApplication, memory: &ApplicationRecord) -> Vec
 
 fn unmatched(
     application: &ConfiguredApplication,
-    memory: &ApplicationRecord,
+    record: &ApplicationRecord,
 ) -> Vec<UnmatchedType> {
     let mut found = Vec::new();
-    for (id, source) in memory.sources.iter().filter(|(id, _)| application.gets(id)) {
+    for (id, source) in record.sources.iter().filter(|(id, _)| application.gets(id)) {
         let types = source.types.iter();
         let types =
             types.filter(|(_, of_type)| !of_type.has_matched && of_type.handlers.is_empty());
@@ -156,7 +163,7 @@ fn unmatched(
             source: id.clone(),
             event_type: event_type.clone(),
             seen_at: of_type.seen_at,
-            similar: memory.typo_of(id, event_type),
+            similar: record.typo_of(id, event_type),
         }));
     }
     found

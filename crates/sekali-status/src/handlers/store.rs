@@ -1,4 +1,4 @@
-//! Keeps the memory of each application in a row of `webhook_applications`.
+//! Stores the [`ApplicationRecord`] of each application in a row of `webhook_applications`.
 
 use std::collections::BTreeMap;
 
@@ -8,15 +8,15 @@ use sekali_db::{Conn, Kind, Transaction, Value};
 
 use super::{ApplicationId, ApplicationRecord};
 
-/// An unreadable row is learned again.
+/// Parses a stored record. An unreadable one counts as empty, and later answers fill it again.
 fn parse(json: &str) -> ApplicationRecord {
     serde_json::from_str(json).unwrap_or_default()
 }
 
-/// Reads the memory of every application.
-pub(crate) struct ReadMemories;
+/// Reads the record of every application.
+pub(crate) struct ReadApplicationRecords;
 
-impl Transaction for ReadMemories {
+impl Transaction for ReadApplicationRecords {
     type Output = BTreeMap<ApplicationId, ApplicationRecord>;
     const STEP: &'static str = "read what handlers have done";
 
@@ -33,24 +33,24 @@ impl Transaction for ReadMemories {
     }
 }
 
-/// Merges memories into the stored ones.
-pub(super) struct RecordMemories(pub(super) BTreeMap<ApplicationId, ApplicationRecord>);
+/// Merges a node's records into the stored ones.
+pub(super) struct MergeApplicationRecords(pub(super) BTreeMap<ApplicationId, ApplicationRecord>);
 
-impl Transaction for RecordMemories {
+impl Transaction for MergeApplicationRecords {
     type Output = ();
     const STEP: &'static str = "record what handlers have done";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        for (id, memory) in &self.0 {
+        for (id, record) in &self.0 {
             let mut stored = lock(conn, id).await?;
-            stored.merge(memory.clone());
+            stored.merge(record.clone());
             save(conn, id, &stored).await?;
         }
         Ok(())
     }
 }
 
-/// Takes handlers and unknown sources out of the verdict. Fails unless each name has a problem.
+/// Dismisses the problems of handlers and unknown sources. Fails if one of the names has no problem.
 pub struct DismissHandlers {
     /// The applications that have the problems.
     pub applications: Vec<ApplicationId>,
@@ -67,13 +67,13 @@ impl Transaction for DismissHandlers {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
         let mut open: Vec<&str> = self.names.iter().map(String::as_str).collect();
         for id in &self.applications {
-            let mut memory = lock(conn, id).await?;
+            let mut record = lock(conn, id).await?;
             for name in &self.names {
-                if memory.dismiss(name, |source| self.sources.iter().any(|id| id == source)) {
+                if record.dismiss(name, |source| self.sources.iter().any(|id| id == source)) {
                     open.retain(|other| other != name);
                 }
             }
-            save(conn, id, &memory).await?;
+            save(conn, id, &record).await?;
         }
         if open.is_empty() {
             return Ok(());
@@ -109,9 +109,9 @@ fn key(id: &ApplicationId) -> [Value<'_>; 2] {
     .map(Value::Text)
 }
 
-/// Creates or locks an application's row by a write, and reads it.
+/// Locks an application's row and reads it. The lock is taken with an upsert, which also creates a missing row.
 async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationRecord> {
-    const STEP: &str = RecordMemories::STEP;
+    const STEP: &str = MergeApplicationRecords::STEP;
     const ONE: &str =
         "select handlers from webhook_applications where destination = ? and source = ?";
     let now = conn.now_ms().await.step(STEP)?;
@@ -124,12 +124,12 @@ async fn lock(conn: &mut Conn<'_>, id: &ApplicationId) -> Result<ApplicationReco
     Ok(parse(&stored.unwrap_or_default()))
 }
 
-async fn save(conn: &mut Conn<'_>, id: &ApplicationId, memory: &ApplicationRecord) -> Result<()> {
+async fn save(conn: &mut Conn<'_>, id: &ApplicationId, record: &ApplicationRecord) -> Result<()> {
     const SAVE: &str =
         "update webhook_applications set handlers = ? where destination = ? and source = ?";
-    let (json, [destination, source]) = (serde_json::json!(memory).to_string(), key(id));
+    let (json, [destination, source]) = (serde_json::json!(record).to_string(), key(id));
     conn.execute(SAVE, &[Value::Text(&json), destination, source])
         .await
-        .step(RecordMemories::STEP)
+        .step(MergeApplicationRecords::STEP)
         .map(drop)
 }

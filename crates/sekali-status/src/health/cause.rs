@@ -1,8 +1,10 @@
-//! Tells from a stored error why a destination or a forward's application did not take an event.
+//! Classifies a stored error, to say why a destination or a forward's application did not accept an event.
 //!
-//! The verdict, alerts, `doctor` and `destinations test` all ask here. A cause keeps only numbers and a handler's name from the error, so an
-//! alert can name it without quoting the destination. [`RequestError`] reads Sekali's own words, and this module those of the
-//! libraries and the system. To add a cause, stage it in the server's `incidents/causes.rs`, which keeps both sides in step.
+//! The verdict, alerts, `doctor` and `destinations test` all use this. A cause keeps only numbers and a handler's name from the error,
+//! so an alert can name the cause without quoting the destination. [`RequestError`] parses the messages that Sekali writes, and this
+//! module parses those of the libraries and the operating system.
+//!
+//! To add a cause, also reproduce it in the server's test `incidents/causes.rs`. That test keeps messages and parsers in step.
 
 use std::fmt;
 
@@ -11,12 +13,12 @@ use sekali_model::request_error::{ALREADY_RAN, ClockOffset, RequestError};
 
 use super::clock::offset;
 
-/// The tables of the libraries.
+/// The tables that the libraries keep in an application's database.
 const LIBRARY_TABLES: [&str; 2] = ["sekali_receipts", "sekali_positions"];
 /// How SQLite, PostgreSQL and MySQL say that a table is missing.
 const NO_SUCH_TABLE: [&str; 3] = ["no such table", "does not exist", "doesn't exist"];
 
-/// Why a request was not taken. Its `Display` calls the destination "it".
+/// Why a destination did not accept a request. Its `Display` calls the destination "it".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FailureCause {
     /// Nothing listens at the address.
@@ -29,7 +31,7 @@ pub enum FailureCause {
     ConnectionFailed,
     /// The TLS handshake failed.
     Tls,
-    /// It took the request, and did not answer in time. These handlers match the event, as far as they are known.
+    /// The destination did not answer in time. Has the names of the handlers that match the event, as far as they are known.
     Timeout(Vec<String>),
     /// The library found the signature wrong.
     OtherSecret,
@@ -43,9 +45,9 @@ pub enum FailureCause {
     MissingTable(&'static str),
     /// The library cannot use its database for another reason.
     NoReceipts,
-    /// A web page came with this status.
+    /// The answer was a web page, with this status.
     LoginPage(u16),
-    /// 401, 403 or 407 came without a page.
+    /// The answer was 401, 403 or 407, and not a web page.
     AccessDenied(u16),
     /// A 3xx.
     Redirect(u16),
@@ -59,11 +61,11 @@ pub enum FailureCause {
     Gateway(u16),
     /// Any other 5xx.
     ServerError(u16),
-    /// Any other answer that no library wrote.
+    /// Any other answer that did not come from a library.
     NotFromHandlers(u16),
-    /// A handler failed, and nothing was committed. It has this name, if that is known.
+    /// A handler failed, and nothing was committed. Has the handler's name, if that is known.
     HandlerFails(Option<String>),
-    /// A handler gave the event up for good. It has this name, if that is known.
+    /// A handler rejected the event permanently. Has the handler's name, if that is known.
     HandlerRejects(Option<String>),
     /// A task or an `after` handler failed, after other handlers had committed.
     TaskFails,
@@ -79,16 +81,19 @@ impl FailureCause {
         ) {
             return None;
         }
+
         let Some(parsed) = RequestError::parse(reason, error) else {
-            // The other errors of a forward are those of Sekali's own database.
-            let is_own = reason == ForwardFailed && error.starts_with("could not ");
-            let is_connection = matches!(reason, DestinationUnavailable | ForwardFailed) && !is_own;
+            // A forward's error that begins with "could not" comes from Sekali's own database, so the destination is not to blame.
+            let is_database_error = reason == ForwardFailed && error.starts_with("could not ");
+            let is_connection =
+                matches!(reason, DestinationUnavailable | ForwardFailed) && !is_database_error;
             return if is_connection {
                 Self::of_system(error)
             } else {
                 None
             };
         };
+
         Some(match parsed {
             RequestError::PrivateAddress => Self::PrivateAddress,
             RequestError::Tls => Self::of_system(error).unwrap_or(Self::Tls),
@@ -139,7 +144,7 @@ impl FailureCause {
         })
     }
 
-    /// Reads the words that all three libraries write.
+    /// Classifies a library's refusal. All three libraries use the same wording.
     fn of_refusal(refusal: &str) -> Self {
         if refusal.starts_with("the signature is wrong") {
             Self::OtherSecret
@@ -159,7 +164,7 @@ impl FailureCause {
         is_missing.then_some(Self::MissingTable(table))
     }
 
-    /// Reads the operating system's words, which the clients of brokers pass on too.
+    /// Classifies an error of the operating system. The clients of brokers pass its wording on too.
     fn of_system(error: &str) -> Option<Self> {
         Some(if error.contains("Connection refused") {
             Self::ConnectionRefused
@@ -183,7 +188,7 @@ impl FailureCause {
         )
     }
 
-    /// Returns whether a test would meet it too. A test is one small request, and runs no handler.
+    /// Returns whether `destinations test` would fail for this cause too. A test is one small request, and runs no handler.
     pub fn fails_tests(&self) -> bool {
         self.is_unreachable()
             || matches!(
@@ -200,7 +205,7 @@ impl FailureCause {
             )
     }
 
-    /// Returns the next step.
+    /// Returns what the operator should do about it.
     pub fn advice(&self) -> &'static str {
         match self {
             Self::ConnectionRefused => "start it, or correct the host and port in its url",
@@ -305,7 +310,7 @@ impl fmt::Display for FailureCause {
     }
 }
 
-/// Returns the start of an error if it is one word, since anything longer is no name and may be a quotation.
+/// Returns the start of an error as a handler's name, if it is one word. Anything longer is not a name, and may quote data.
 fn handler_name(start: Option<&str>) -> Option<String> {
     start
         .filter(|start| !start.contains(char::is_whitespace))

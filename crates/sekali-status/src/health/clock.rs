@@ -18,7 +18,8 @@ pub(super) fn offset(seconds: i64) -> String {
 }
 
 impl HealthFacts {
-    /// Adds the clock as the cause of a source's rejected deliveries, if the last one was rejected for that `reason`.
+    /// Adds the clock as the cause of a source's rejected deliveries, if `reason` is about the signed time. `reason` is why the last
+    /// delivery was rejected.
     pub(super) fn blame_clock(&self, problem: HealthProblem, reason: Reason) -> HealthProblem {
         let (sign, direction, other_cause) = match reason {
             Reason::TimestampTooOld => (
@@ -29,7 +30,9 @@ impl HealthFacts {
             Reason::TimestampInFuture => (-1, "behind", "the sender's is wrong"),
             _ => return problem,
         };
-        // A node of an earlier release reports no offset, nor does one that has just started.
+
+        // Use the latest offset that a node has measured in the direction of the rejection. There may be none, because a node of an
+        // earlier release reports no offset, and neither does a node that has just started.
         let reports = self.nodes.all.iter().map(|node| &node.report);
         let measured = reports
             .filter_map(|node| Some((node, node.clock_offsets.get(&problem.subject)?)))
@@ -43,6 +46,7 @@ impl HealthFacts {
             ),
             None => format!("this machine's clock seems to be {direction}"),
         };
+
         HealthProblem {
             text: format!("{}: {clock} the sender's", problem.text),
             detail: Some(format!(

@@ -9,7 +9,7 @@ use sekali_engine::sources::source::Source;
 use sekali_engine::store::{PausedDestinations, PausedRow, Stall, read_stalls};
 
 use super::HealthSettings;
-use crate::handlers::{ApplicationId, ApplicationRecord, HandlerOverview, ReadMemories};
+use crate::handlers::{ApplicationId, ApplicationRecord, HandlerOverview, ReadApplicationRecords};
 use crate::nodes::{NodeState, Nodes, ReadNodes};
 use crate::outages::{Outage, ReadOutages};
 use crate::reports::{
@@ -28,7 +28,7 @@ pub struct HealthFacts {
     pub paused: Vec<PausedRow>,
     /// The last comparison with the provider's log, by source.
     pub completeness: BTreeMap<String, Completeness>,
-    /// The stalled sources.
+    /// The sources whose events are stored, but not applied.
     pub stalls: Vec<Stall>,
     /// The recent outages, and the lost deliveries that are not settled.
     pub outages: Vec<Outage>,
@@ -38,10 +38,10 @@ pub struct HealthFacts {
     pub handlers: Vec<HandlerOverview>,
     pub(super) may_read_nodes: bool,
     /// What the nodes have recorded of each application's handlers. `None` if the database role may not read that.
-    pub(super) memories: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
+    pub(super) records: Option<BTreeMap<ApplicationId, ApplicationRecord>>,
     /// The messages that keep failing, and the variants that await a review.
     pub(super) conditions: AlertConditions,
-    /// The sources whose events are all of the other environment.
+    /// The sources that ignore all of their events, because they are test events for a live source or the other way round.
     pub(super) excluded: Vec<(Arc<Source>, AllExcluded)>,
 }
 
@@ -55,10 +55,10 @@ impl HealthFacts {
         // Roles from an earlier release lack the newer tables, and must still get the other problems.
         let outages = if_granted(store.read(ReadOutages).await)?;
         let nodes = if_granted(store.read(ReadNodes).await)?;
-        let memories = if settings.applications.is_empty() {
+        let records = if settings.applications.is_empty() {
             Some(BTreeMap::new())
         } else {
-            if_granted(store.read(ReadMemories).await)?
+            if_granted(store.read(ReadApplicationRecords).await)?
         };
 
         Ok(Self {
@@ -70,10 +70,10 @@ impl HealthFacts {
             outages: outages.unwrap_or_default(),
             may_read_nodes: nodes.is_some(),
             nodes: corrected(nodes.unwrap_or_default(), store, settings, now_ms),
-            handlers: memories
+            handlers: records
                 .as_ref()
-                .map_or_else(Vec::new, |memories| overviews(memories, settings, now_ms)),
-            memories,
+                .map_or_else(Vec::new, |records| overviews(records, settings, now_ms)),
+            records,
             conditions: store.read(ReadAlertConditions).await?,
             excluded: read_excluded(store, settings).await?,
         })
@@ -85,7 +85,7 @@ impl HealthFacts {
     }
 }
 
-/// Corrects the stored reports by what this process knows better.
+/// Corrects the stored node reports with what this process knows first-hand.
 fn corrected(mut nodes: Nodes, store: &Store, settings: &HealthSettings, now_ms: i64) -> Nodes {
     if let Some(own) = &settings.own_node {
         nodes.include(own.borrow().clone(), now_ms);
@@ -101,7 +101,7 @@ fn corrected(mut nodes: Nodes, store: &Store, settings: &HealthSettings, now_ms:
 }
 
 fn overviews(
-    memories: &BTreeMap<ApplicationId, ApplicationRecord>,
+    records: &BTreeMap<ApplicationId, ApplicationRecord>,
     settings: &HealthSettings,
     now_ms: i64,
 ) -> Vec<HandlerOverview> {
@@ -111,10 +111,10 @@ fn overviews(
         .applications
         .iter()
         .map(|application| {
-            let memory = memories.get(&application.id).unwrap_or(&nothing);
+            let record = records.get(&application.id).unwrap_or(&nothing);
             HandlerOverview::new(
                 application,
-                memory,
+                record,
                 &settings.applications,
                 &sources,
                 now_ms,

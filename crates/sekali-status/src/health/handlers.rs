@@ -1,4 +1,4 @@
-//! The problems of the handlers in applications.
+//! Detects problems with the handlers in applications.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use crate::watch::traffic::HOUR_MS;
 
 /// The most types that the error of a missing handler names.
 const MAX_NAMED_TYPES: usize = 5;
-/// How long a note recalls the events that a handler has missed. Only the application knows whether they were replayed.
+/// How long a note reminds of the events that a handler has missed. It expires, since Sekali cannot know if they were replayed.
 const REMINDS_FOR_MS: i64 = 7 * 24 * HOUR_MS;
 
 /// The applications that share a destination's id. Only `forward` can have several.
@@ -20,32 +20,35 @@ struct ApplicationGroup<'s> {
 }
 
 pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<DetectedProblem> {
-    let Some(memories) = &facts.memories else {
+    let Some(records) = &facts.records else {
         return vec![DetectedProblem::Note(
-            "the database role may not read webhook_applications, so a missing handler is not noticed; run this release's grants".to_owned(),
+            "the database role may not read webhook_applications, so a missing handler is not \
+             noticed; run this release's grants"
+                .to_owned(),
         )];
     };
+
     let nothing = ApplicationRecord::default();
-    let mut subjects = BTreeMap::<&str, Vec<_>>::new();
+    let mut groups = BTreeMap::<&str, Vec<_>>::new();
     for application in &settings.applications {
-        let memory = memories.get(&application.id).unwrap_or(&nothing);
-        let subject = subjects.entry(&application.id.destination).or_default();
-        subject.push((application, memory));
+        let record = records.get(&application.id).unwrap_or(&nothing);
+        let group = groups.entry(&application.id.destination).or_default();
+        group.push((application, record));
     }
 
     let now_ms = facts.traffic.now_ms;
     let sources = settings.source_ids();
     let mut findings = Vec::new();
-    for (id, applications) in subjects {
-        let subject = ApplicationGroup { id, applications };
+    for (id, applications) in groups {
+        let group = ApplicationGroup { id, applications };
         let problems = [
-            subject.missing(now_ms),
-            subject.unknown_sources(&sources),
-            subject.beside(),
+            group.missing(now_ms),
+            group.unknown_sources(&sources),
+            group.beside(),
         ];
         findings.extend(problems.into_iter().flatten().map(DetectedProblem::Problem));
         findings.extend(
-            subject
+            group
                 .returned(now_ms)
                 .into_iter()
                 .map(DetectedProblem::Note),
@@ -57,48 +60,51 @@ pub(super) fn detect(facts: &HealthFacts, settings: &HealthSettings) -> Vec<Dete
 impl ApplicationGroup<'_> {
     fn missing(&self, now_ms: i64) -> Option<HealthProblem> {
         let (mut missing, mut typo) = (Vec::new(), None);
-        for (application, memory) in &self.applications {
-            let found = memory.missing(now_ms).into_iter();
-            for one in found.filter(|one| application.gets(one.source)) {
-                typo = typo.or_else(|| memory.typo_of(one.source, one.event_type));
-                missing.push(one);
+        for (application, record) in &self.applications {
+            let found = record.missing(now_ms).into_iter();
+            for item in found.filter(|item| application.gets(item.source)) {
+                typo = typo.or_else(|| record.typo_of(item.source, item.event_type));
+                missing.push(item);
             }
         }
+
         let advice = match typo {
             Some(pattern) => {
                 format!("a handler names {pattern}, which may be a typo; correct or restore them")
             }
             None => "a deploy may have lost them; restore them".to_owned(),
         };
-        let runs = missing.iter().take(MAX_NAMED_TYPES).map(|one| {
+
+        let runs = missing.iter().take(MAX_NAMED_TYPES).map(|item| {
             format!(
                 "{} last ran for {} of {} at {}",
-                one.handler,
-                one.event_type,
-                one.source,
-                time(one.ran_at)
+                item.handler,
+                item.event_type,
+                item.source,
+                time(item.ran_at)
             )
         });
         let more = (missing.len() > MAX_NAMED_TYPES)
             .then(|| format!("and {} more", missing.len() - MAX_NAMED_TYPES));
+
         let problem = self.problem(
             ProblemKind::HandlerMissing,
-            missing.iter().map(|one| (one.handler, one.matched_at)),
+            missing.iter().map(|item| (item.handler, item.matched_at)),
             "events that used to run these handlers no longer do",
             &format!("{advice}, then replay their events as docs/run/repair.md shows"),
         )?;
         Some(HealthProblem {
-            // The types are a sender's data.
+            // Senders choose the event types, so they go into `error` and not into `text`.
             error: Some(Vec::from_iter(runs.chain(more)).join("; ")),
             ..problem
         })
     }
 
-    /// Returns a note for each handler that is back. Its problem has ended, but its events may still lack it.
+    /// Returns a note for each handler that is back. It is no longer missing, but the events that it missed may need a replay.
     fn returned(&self, now_ms: i64) -> Vec<String> {
         let mut last = BTreeMap::<&str, i64>::new();
-        for (application, memory) in &self.applications {
-            for (source, handler, at) in memory.returned() {
+        for (application, record) in &self.applications {
+            for (source, handler, at) in record.returned() {
                 if application.gets(source) && now_ms - at < REMINDS_FOR_MS {
                     let latest = last.entry(handler).or_default();
                     *latest = at.max(*latest);
@@ -118,11 +124,11 @@ impl ApplicationGroup<'_> {
     }
 
     fn unknown_sources(&self, sources: &[String]) -> Option<HealthProblem> {
-        let memories = self.applications.iter().map(|(_, memory)| memory);
+        let records = self.applications.iter().map(|(_, record)| record);
         self.problem(
             ProblemKind::HandlerSourceUnknown,
-            memories.flat_map(|memory| {
-                memory.unknown_sources(|id| sources.iter().any(|known| known == id))
+            records.flat_map(|record| {
+                record.unknown_sources(|id| sources.iter().any(|known| known == id))
             }),
             "the application has handlers for sources that do not exist",
             "those handlers never run; give them the id of a source in the config file, and check with `sekali doctor`",
@@ -130,21 +136,21 @@ impl ApplicationGroup<'_> {
     }
 
     fn beside(&self) -> Option<HealthProblem> {
-        let found = self.applications.iter().flat_map(|(application, memory)| {
-            memory
+        let found = self.applications.iter().flat_map(|(application, record)| {
+            record
                 .beside()
                 .into_iter()
-                .filter(|one| application.gets(one.source))
+                .filter(|item| application.gets(item.source))
         });
         self.problem(
             ProblemKind::HandlerWritesBeside,
-            found.map(|one| (one.handler, one.at)),
+            found.map(|item| (item.handler, item.at)),
             "these handlers write beside their event's transaction",
             "a retry repeats such a write; turn on the library's option `strict`",
         )
     }
 
-    /// Returns a problem that lists the names, and says how to dismiss them. Each name comes with a time.
+    /// Returns a problem that lists the names and says how to dismiss them, or `None` if `found` is empty. Each name has a time.
     fn problem<'n>(
         &self,
         kind: ProblemKind,

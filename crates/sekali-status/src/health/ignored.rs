@@ -1,8 +1,10 @@
-//! Notices a source whose events arrive and do nothing.
+//! Detects a source whose events arrive and do nothing.
 //!
-//! That may be meant, since senders send many types that nobody asked for. So it is a note if no event has ever done
-//! anything, and a problem only with a likely cause. If all of the newest events have such a cause, it is a problem however
-//! well the source once worked. So is a typo in an effect's `when`, whatever else the events do.
+//! That may be intended, since senders send many types that nobody asked for. So it takes a likely cause to make it a problem:
+//!
+//! - If no event has ever done anything, that is a problem with a likely cause, and a note without one.
+//! - If all of the newest events have a likely cause to do nothing, that is a problem even if the source used to work.
+//! - A typo in an effect's `when` is a problem, whatever else the events do.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,20 +29,20 @@ mod causes;
 
 use causes::{WantedTypes, is_typo, snapshot_type};
 
-/// How many events must have done nothing.
+/// How many events must have done nothing before that is reported.
 const MIN_EVENTS: usize = 20;
 /// The most types that a problem names.
 const MAX_NAMED_TYPES: usize = 5;
-/// Snapshot events have stopped if only thin ones have come for this long.
+/// Stripe's snapshot events count as stopped if only thin events have arrived for this long.
 const SNAPSHOTS_STOPPED_MS: i64 = 7 * 24 * HOUR_MS;
 
-/// The types that each cause explains.
+/// Event types with their counts, grouped by the likely cause of their doing nothing.
 type ExplainedTypes<'a> = BTreeMap<IdleCause, BTreeMap<&'a str, &'a TypeCount>>;
 
 /// What the events of one source have done.
 pub(super) struct EventFacts {
     source: Arc<Source>,
-    account: EventTypeStats,
+    stats: EventTypeStats,
     dismissed: Dismissals,
     /// False if many events are not counted yet.
     is_complete: bool,
@@ -72,20 +74,20 @@ pub(super) async fn read(
         return Ok(Vec::new());
     }
 
-    let mut accounts = AllEventTypeStats::read(store, acting.clone()).await?;
+    let mut all_stats = AllEventTypeStats::read(store, acting.clone()).await?;
     let mut all = Vec::new();
     for source in acting {
-        let Some(account) = accounts.by_source.remove(&*source.id) else {
+        let Some(stats) = all_stats.by_source.remove(&*source.id) else {
             continue;
         };
-        let dismissed = accounts.dismissed.remove(&*source.id).unwrap_or_default();
-        let wanted = facts.wanted(&source, &account);
+        let dismissed = all_stats.dismissed.remove(&*source.id).unwrap_or_default();
+        let wanted = facts.wanted(&source, &stats);
         all.push(EventFacts {
-            are_newest_idle: are_newest_idle(store, &account, &wanted).await?,
-            single: single_events::read(store, &account, &dismissed).await?,
-            is_complete: accounts.is_complete,
+            are_newest_idle: are_newest_idle(store, &stats, &wanted).await?,
+            single: single_events::read(store, &stats, &dismissed).await?,
+            is_complete: all_stats.is_complete,
             source,
-            account,
+            stats,
             dismissed,
             wanted,
         });
@@ -95,10 +97,10 @@ pub(super) async fn read(
 
 async fn are_newest_idle(
     store: &Store,
-    account: &EventTypeStats,
+    stats: &EventTypeStats,
     wanted: &WantedTypes,
 ) -> Result<bool> {
-    let (seqs, types): (Vec<_>, Vec<_>) = account.newest(MIN_EVENTS).into_iter().unzip();
+    let (seqs, types): (Vec<_>, Vec<_>) = stats.newest(MIN_EVENTS).into_iter().unzip();
     let has_cause = |name: &Option<&str>| name.is_some_and(|name| wanted.cause(name).is_some());
     if seqs.len() < MIN_EVENTS || !types.iter().all(has_cause) {
         return Ok(false);
@@ -106,7 +108,7 @@ async fn are_newest_idle(
 
     let events = store.read(ReadResults(seqs)).await?;
     let results: Vec<_> = events.iter().map(|event| event.result.kind).collect();
-    // Under steady traffic, the very newest events always wait.
+    // Under steady traffic, the very newest events are always still waiting, so waiting events do not count against it.
     Ok(results.contains(&ResultKind::NothingToDo)
         && results
             .iter()
@@ -117,7 +119,8 @@ pub(super) fn detect(all: &[EventFacts]) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     for facts in all {
         let ignored = facts.ignored();
-        let lacks_types = matches!(&ignored, Some(DetectedProblem::Problem(problem)) if problem.to_dismiss.contains(&Dismissal::Idle(IdleCause::Untyped)));
+        let untyped = Dismissal::Idle(IdleCause::Untyped);
+        let lacks_types = matches!(&ignored, Some(DetectedProblem::Problem(problem)) if problem.to_dismiss.contains(&untyped));
         findings.extend(ignored);
         findings.extend(single_events::detect(
             &facts.source.id,
@@ -133,33 +136,34 @@ impl EventFacts {
         self.dismissed.contains(&Dismissal::Idle(cause.clone()))
     }
 
+    /// Returns the problem or note about the source's ignored events, if there is one.
     fn ignored(&self) -> Option<DetectedProblem> {
         let Self {
             source,
-            account,
+            stats,
             wanted,
             ..
         } = self;
         let id = &*source.id;
-        let idle = account
+        let idle = stats
             .idle_events()
             .filter(|events| self.is_complete && *events >= MIN_EVENTS as i64);
 
         let mut explained = ExplainedTypes::new();
         if self.are_newest_idle {
-            explained.extend(explain_newest(account, wanted));
+            explained.extend(explain_newest(stats, wanted));
         }
         if idle.is_some() {
-            explained.extend(explain_all(account, wanted));
+            explained.extend(explain_all(stats, wanted));
         }
         let mut typos = ExplainedTypes::new();
         if self.is_complete {
-            typos.extend(explain_typos(source, account));
+            typos.extend(explain_typos(source, stats));
         }
         explained.retain(|cause, _| !self.is_dismissed(cause));
         typos.retain(|cause, _| !self.is_dismissed(cause));
 
-        // One cause is reported, and a dismissal accepts all of them.
+        // Only the first cause is reported, but a dismissal accepts all of them.
         let known = explained.keys().chain(typos.keys()).cloned();
         let causes = known
             .chain([IdleCause::Unknown])
@@ -200,7 +204,8 @@ impl EventFacts {
 }
 
 impl HealthFacts {
-    fn wanted(&self, source: &Source, account: &EventTypeStats) -> WantedTypes {
+    /// Collects the event types that a source's effects and handlers ask for.
+    fn wanted(&self, source: &Source, stats: &EventTypeStats) -> WantedTypes {
         let mut by_handlers = Vec::new();
         for application in &self.handlers {
             let handlers = application
@@ -212,12 +217,12 @@ impl HealthFacts {
             let unmatched = application
                 .unmatched
                 .iter()
-                .filter(|one| one.source == *source.id);
-            by_handlers.extend(unmatched.filter_map(|one| one.similar.clone()));
+                .filter(|unmatched| unmatched.source == *source.id);
+            by_handlers.extend(unmatched.filter_map(|unmatched| unmatched.similar.clone()));
         }
         WantedTypes {
             is_stripe: source.preset.is_some_and(|preset| preset.name == "stripe"),
-            has_worked: account.has_acted,
+            has_worked: stats.has_acted,
             by_effects: source
                 .effects
                 .iter()
@@ -231,13 +236,13 @@ impl HealthFacts {
 
 /// Groups types by their causes, and leaves out those that have none.
 fn explain<'a>(
-    account: &'a EventTypeStats,
+    stats: &'a EventTypeStats,
     wanted: &WantedTypes,
     types: impl Iterator<Item = &'a str>,
 ) -> ExplainedTypes<'a> {
     let mut explained = ExplainedTypes::new();
     for name in types {
-        if let Some((cause, count)) = wanted.cause(name).zip(account.types.get(name)) {
+        if let Some((cause, count)) = wanted.cause(name).zip(stats.types.get(name)) {
             explained.entry(cause).or_default().insert(name, count);
         }
     }
@@ -249,25 +254,25 @@ fn received(types: &BTreeMap<&str, &TypeCount>) -> i64 {
 }
 
 /// Explains the types of a source that has never done anything.
-fn explain_all<'a>(account: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
-    let mut explained = explain(account, wanted, account.types.keys().map(String::as_str));
-    // A stray ping without a type says nothing about the other events.
+fn explain_all<'a>(stats: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
+    let mut explained = explain(stats, wanted, stats.types.keys().map(String::as_str));
+    // A stray ping without a type says nothing about the other events. So at least half of all events must lack a type.
     explained.retain(|cause, types| {
-        *cause != IdleCause::Untyped || 2 * received(types) >= account.received()
+        *cause != IdleCause::Untyped || 2 * received(types) >= stats.received()
     });
     explained
 }
 
-/// Finds the patterns of effects that have never matched, and are typos of frequent types that their effects do not take.
-fn explain_typos<'a>(source: &Source, account: &'a EventTypeStats) -> ExplainedTypes<'a> {
+/// Finds each pattern of an effect that has never matched, and looks like a typo of a frequent type that the effect misses.
+fn explain_typos<'a>(source: &Source, stats: &'a EventTypeStats) -> ExplainedTypes<'a> {
     let mut explained = ExplainedTypes::new();
     for effect in &source.effects {
         let unused = effect.type_patterns().iter().filter(|pattern| {
-            let mut types = account.types.keys();
+            let mut types = stats.types.keys();
             !types.any(|name| matches_pattern(pattern, name))
         });
         for pattern in unused {
-            for (name, count) in &account.types {
+            for (name, count) in &stats.types {
                 let is_frequent = count.received >= MIN_EVENTS as i64;
                 if is_frequent && !effect.matches(name) && is_typo(pattern, name) {
                     let cause = IdleCause::NearMiss(pattern.clone());
@@ -279,36 +284,37 @@ fn explain_typos<'a>(source: &Source, account: &'a EventTypeStats) -> ExplainedT
     explained
 }
 
-/// Returns whether thin events come in place of the wanted ones. Some types exist only as thin events, and come beside them.
+/// Returns whether Stripe sends thin events instead of the wanted snapshot events. Thin events alone do not prove that, because
+/// some types exist only as thin events and arrive along with the snapshot events.
 fn replace_snapshots(
     thin: &BTreeMap<&str, &TypeCount>,
-    account: &EventTypeStats,
+    stats: &EventTypeStats,
     wanted: &WantedTypes,
 ) -> bool {
-    let mut twins = thin.keys().copied().filter_map(snapshot_type);
-    let types = account.types.iter();
+    let mut snapshot_types = thin.keys().copied().filter_map(snapshot_type);
+    let types = stats.types.iter();
     let snapshots = types.filter(|(name, _)| snapshot_type(name).is_none());
     let last_snapshot = snapshots.map(|(_, count)| count.last_at).max();
-    twins.any(|name| wanted.has(name))
+    snapshot_types.any(|name| wanted.has(name))
         || thin
             .values()
             .any(|count| last_snapshot < Some(count.last_at - SNAPSHOTS_STOPPED_MS))
 }
 
 /// Explains the types of the newest events, none of which has done anything.
-fn explain_newest<'a>(account: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
-    let types = account
+fn explain_newest<'a>(stats: &'a EventTypeStats, wanted: &WantedTypes) -> ExplainedTypes<'a> {
+    let types = stats
         .newest(MIN_EVENTS)
         .into_iter()
         .filter_map(|(_, name)| name);
-    let mut explained = explain(account, wanted, types);
+    let mut explained = explain(stats, wanted, types);
     explained.retain(|cause, types| {
-        *cause != IdleCause::Thin || replace_snapshots(types, account, wanted)
+        *cause != IdleCause::Thin || replace_snapshots(types, stats, wanted)
     });
     explained
 }
 
-/// `idle` is the number of events, if the source has never done anything.
+/// Formats the symptom. `idle` is the number of events, if none of the source's events has ever done anything.
 fn what_happened(id: &str, idle: Option<i64>) -> String {
     match idle {
         Some(events) => format!(
@@ -354,18 +360,20 @@ fn problem(
         }
         IdleCause::Unknown => String::new(),
     };
+
     let at = types
         .values()
         .map(|count| count.last_at)
         .max()
         .unwrap_or_default();
     let text = format!("{what}{why}");
+
     let mut names: Vec<_> = types.keys().copied().take(MAX_NAMED_TYPES).collect();
     if types.len() > MAX_NAMED_TYPES {
         names.push("and more");
     }
     HealthProblem {
-        // The types are a sender's data.
+        // Senders choose the event types, so they go into `error` and not into `text`.
         error: Some(format!("received: {}", names.join(", "))),
         ..HealthProblem::new(ProblemKind::EventsIgnored, id, received(types), at, text)
     }

@@ -9,21 +9,21 @@ use crate::watch::fields::FieldFault;
 pub struct ProblemSpec {
     /// What it means, in Markdown.
     pub means: &'static str,
-    /// How soon it is reported, in Markdown.
+    /// How soon the problem is reported, in Markdown.
     pub reported_after: &'static str,
     /// What it is about.
     pub subject: ProblemSubject,
-    /// The console's page that deals with it. `{subject}` is replaced by the id of its source or destination.
+    /// The console page that deals with the problem. `{subject}` is replaced by the id of its source or destination.
     pub link: &'static str,
     /// The label of the link, if that page has a button that deals with it.
     pub button: Option<&'static str>,
-    /// What `doctor` makes of it. A detector may lower that for one case.
+    /// How `doctor` rates the problem. A detector may lower the level for a particular case.
     pub level: DoctorLevel,
     /// The cases in which its detector lowers the level, in Markdown.
     pub level_exceptions: &'static str,
-    /// The problems that explain it, so that the verdict leaves it out.
+    /// The problems that explain this one. While one of them exists, the verdict leaves this one out.
     pub hidden_by: HiddenBy,
-    /// How an operator says that it is intended.
+    /// How an operator dismisses the problem, to say that it is intended.
     pub dismissal: DismissalRule,
     /// Whether its `at` moves forward even if nothing new has gone wrong. Only a higher count then repeats its alert.
     pub time_advances: bool,
@@ -42,10 +42,10 @@ pub enum ProblemSubject {
     Destination,
 }
 
-/// What `doctor` makes of a problem. `status` fails for every one.
+/// How `doctor` rates a problem. `status` has no levels, and fails for every problem.
 ///
-/// People start with `doctor && serve`. So a problem is an error only if deliveries or events fail now, and starting a server
-/// would not help.
+/// People start the receiver with `doctor && serve`, so an error keeps the server from starting. A problem is therefore an error only
+/// if deliveries or events fail now, and starting a server would not help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DoctorLevel {
     /// It is left out, because `doctor` checks the same thing itself.
@@ -70,7 +70,7 @@ pub enum HiddenBy {
 /// How a problem is dismissed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DismissalRule {
-    /// It ends only with its cause.
+    /// It cannot be dismissed, and ends only when its cause does.
     Never,
     /// `sources dismiss` stores the [causes](super::HealthProblem::to_dismiss) that its detector has named. The detector then
     /// leaves those out.
@@ -98,7 +98,7 @@ const USUAL: ProblemSpec = ProblemSpec {
     error_lists_items: false,
 };
 
-/// Writes the enum and the [`ProblemSpec`] of each of its variants. The first four fields are required.
+/// Generates [`ProblemKind`] and the [`ProblemSpec`] of each of its variants. The first four fields are required.
 macro_rules! problems {
     ($($kind:ident {
         means: $means:literal,

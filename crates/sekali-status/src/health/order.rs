@@ -1,14 +1,18 @@
-//! Notices that a table has lost its stored order, because it, its key or a column was renamed.
+//! Detects that a table has lost its stored order, because the table, its key or a column was renamed.
 //!
-//! The order is stored under those names, and nothing records a rename. So this module looks for its traces:
+//! Sekali stores which event gave each column its value (the column's origin) under the names of the table, its key and the column.
+//! After a rename, the new name has no origins, so a late event could overwrite newer values. Nothing records a rename, so this module
+//! looks for its traces in a bounded sample:
 //!
-//! 1. `candidates` reads a sample of the stored order, and keeps the events that are recorded under names which no effect has any more.
-//!    `statements` adds those that ran before their effect had an order.
-//! 2. `probe` asks what those events write today. If the table has such a row or value, and its order does not know the event, that
-//!    order is lost.
-//! 3. If none of those events can be read, `new_names` looks for values without an order.
+//! 1. `candidates` reads a sample of the stored order, and keeps the events that are stored under a name that no effect uses any more.
+//!    `statements` adds the events that ran before their effect had an order.
+//! 2. `probe` computes what those events write with the current effects. If the table has such a row or value, but the row's stored
+//!    order does not know the event, that order is lost.
+//! 3. If none of those events can be read, `new_names` looks for values that have no order.
 //!
-//! A dropped column or table ends at step 2, since its events write nothing new. So does a rename after a rebuild.
+//! A dropped column or table is ruled out at step 2, since its events write nothing new. So is a rename that a rebuild has repaired.
+//!
+//! The remedy is `sekali rebuild TABLE --order-only`, which stores the order under the new names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,12 +33,13 @@ mod new_names;
 mod probe;
 mod statements;
 
-use candidates::FindSuspects;
+use candidates::FindCandidates;
 use new_names::FindNewNames;
 use probe::{MissingOrderPart, OrderPart};
 use statements::{FindUnordered, ordered_statements};
 
-/// For how long a process relies on a search that found nothing. Former names stay stored, so each search may read events.
+/// How long a process relies on a search that found nothing. A search is not free even then: former names stay stored after a rebuild,
+/// so each search may read their events again.
 const RECHECK: Duration = Duration::from_secs(60);
 
 /// A table whose order one source has lost.
@@ -46,32 +51,31 @@ pub struct LostOrder {
     remedy: OrderRemedy,
 }
 
-/// What brings an order back.
+/// How a lost order can be restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum OrderRemedy {
+    /// Run `sekali rebuild --order-only`.
     Rebuild,
-    /// The events cannot be read, so the loss is only a guess.
+    /// Go back to the former name. The events cannot be read, so a rebuild would not help, and the loss is only a guess.
     FormerName,
 }
 
 impl LostOrder {
-    /// Finds the tables, except those for which an operator has accepted the loss. It reads a bounded sample.
+    /// Finds the tables that have lost their order, except those whose loss an operator has dismissed. It reads a bounded sample.
     pub async fn find(store: &Store, sources: &Sources) -> Result<Vec<Self>> {
         let losses = find_losses(store, sources).await?;
         if losses.is_empty() {
             return Ok(Vec::new());
         }
+
         let dismissed = if_granted(store.read(ReadDismissed).await)?.unwrap_or_default();
         let mut by_table = BTreeMap::<_, BTreeSet<OrderPart>>::new();
-        for (
-            MissingOrderPart {
+        for (loss, remedy) in losses {
+            let MissingOrderPart {
                 source,
                 table,
                 part,
-            },
-            remedy,
-        ) in losses
-        {
+            } = loss;
             let accepted = dismissed.get(&*source);
             if accepted.is_none_or(|all| !all.contains(&part.dismissal(&table))) {
                 by_table
@@ -80,6 +84,7 @@ impl LostOrder {
                     .insert(part);
             }
         }
+
         let lost = by_table
             .into_iter()
             .map(|((source, table, remedy), parts)| Self {
@@ -91,7 +96,7 @@ impl LostOrder {
         Ok(lost.collect())
     }
 
-    /// Returns the warning of `check` and `reload`.
+    /// Returns the warning that `check` and `reload` print.
     pub fn warning(&self) -> Warning {
         let message = format!("{}; {}", self.text(), advice(&[self]));
         Warning::new(WarningCode::OrderLost, message).of_source(&self.source)
@@ -120,7 +125,7 @@ impl OrderPart {
         }
     }
 
-    /// Names it by today's names, so that a further rename is reported again.
+    /// Returns the dismissal for this part. It contains the current names, so that a further rename is reported again.
     fn dismissal(&self, table: &str) -> Dismissal {
         Dismissal::LostOrder(match self {
             Self::Rows { key } => format!("{table}({key})"),
@@ -130,11 +135,13 @@ impl OrderPart {
     }
 }
 
+/// Runs the three steps of the module's documentation.
 async fn find_losses(
     store: &Store,
     sources: &Sources,
 ) -> Result<Vec<(MissingOrderPart, OrderRemedy)>> {
-    let Some(mut suspects) = if_granted(store.read(FindSuspects(sources.clone())).await)? else {
+    let Some(mut candidates) = if_granted(store.read(FindCandidates(sources.clone())).await)?
+    else {
         return Ok(Vec::new());
     };
     let with_statements: Vec<_> = sources
@@ -142,27 +149,32 @@ async fn find_losses(
         .filter(|source| !ordered_statements(source).is_empty())
         .cloned()
         .collect();
-    // The next steps read users' tables, and must not wait for a migration.
-    if (suspects.is_empty() && with_statements.is_empty())
-        || matches!(find_table_lock(store, sources).await, Ok(Some(_)))
-    {
+    if candidates.is_empty() && with_statements.is_empty() {
         return Ok(Vec::new());
     }
-    // If one of them fails, an effect does not fit its table, which is a problem of its own.
+
+    // The next steps read users' tables, and must not wait for a migration that has locked one.
+    if matches!(find_table_lock(store, sources).await, Ok(Some(_))) {
+        return Ok(Vec::new());
+    }
+
+    // Errors are ignored from here on. They mean that an effect does not match its table, which is reported as another problem.
     for source in with_statements {
         let find = FindUnordered {
             sources: sources.clone(),
             source,
         };
-        suspects.extend(store.read(find).await.unwrap_or_default());
+        candidates.extend(store.read(find).await.unwrap_or_default());
     }
-    let found = probe::run(store, sources, suspects).await;
+
+    let found = probe::run(store, sources, candidates).await;
     let mut losses = BTreeMap::from_iter(
         found
             .losses
             .into_iter()
             .map(|loss| (loss, OrderRemedy::Rebuild)),
     );
+
     for (id, table) in found.unread {
         let Some(source) = sources.get(&id).cloned() else {
             continue;
@@ -181,11 +193,13 @@ async fn find_losses(
 fn advice(tables: &[&LostOrder]) -> String {
     let steps = tables.iter().map(|lost| match lost.remedy {
         OrderRemedy::Rebuild => format!(
-            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, which writes none of your rows",
+            "Once every node has loaded this file, run `sekali rebuild {} --order-only`, \
+             which writes none of your rows",
             shell_word(&lost.table)
         ),
         OrderRemedy::FormerName => format!(
-            "If you have renamed {} or a part of it, only the former name restores that order, because its events are pruned or have no entity",
+            "If you have renamed {} or a part of it, only the former name restores that order, \
+             because its events are pruned or have no entity",
             lost.table
         ),
     });
@@ -221,8 +235,9 @@ impl WatchedOrder {
         if intact_at().is_some_and(|at| at.elapsed() < RECHECK) {
             return Ok(Vec::new());
         }
+
         let mut lost = LostOrder::find(store, &self.sources).await?;
-        // A guess may arise from pruning alone, and must raise no alert.
+        // A guess can be caused by pruning alone, so it must not raise an alert.
         lost.retain(|lost| lost.remedy == OrderRemedy::Rebuild);
         *intact_at() = lost.is_empty().then(Instant::now);
         Ok(lost)
@@ -232,7 +247,8 @@ impl WatchedOrder {
 /// Returns the tables that have lost their order, sorted by source.
 pub(super) async fn read(store: &Store, settings: &HealthSettings) -> Vec<LostOrder> {
     match &settings.order {
-        // A damaged table of Sekali's stalls the workers too. That problem names the cause, and must not be hidden.
+        // An error is ignored. If one of Sekali's tables is damaged, the workers stall too. That problem names the cause, and
+        // failing here would hide it.
         Some(watched) => watched.find(store).await.unwrap_or_default(),
         None => Vec::new(),
     }

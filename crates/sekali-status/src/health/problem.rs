@@ -22,12 +22,12 @@ const LISTED_FIRST: [ProblemKind; 7] = [
 ];
 
 impl ProblemKind {
-    /// Returns whether its subject is a source, and not a destination or the receiver itself.
+    /// Returns whether the subject of this kind is a source, and not a destination or the receiver itself.
     pub fn is_about_source(self) -> bool {
         self.spec().subject == ProblemSubject::Source
     }
 
-    /// Lists the kinds that `sekali sources dismiss` takes.
+    /// Lists the kinds that `sekali sources dismiss` accepts.
     pub fn dismissable() -> impl Iterator<Item = Self> {
         let others = Self::ALL.iter().filter(|kind| !LISTED_FIRST.contains(kind));
         LISTED_FIRST
@@ -41,7 +41,7 @@ impl ProblemKind {
         Vec::from_iter(Self::dismissable().map(|kind| kind.to_string())).join(", ")
     }
 
-    /// Reads the name of a [`dismissable`](Self::dismissable) kind.
+    /// Parses the name of a [`dismissable`](Self::dismissable) kind.
     pub fn parse_dismissable(name: &str) -> Result<Self, String> {
         Self::dismissable()
             .find(|kind| kind.to_string() == name)
@@ -164,7 +164,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Returns the verdict if the database could not be read.
+    /// Returns the verdict for a database that cannot be read.
     pub fn unreadable(cause: &str, now_ms: i64) -> Self {
         let text = "the database cannot be read".to_owned();
         let detail = format!(

@@ -1,4 +1,4 @@
-//! The problems that asking a provider has found: wrong rows, payments without an event, and a wrong endpoint.
+//! Detects the problems that calls to a provider's API have revealed: wrong rows, payments without an event, and a wrong endpoint.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub(super) struct ProviderFacts<'s> {
     notices: NoticeCounts,
 }
 
-/// A source's newest events by their detail codes: their number, and the time of the last one.
+/// For each detail code among a source's newest events, the number of those events and the time of the last one.
 type NoticeCounts = BTreeMap<String, (i64, i64)>;
 
 pub(super) async fn read<'s>(
@@ -44,6 +44,7 @@ pub(super) async fn read<'s>(
             unhandled: Vec::new(),
             notices: NoticeCounts::new(),
         };
+
         if let Some(built) = &source.built {
             if !built.objects.objects.is_empty() {
                 facts.unhandled = if_granted(store.read(ReadUnhandled(built.id.clone())).await)?
@@ -92,7 +93,7 @@ impl ProviderFacts<'_> {
         let (source, id) = (self.source, &self.source.id);
         let mut findings = Vec::new();
 
-        // The jobs that import make one problem together.
+        // The import jobs are reported together, as one problem.
         let mut rows = JobFindings::default();
         for (job, found) in &self.jobs {
             let mut open = found.causes.clone();
@@ -100,7 +101,9 @@ impl ProviderFacts<'_> {
                 let since = found.since.get(cause).copied();
                 !is_dismissed(&self.dismissed, cause, *count, since)
             });
-            // A key for the log alone need not read endpoints, so only `doctor` notes that.
+
+            // If the endpoint check is the only job, the API key is meant for the event log, and need not be allowed to read
+            // endpoints. So only `doctor` shows the check's note.
             if source.jobs != [ProviderJob::Endpoint] {
                 findings.extend(found.note.clone().map(DetectedProblem::Note));
             }
@@ -198,7 +201,7 @@ impl ProviderFacts<'_> {
             .take(MAX_NAMED)
             .map(|payment| &*payment.entity.entity_id);
         Some(HealthProblem {
-            // The ids are a sender's data.
+            // Senders choose the ids, so they go into `error` and not into `text`.
             error: Some(format!("entities: {}", Vec::from_iter(ids).join(", "))),
             ..HealthProblem::new(kind, &source.id, open.len() as i64, at, text).with_detail(detail)
         })
@@ -243,7 +246,7 @@ impl ProviderFacts<'_> {
     }
 }
 
-/// From this many unknown ids without a known one, the key is the likelier cause.
+/// With this many unknown ids and no known one, a wrong API key is more likely than made-up ids.
 const MIN_UNKNOWN: i64 = 5;
 
 struct CountRecentNotices(String);

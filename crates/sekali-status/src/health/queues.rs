@@ -1,4 +1,4 @@
-//! The problems of events and messages that are stored, but not applied or delivered.
+//! Detects problems with events and messages that are stored, but not applied or delivered.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,8 +22,8 @@ use crate::reports::{
 };
 use crate::watch::traffic::Series;
 
-/// Five failed attempts make a destination a problem sooner, if it has not answered for this long. Failures alone are not
-/// enough, because a busy destination always has a few retries waiting.
+/// A destination with five failed attempts is reported sooner than usual, if it has also not answered for this long. Failures alone
+/// are not enough, because a busy destination always has a few retries waiting.
 const RECENT_ANSWER_MS: i64 = 5_000;
 
 /// A source's events, or a destination's messages.
@@ -39,7 +39,7 @@ impl<'q> WatchedQueue<'q> {
         id
     }
 
-    /// Returns the words for its owner and for one of its items.
+    /// Returns the nouns for the queue's owner and for one of its items.
     fn words(self) -> [&'static str; 2] {
         match self {
             Self::Events(_) => ["source", "event"],
@@ -54,7 +54,7 @@ impl<'q> WatchedQueue<'q> {
         }
     }
 
-    /// Returns the options that select its events with this result.
+    /// Returns the command-line options that select the queue's events with this result.
     fn filter(self, result: &str) -> String {
         match self {
             Self::Events(id) => format!("--source {id} --result {result}"),
@@ -100,11 +100,11 @@ pub(super) async fn read(
 
 pub(super) fn detect(
     facts: &HealthFacts,
-    own: &QueueFacts,
+    queues: &QueueFacts,
     settings: &HealthSettings,
     is_alerted: IsAlerted<'_>,
 ) -> Vec<DetectedProblem> {
-    let mut problems = facts.queue_problems(settings, &own.last, is_alerted);
+    let mut problems = facts.queue_problems(settings, &queues.last, is_alerted);
     problems.extend(
         facts
             .stalls
@@ -113,18 +113,18 @@ pub(super) fn detect(
     );
 
     let mut unavailable = BTreeSet::new();
-    for (id, failure) in &own.last.outages {
+    for (id, failure) in &queues.last.outages {
         if let Some(outage) = facts.outage(id, failure, is_alerted) {
             unavailable.insert(id);
             problems.push(outage);
         }
     }
 
-    for failing in &own.failing_events {
+    for failing in &queues.failing_events {
         let queue = WatchedQueue::Events(&failing.subject);
         problems.push(facts.keeps_failing(ProblemKind::EventFailing, queue, failing));
     }
-    for failing in &own.failing_messages {
+    for failing in &queues.failing_messages {
         let id = &failing.subject;
         let is_sent = !facts.is_paused(id) && settings.destinations.contains(id);
         if is_sent && !unavailable.contains(id) {
@@ -134,7 +134,7 @@ pub(super) fn detect(
                 failing,
             );
             if failing.is_partial_outage {
-                // An outage of all messages is only a warning too.
+                // An outage of all messages is only a warning, so a partial one must not be an error.
                 problem.level = DoctorLevel::Warning;
             }
             problems.push(problem);
@@ -143,12 +143,13 @@ pub(super) fn detect(
     problems.into_iter().map(DetectedProblem::Problem).collect()
 }
 
-/// Returns why each destination has failed since it last took a message, if that is known. It may not be a problem yet.
+/// Returns why each destination has been failing since it last accepted a message, if that is known. It may not be a problem yet.
 pub(super) fn outage_causes(
     facts: &HealthFacts,
-    own: &QueueFacts,
+    queues: &QueueFacts,
 ) -> BTreeMap<String, FailureCause> {
-    own.last
+    queues
+        .last
         .outages
         .iter()
         .filter_map(|(id, failure)| {
@@ -161,25 +162,28 @@ pub(super) fn outage_causes(
 }
 
 impl HealthFacts {
-    /// Returns the cause of a failure. A timeout names the handlers that take its event.
+    /// Returns the cause of a failure. For a timeout, it adds the names of the handlers that match the event.
     fn cause(&self, queue: WatchedQueue<'_>, failure: &LastFailure) -> Option<FailureCause> {
         let cause = FailureCause::of(failure.reason?, failure.error.as_deref()?)?;
         let (FailureCause::Timeout(_), Some((source, event_type))) = (&cause, &failure.event)
         else {
             return Some(cause);
         };
+
         let id = queue.application();
         let application = self.handlers.iter().filter(|overview| overview.id == id);
-        let takers = application
+        let matching = application
             .flat_map(|overview| &overview.handlers)
             .filter(|line| {
                 let mut patterns = line.types.iter();
-                line.source == *source && patterns.any(|one| matches_pattern(one, event_type))
+                line.source == *source
+                    && patterns.any(|pattern| matches_pattern(pattern, event_type))
             });
-        let names = BTreeSet::from_iter(takers.map(|line| line.name.clone()));
+        let names = BTreeSet::from_iter(matching.map(|line| line.name.clone()));
         Some(FailureCause::Timeout(Vec::from_iter(names)))
     }
 
+    /// Returns the dead letters and backlogs of all sources and destinations.
     fn queue_problems(
         &self,
         settings: &HealthSettings,
@@ -190,13 +194,16 @@ impl HealthFacts {
         let events = events.map(|(id, depth)| (WatchedQueue::Events(id), depth));
         let messages = self.depth.destinations.iter();
         let messages = messages.map(|(id, depth)| (WatchedQueue::Messages(id), depth));
+
         let mut problems = Vec::new();
         for (queue, depth) in events.chain(messages) {
             let dead = self.dead_letters(queue, depth, last);
             let backlog = self.backlog(queue, depth, millis(settings.backlog), is_alerted);
             match queue {
-                WatchedQueue::Messages(id) if !settings.destinations.iter().any(|to| to == id) => {
-                    let is_retired = settings.retired.iter().any(|to| to == id);
+                WatchedQueue::Messages(id)
+                    if !settings.destinations.iter().any(|other| other == id) =>
+                {
+                    let is_retired = settings.retired.iter().any(|other| other == id);
                     let remedy = removed_remedy(id, is_retired);
                     problems.extend(dead.map(|problem| problem.with_detail(&remedy)));
                     problems.extend(if is_retired {
@@ -223,6 +230,7 @@ impl HealthFacts {
                 (ProblemKind::MessageDeadLetter, last.dead_messages.get(id)?)
             }
         };
+
         let (id, [owner, _], filter) = (queue.id(), queue.words(), queue.filter("failed"));
         let text = format!(
             "{owner} {id} has {}",
@@ -233,6 +241,7 @@ impl HealthFacts {
             // The other destinations may not want their dead letters.
             WatchedQueue::Messages(_) => format!("sekali messages redrive --all --to {id}"),
         };
+
         let cause = self.cause(queue, failure);
         let detail = match &cause {
             Some(cause) => format!(
@@ -244,6 +253,7 @@ impl HealthFacts {
                 "`sekali events list {filter}` says why; remove the cause, and run `{retry}`"
             ),
         };
+
         let at = depth.last_dead_at.unwrap_or_default();
         Some(HealthProblem {
             error: cause.and(failure.error.clone()),
@@ -269,6 +279,7 @@ impl HealthFacts {
                 format!("sekali messages list --to {id}"),
             ),
         };
+
         let (id, [owner, item]) = (queue.id(), queue.words());
         // An active alert ends at half the threshold, so that a backlog near the threshold does not flap.
         let limit = if is_alerted(kind, id) {
@@ -279,6 +290,7 @@ impl HealthFacts {
         let oldest = depth
             .oldest_received_at
             .filter(|oldest| *oldest < self.traffic.now_ms - limit)?;
+
         let text = format!(
             "{owner} {id} has a backlog of {}",
             counted(depth.pending, item)
@@ -290,7 +302,7 @@ impl HealthFacts {
         Some(HealthProblem::new(kind, id, depth.pending, oldest, text).with_detail(detail))
     }
 
-    /// Returns the waiting messages of a destination, if they have failed five times.
+    /// Returns the waiting messages of a destination, if they have failed five times in all.
     fn retried(&self, id: &str) -> Option<&AlertCondition> {
         self.conditions.unreachable.get(id)
     }
@@ -298,14 +310,19 @@ impl HealthFacts {
     /// Returns when a destination began to fail.
     fn down_since(&self, id: &str) -> Option<i64> {
         let retried = self.retried(id);
-        // Without recorded history, the failed attempts may be too old to be seen.
+
+        // If the traffic history has no answer from the destination, its failed attempts may be too old to show there either.
+        // Then the waiting messages give the time.
         let is_unknown = self.traffic.last_at(Series::Reached, id).is_none();
-        unreachable_since(&self.traffic, id).or(retried
-            .filter(|_| is_unknown)
-            .map(|messages| messages.latest_at))
+        let waiting_since = match retried {
+            Some(messages) if is_unknown => Some(messages.latest_at),
+            _ => None,
+        };
+        unreachable_since(&self.traffic, id).or(waiting_since)
     }
 
-    /// An outage lasts until the destination answers again, even if all its messages have become dead letters.
+    /// Returns the problem of a destination that accepts no message. An outage lasts until the destination answers again, even if all
+    /// of its messages have become dead letters.
     fn outage(
         &self,
         id: &str,
@@ -322,6 +339,7 @@ impl HealthFacts {
         if lasted < timings::UNREACHABLE_AFTER.ms() && !keeps_failing && !is_alerted(kind, id) {
             return None;
         }
+
         let cause = self.cause(WatchedQueue::Messages(id), last);
         let lasted = duration(lasted);
         let text = match &cause {
@@ -331,6 +349,7 @@ impl HealthFacts {
             Some(cause) => format!("{id} has taken no message for {lasted}: {cause}"),
             None => format!("{id} has taken no message for {lasted}"),
         };
+
         let waiting = self.depth.destinations.get(id);
         let waiting = waiting.map_or(0, |queue| queue.pending);
         let advice = cause.as_ref().map_or(
@@ -347,6 +366,7 @@ impl HealthFacts {
                 "{advice}, and check with `sekali destinations test {id}`. Nothing waits for it, so this ends when it takes the next message"
             )
         };
+
         let at = retried.map_or(since, |messages| messages.latest_at);
         Some(HealthProblem {
             error: last.error.clone(),
@@ -370,6 +390,7 @@ impl HealthFacts {
             "{owner} {id} has {} that {keep} failing",
             counted(count, item)
         );
+
         let cause = self.cause(queue, last);
         let (text, advice) = match (&cause, queue) {
             (Some(cause), WatchedQueue::Events(_)) => (
@@ -381,6 +402,7 @@ impl HealthFacts {
             }
             (None, _) => (text, last.reason.map_or("", Reason::sentence).to_owned()),
         };
+
         let detail = format!(
             "{advice} `sekali events list {filter}` lists them; remove the cause before their attempts run out, and `sekali events redrive {filter}` retries them at once"
         );
@@ -437,7 +459,8 @@ fn stalled(stall: &Stall, now_ms: i64) -> HealthProblem {
         _ => (text, stall.to_string()),
     };
 
-    // Locks end and providers recover by themselves. A server that starts may bring an effect that fits its table.
+    // Locks end and providers recover by themselves, so those are warnings. An effect that does not match its table must not keep a
+    // server from starting, because that server may bring the corrected effect.
     let level = if stall.error.is_none() || stall.waits_for_lock || stall.waits_for_provider {
         DoctorLevel::Warning
     } else if stall.waits_for_table {

@@ -1,6 +1,6 @@
-//! The problems of the receiver itself: whether a server runs, can store, and has loaded its config file.
+//! Detects problems with the receiver itself: whether a server runs, can store deliveries, and has loaded its config file.
 //!
-//! Evidence that is missing for a harmless reason, such as an older node, is a note.
+//! If evidence is missing for a harmless reason, such as an older node that does not report, that is only a note.
 
 use sekali_db::Store;
 use sekali_db::error::{DbErrorKind, Error};
@@ -14,7 +14,7 @@ use crate::outages::{Outage, OutageKind, RECENT_MS};
 
 const STORE_ADVICE: &str = "deliveries are answered 503 until the database accepts writes again";
 
-/// What only this machine or a write can show.
+/// The facts that the stored reports cannot show. They come from this machine, or from a trial write.
 pub(super) struct ReceiverFacts {
     is_disk_full: bool,
     /// Set if no receiving node has reported, and a failure of the store does not explain that.
@@ -61,13 +61,13 @@ async fn read_absence(store: &Store, cannot_store: bool) -> Option<AbsenceEviden
 
 pub(super) fn detect(
     facts: &HealthFacts,
-    own: &ReceiverFacts,
+    receiver: &ReceiverFacts,
     settings: &HealthSettings,
 ) -> Vec<DetectedProblem> {
     let mut findings = Vec::new();
     if let Some(failure) = facts.store_failure() {
         findings.push(failure.into());
-    } else if own.is_disk_full {
+    } else if receiver.is_disk_full {
         findings.push(
             facts
                 .cannot_store("the database's disk is full", "free some space")
@@ -81,7 +81,8 @@ pub(super) fn detect(
         ));
     }
     findings.extend(
-        own.absence
+        receiver
+            .absence
             .as_ref()
             .map(|absence| facts.explain_absence(absence)),
     );
@@ -155,6 +156,7 @@ impl HealthFacts {
             .nodes
             .running()
             .partition(|node| node.config.is_comparable);
+
         for node in piped {
             let (name, path) = (&node.name, &node.config.path);
             findings.push(DetectedProblem::Note(match &node.config.lag {
@@ -162,6 +164,7 @@ impl HealthFacts {
                 None => format!("node {name} cannot read {path} again, as with a pipe, so it is unknown whether its configuration is current"),
             }));
         }
+
         let lagging: Vec<_> = comparable
             .iter()
             .filter_map(|node| Some((node, node.config.lag.as_ref()?)))
@@ -173,10 +176,8 @@ impl HealthFacts {
                 format!(" (and {})", counted(others.len(), "other node"))
             };
             let text = format!("node {} {}{others}", node.name, lag.text());
-            let (count, at) = (
-                lagging.len() as i64,
-                node.config.reloaded_at.unwrap_or(node.started_at),
-            );
+            let count = lagging.len() as i64;
+            let at = node.config.reloaded_at.unwrap_or(node.started_at);
             let problem = HealthProblem::new(ProblemKind::ConfigNotLoaded, ALERTS, count, at, text);
             findings.push(problem.with_detail(lag.detail()).into());
         }
@@ -197,7 +198,8 @@ impl HealthFacts {
                 .any(|source| source.id == lost.subject && source.has_log);
             findings.push(lost_deliveries(lost, has_log).into());
         }
-        // Nothing has counted the deliveries of that time, so there may have been none.
+
+        // While no server ran, nothing counted deliveries. There may have been none, so this is only a note.
         let at_risk = Vec::from_iter(
             settings
                 .sources
@@ -205,9 +207,9 @@ impl HealthFacts {
                 .filter(|source| source.loses_refused)
                 .map(|source| &*source.id),
         );
-        if let Some(outage) = self
-            .last_outage(OutageKind::NoServer)
-            .filter(|_| !at_risk.is_empty())
+
+        if let Some(outage) = self.last_outage(OutageKind::NoServer)
+            && !at_risk.is_empty()
         {
             let (span, sources) = (span(outage), at_risk.join(", "));
             findings.push(DetectedProblem::Note(format!("no server ran {span}; the senders of {sources} do not retry, so reconcile or resend that time")));
@@ -220,7 +222,8 @@ impl HealthFacts {
         last.filter(|outage| self.traffic.now_ms - outage.last_at < RECENT_MS)
     }
 
-    /// Returns the last outage of each kind that no alert can report while it lasts. Its `at` is its end.
+    /// Returns the last outage of each kind during which no alert can be sent, so that one can be sent afterwards. The problem's `at`
+    /// is the end of the outage.
     pub fn ended_outages(&self) -> impl Iterator<Item = HealthProblem> {
         let kinds = [
             (OutageKind::NoServer, ProblemKind::NoServer, "no server ran"),
@@ -230,6 +233,7 @@ impl HealthFacts {
                 "the database could not store deliveries",
             ),
         ];
+
         kinds.into_iter().filter_map(|(kind, problem, what)| {
             let outage = self.last_outage(kind)?;
             let text = format!(
@@ -271,10 +275,9 @@ fn no_server(last: Option<&Node>, now_ms: i64) -> HealthProblem {
             }
         }
     };
-    let (at, text) = (
-        last.map_or(now_ms, |last| last.seen_at),
-        "no server is receiving webhooks".to_owned(),
-    );
+
+    let at = last.map_or(now_ms, |last| last.seen_at);
+    let text = "no server is receiving webhooks".to_owned();
     HealthProblem::new(ProblemKind::NoServer, ALERTS, 0, at, text).with_detail(detail)
 }
 
@@ -302,6 +305,7 @@ fn lost_deliveries(lost: &Outage, has_log: bool) -> HealthProblem {
     .with_detail(format!("that happened {}; {remedy}", span(lost)))
 }
 
+/// Formats the time span of an outage, rounded outwards to whole seconds.
 fn span(outage: &Outage) -> String {
     let second = |at_ms: i64| time(at_ms / 1000 * 1000);
     format!(

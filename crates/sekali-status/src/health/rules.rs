@@ -1,13 +1,13 @@
-//! The rules that judge times. They are pure.
+//! The rules that depend on time: silent sources, unreachable destinations and expiring secrets. They do no I/O.
 
 use super::{HealthProblem, ProblemKind};
 use crate::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS, Series, Traffic};
 
-/// Fewer events show no rhythm.
+/// The fewest events from which a source's rhythm is estimated.
 const MIN_EVENTS: i64 = 20;
-/// A source that sends less often than this is too irregular to be missed.
+/// If a source's average gap between events is longer than this, its silence is never reported.
 const MAX_USUAL_GAP_MS: i64 = 30 * MINUTE_MS;
-/// For events at random times, a gap of fifteen averages follows one event in three million.
+/// A silence must last this many average gaps. For events at random times, such a gap follows one event in three million.
 const USUAL_GAPS: i64 = 15;
 
 /// Returns a source's average time between events, if it has been silent for much longer than that.
@@ -20,6 +20,7 @@ pub(super) fn broken_rhythm(hours: &[Bucket], now_ms: i64, min_silence_ms: i64) 
     if events < MIN_EVENTS || last_at - first_at < min_silence_ms {
         return None;
     }
+
     let usual = (last_at - first_at) / (events - 1);
     let longest = hours
         .windows(2)
@@ -38,11 +39,13 @@ pub fn unreachable_since(traffic: &Traffic, id: &str) -> Option<i64> {
     if hour.first_at > reached {
         return Some(hour.first_at);
     }
-    // That hour also had an earlier outage. Its minutes are more precise, if they are still kept.
+
+    // That hour also had an earlier outage. The buckets of its minutes are more precise, if they are still kept.
     let minute =
         failures(MINUTE_MS).find(|minute| (reached + 1..=hour.last_at).contains(&minute.last_at));
-    // A minute records only its first and last failure. If the destination answered between them, the attempts tell
-    // when it failed again. Once they are too old to be read, count from the last.
+
+    // A minute records only its first and last failure. If the destination answered between them, the stored attempts show when it
+    // failed again. Once those are too old to be read, the outage counts from the minute's last failure.
     Some(minute.map_or(reached, |minute| {
         if minute.first_at > reached {
             minute.first_at
@@ -93,7 +96,7 @@ mod tests {
         );
     }
 
-    /// Returns whether events at these minutes, followed by a silence of so many minutes, are a problem.
+    /// Returns whether events at these minutes, followed by a silence of `silence` minutes, are a problem.
     fn is_silent(minutes: impl Iterator<Item = i64>, silence: i64) -> bool {
         let mut traffic = Traffic::default();
         minutes.for_each(|minute| add(&mut traffic, Series::New, minute));
@@ -107,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_judged_by_the_source_s_own_past() {
+    fn silence_is_measured_against_the_history_of_the_source() {
         let steady = || (0..600).step_by(2);
         assert!(!is_silent(steady(), 25) && is_silent(steady(), 35));
         let office_hours = || (0..3 * 1440).filter(|minute| minute % 1440 < 480);

@@ -1,4 +1,5 @@
-//! Reports single events that ended without an error, and have probably left a wrong row. A source's account lists them.
+//! Reports single events that ended without an error, but have probably left a wrong row. They are listed in the source's
+//! [`EventTypeStats`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +18,9 @@ const MAX_NAMED: usize = 20;
 /// The events of one source that may have left a wrong row, and that no operator has dismissed.
 pub(super) struct SingleEvents {
     mismatches: BTreeMap<i64, Mismatch>,
-    /// Those that lost against an older event, oldest first.
+    /// The events that lost against an older event because `time_offset` has changed, oldest first.
     shifted: Vec<i64>,
-    /// Those of them that a problem may name.
+    /// The newest events of both groups, which a problem may name.
     newest: Vec<EventRow>,
 }
 
@@ -35,23 +36,23 @@ struct EventGroup {
 
 pub(super) async fn read(
     store: &Store,
-    account: &EventTypeStats,
+    stats: &EventTypeStats,
     dismissed: &Dismissals,
 ) -> Result<SingleEvents> {
-    let mut mismatches = account.mismatches.clone();
+    let mut mismatches = stats.mismatches.clone();
     if dismissed.contains(&Dismissal::Idle(IdleCause::Untyped)) {
-        mismatches.retain(|_, one| has_type(one));
+        mismatches.retain(|_, mismatch| has_type(mismatch));
     }
     let is_accepted = |seq: &i64| {
         dismissed
             .iter()
-            .any(|one| matches!(one, Dismissal::ShiftedUpTo(last) if seq <= last))
+            .any(|dismissal| matches!(dismissal, Dismissal::ShiftedUpTo(last) if seq <= last))
     };
-    let mut shifted = account.shifted.clone();
+    let mut shifted = stats.shifted.clone();
     shifted.retain(|seq| !is_accepted(seq));
 
-    // The detector may leave out the events without a type, and then names older ones.
-    let typed = mismatches.iter().filter(|(_, one)| has_type(one));
+    // `detect` may leave out the events without a type, and then names older events. So read the newest of both selections.
+    let typed = mismatches.iter().filter(|(_, mismatch)| has_type(mismatch));
     let mut named = BTreeSet::<i64>::new();
     named.extend(mismatches.keys().rev().take(MAX_NAMED));
     named.extend(typed.map(|(seq, _)| seq).rev().take(MAX_NAMED));
@@ -70,11 +71,11 @@ pub(super) async fn read(
     })
 }
 
-/// `lacks_types` says that `events_ignored` already reports the source's events without a type.
+/// Returns the problems of these events. `lacks_types` says that `events_ignored` already reports the events without a type.
 pub(super) fn detect(id: &str, events: &SingleEvents, lacks_types: bool) -> Vec<DetectedProblem> {
     let mut mismatches = events.mismatches.clone();
     if lacks_types {
-        mismatches.retain(|_, one| has_type(one));
+        mismatches.retain(|_, mismatch| has_type(mismatch));
     }
     [mismatched(id, mismatches), shifted(id, &events.shifted)]
         .into_iter()
@@ -88,7 +89,7 @@ fn has_type(mismatch: &Mismatch) -> bool {
 }
 
 impl EventGroup {
-    /// Returns its problem, unless the group is empty or its newest events are pruned.
+    /// Returns the group's problem, unless the group is empty or its newest events are pruned.
     fn report(self, id: &str, events: &[EventRow]) -> Option<HealthProblem> {
         let newest = &self.seqs[self.seqs.len().saturating_sub(MAX_NAMED)..];
         let named = events.iter().filter(|event| newest.contains(&event.seq));
@@ -96,7 +97,7 @@ impl EventGroup {
         let names: Vec<_> = named.map(|event| &*event.event_id).collect();
         let problem = HealthProblem::new(self.kind, id, self.seqs.len() as i64, at, self.text);
         Some(HealthProblem {
-            // The ids are a sender's data.
+            // Senders choose the ids, so they go into `error` and not into `text`.
             error: Some(format!("newest events: {}", names.join(", "))),
             ..problem.with_dismissal(self.causes, self.advice)
         })
@@ -117,7 +118,7 @@ fn shifted(id: &str, seqs: &[i64]) -> EventGroup {
 }
 
 fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> EventGroup {
-    let lacks: BTreeSet<_> = events.values().map(|one| one.lack).collect();
+    let lacks: BTreeSet<_> = events.values().map(|mismatch| mismatch.lack).collect();
     EventGroup {
         kind: ProblemKind::EventsMismatched,
         text: format!(
@@ -128,6 +129,9 @@ fn mismatched(id: &str, events: BTreeMap<i64, Mismatch>) -> EventGroup {
         advice: "the sender may use another form of payload, so rows may be out of date; look at one with `sekali events show`, \
             correct the effect or add one for that form, and replay the events as docs/run/repair.md shows",
         seqs: events.keys().copied().collect(),
-        causes: events.into_values().map(|one| one.dismissal).collect(),
+        causes: events
+            .into_values()
+            .map(|mismatch| mismatch.dismissal)
+            .collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! The problems of what a source's sender does, or fails to do.
+//! Detects problems with what a source's sender sends, or fails to send.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ pub(super) struct SourceFacts {
 }
 
 pub(super) async fn read(store: &Store, facts: &HealthFacts) -> Result<SourceFacts> {
-    let mut own = SourceFacts {
+    let mut senders = SourceFacts {
         fields: if_granted(store.read(ReadFieldProblems).await)?.unwrap_or_default(),
         refused: store.read(ReadRefusedSources).await?,
         contradicted: BTreeMap::new(),
@@ -41,17 +41,17 @@ pub(super) async fn read(store: &Store, facts: &HealthFacts) -> Result<SourceFac
         .values()
         .any(|queue| queue.dead_letters > 0)
     {
-        own.contradicted = store.read(ReadContradicted).await?;
+        senders.contradicted = store.read(ReadContradicted).await?;
     }
     if !facts.conditions.variants.is_empty() {
-        own.repeats = store.read(CountRepeats).await?;
+        senders.repeats = store.read(CountRepeats).await?;
     }
-    Ok(own)
+    Ok(senders)
 }
 
 pub(super) fn detect(
     facts: &HealthFacts,
-    own: &SourceFacts,
+    senders: &SourceFacts,
     settings: &HealthSettings,
     is_alerted: IsAlerted<'_>,
 ) -> Vec<DetectedProblem> {
@@ -59,7 +59,7 @@ pub(super) fn detect(
     for (source, found) in &facts.excluded {
         problems.push(all_excluded(source, found));
     }
-    for (id, events) in &own.contradicted {
+    for (id, events) in &senders.contradicted {
         problems.push(contradicted(id, *events));
     }
 
@@ -73,7 +73,7 @@ pub(super) fn detect(
             warning_ms,
         ));
         problems.extend(facts.silence(id, settings, is_alerted));
-        if let Some(fields) = own.fields.get(id) {
+        if let Some(fields) = senders.fields.get(id) {
             problems.extend(missing_fields(id, fields));
             problems.extend(changed_fields(id, fields));
         }
@@ -82,15 +82,21 @@ pub(super) fn detect(
     for (id, state) in &facts.completeness {
         problems.extend(gaps(id, state));
     }
-    problems.extend(own.refused.wrong_signatures.iter().map(wrong_signatures));
-    for found in &own.refused.rejected {
+    problems.extend(
+        senders
+            .refused
+            .wrong_signatures
+            .iter()
+            .map(wrong_signatures),
+    );
+    for found in &senders.refused.rejected {
         problems.push(facts.blame_clock(rejected(found), found.reason));
     }
     for (id, open) in &facts.conditions.variants {
         problems.push(variants(
             id,
             open,
-            own.repeats.get(id).copied().unwrap_or(0),
+            senders.repeats.get(id).copied().unwrap_or(0),
         ));
     }
     problems.into_iter().map(DetectedProblem::Problem).collect()
@@ -104,13 +110,16 @@ impl HealthFacts {
         is_alerted: IsAlerted<'_>,
     ) -> Option<HealthProblem> {
         let hours: Vec<_> = self.traffic.buckets(Series::New, id, HOUR_MS).collect();
-        // Deliveries that are not counted yet neither raise the alert nor end it.
+
+        // The newest deliveries may not be counted yet, and must neither raise the alert nor end it. So a new silence is measured only
+        // as far as the counts are complete, and one that has raised an alert is measured until now.
         let until = if is_alerted(ProblemKind::SourceSilent, id) {
             self.traffic.now_ms
         } else {
             self.traffic.complete_until
         };
         let usual = rules::broken_rhythm(&hours, until, millis(settings.silence))?;
+
         let last_at = hours.last()?.last_at;
         let text = format!(
             "{id} silent for {}, usually every {}",
@@ -124,13 +133,13 @@ impl HealthFacts {
     }
 }
 
-fn wrong_signatures(suspect: &WrongSignatures) -> HealthProblem {
-    let (count, text) = (suspect.wrong as i64, suspect.to_string());
+fn wrong_signatures(found: &WrongSignatures) -> HealthProblem {
+    let (count, text) = (found.wrong as i64, found.to_string());
     HealthProblem::new(
         ProblemKind::WrongSignatures,
-        &suspect.source,
+        &found.source,
         count,
-        suspect.latest_at,
+        found.latest_at,
         text,
     )
     .with_detail(WrongSignatures::ADVICE)
@@ -247,11 +256,12 @@ fn gaps(id: &str, state: &Completeness) -> impl Iterator<Item = HealthProblem> {
 }
 
 fn all_excluded(source: &Source, found: &AllExcluded) -> HealthProblem {
-    let (id, own) = (&source.id, found.environment);
-    let text = format!("source {id} has received only {own} events, and ignores them");
+    let id = &source.id;
+    let environment = found.environment;
+    let text = format!("source {id} has received only {environment} events, and ignores them");
     let detail = format!(
-        "{}; to run them, set environment = \"{own}\", then run `sekali events replay --source {id} --status ignored_unmatched --force`",
-        source.explain_exclusion(own)
+        "{}; to run them, set environment = \"{environment}\", then run `sekali events replay --source {id} --status ignored_unmatched --force`",
+        source.explain_exclusion(environment)
     );
     HealthProblem::new(
         ProblemKind::WrongEnvironment,

@@ -1,4 +1,4 @@
-//! Finds the likely reason why no effect or handler takes a type of event. No I/O.
+//! Finds the likely reason why no effect or handler handles an event type. It does no I/O.
 
 use sekali_engine::sources::app::similar_pattern;
 use sekali_model::pattern::matches_pattern;
@@ -10,27 +10,28 @@ const NO_TYPE: &str = "unknown";
 /// The types of Stripe's thin events begin with the version of their API.
 const THIN_PREFIXES: [&str; 2] = ["v1.", "v2."];
 const SEPARATORS: [char; 4] = ['.', '_', '-', ' '];
-/// These make another word: `unlocked`, `reopened` and `deactivated` are no typos.
+/// Prefixes that make a different word: `unlocked`, `reopened` and `deactivated` are not typos.
 const WORD_PREFIXES: [&str; 3] = ["un", "re", "de"];
 
 /// The types that a source's user has asked for.
 #[derive(Debug, Default)]
 pub(super) struct WantedTypes {
     pub(super) is_stripe: bool,
-    /// Whether an event has done something. Its user then knows how the sender names its types.
+    /// Whether any event has ever done something. If so, the user evidently knows how the sender names its types.
     pub(super) has_worked: bool,
-    /// The patterns in the `when` of its effects.
+    /// The patterns in the `when` of the source's effects.
     pub(super) by_effects: Vec<String>,
-    /// The patterns of its handlers.
+    /// The patterns of the source's handlers.
     pub(super) by_handlers: Vec<String>,
 }
 
 impl WantedTypes {
+    /// Returns the likely reason why events of this type do nothing, if there is one.
     pub(super) fn cause(&self, event_type: &str) -> Option<IdleCause> {
-        // An effect may pass a type on to handlers that miss it, so each list is asked by itself.
+        // An effect may pass a type on to handlers that do not match it, so each list is checked separately.
         let missing: Vec<_> = [&self.by_effects, &self.by_handlers]
             .into_iter()
-            .filter(|patterns| !patterns.is_empty() && !names(patterns, event_type))
+            .filter(|patterns| !patterns.is_empty() && !any_matches(patterns, event_type))
             .collect();
         if self.is_stripe && snapshot_type(event_type).is_some() {
             (!self.has(event_type)).then_some(IdleCause::Thin)
@@ -48,9 +49,9 @@ impl WantedTypes {
         }
     }
 
-    /// Returns whether an effect or a handler names a type.
+    /// Returns whether a pattern of an effect or a handler matches a type.
     pub(super) fn has(&self, event_type: &str) -> bool {
-        names(&self.by_effects, event_type) || names(&self.by_handlers, event_type)
+        any_matches(&self.by_effects, event_type) || any_matches(&self.by_handlers, event_type)
     }
 }
 
@@ -60,7 +61,7 @@ pub(super) fn snapshot_type(event_type: &str) -> Option<&str> {
     prefixes.find_map(|start| event_type.strip_prefix(start))
 }
 
-fn names(patterns: &[String], event_type: &str) -> bool {
+fn any_matches(patterns: &[String], event_type: &str) -> bool {
     patterns
         .iter()
         .any(|pattern| matches_pattern(pattern, event_type))
@@ -87,7 +88,9 @@ fn are_related(one: &str, other: &str) -> bool {
         || one.replace(char::is_numeric, "") == other.replace(char::is_numeric, "")
 }
 
-/// Returns whether a pattern has more or fewer parts than a type, at one of its ends. Senders have many such pairs.
+/// Returns whether a pattern has more or fewer parts than a type, at one of its ends.
+///
+/// This is weak evidence, because senders have many such pairs, such as `refund.updated` and `charge.refund.updated`.
 fn differs_by_parts(pattern: &str, event_type: &str) -> bool {
     let [pattern, event_type] = [pattern, event_type].map(normalized);
     let with_more_parts = |short: &str, long: &str| {

@@ -1,4 +1,4 @@
-//! Finds events that the stored order has under a name which the configuration no longer has. It reads a sample.
+//! Samples the stored order for events that are stored under a name which the configuration no longer has.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,9 +13,10 @@ use sekali_model::event::EntityKey;
 use sekali_order::{OrderSchema, Origin, SharedList, SharedRow};
 
 const STEP: &str = "look for an order under former names";
-/// How many entries of a table are read. Their keys are digests, so the first ones are a random sample that traffic does not push out.
+/// How many entries of `webhook_origins` are read for each table. Their keys are digests, so the first ones are a random sample,
+/// which new traffic does not push out.
 const ENTRIES: i64 = 50;
-/// How many of a source's oldest events are read for their entities, and how many of its newest.
+/// How many of a source's oldest events are sampled, and how many of its newest.
 pub(super) const EVENTS: i64 = 15;
 
 /// An event that is stored under a former name.
@@ -23,28 +24,30 @@ pub(super) struct RenameCandidate {
     pub(super) origin: Arc<Origin>,
     /// The identity of the table in which a name has changed. `None` if no effect writes that table any more.
     pub(super) table: Option<String>,
-    /// Whether it is the newest event of an entity that names a former column. A column that the entity does not name counts as
-    /// written by that event.
+    /// Whether this is the newest event of an entity whose origins name a former column. A column that those origins do not name
+    /// counts as written by the newest event, so the renamed column may be attributed to this event by mistake.
     pub(super) may_hide_columns: bool,
 }
 
-pub(super) struct FindSuspects(pub(super) Sources);
+/// Finds the candidates in shared rows, lists and entities.
+pub(super) struct FindCandidates(pub(super) Sources);
 
-impl Transaction for FindSuspects {
+impl Transaction for FindCandidates {
     type Output = Vec<RenameCandidate>;
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<RenameCandidate>> {
         const KEYS: &str = "select table_name, key_columns from webhook_row_owners";
-        let mut suspects = Vec::new();
+        let mut candidates = Vec::new();
         let writers = || {
             self.0
                 .iter()
                 .filter(|source| source.effects.iter().any(|effect| effect.key().is_some()))
         };
         if writers().next().is_none() {
-            return Ok(suspects);
+            return Ok(candidates);
         }
+
         let keys = conn.query(KEYS, &[], |row| {
             Ok((row.get("table_name")?, row.get("key_columns")?))
         });
@@ -52,38 +55,40 @@ impl Transaction for FindSuspects {
         for (table, key) in keys.await.step(STEP)? {
             tables.entry(table).or_default().push(key);
         }
+
         for (table, keys) in &tables {
-            self.in_entries(conn, table, keys, &mut suspects).await?;
+            self.in_entries(conn, table, keys, &mut candidates).await?;
         }
         for source in writers() {
-            in_entities(conn, source, &mut suspects).await?;
+            in_entities(conn, source, &mut candidates).await?;
         }
-        Ok(suspects)
+        Ok(candidates)
     }
 }
 
-impl FindSuspects {
-    /// Searches the shared rows and lists of a table. `keys` has the digest of each key by which events have written it.
+impl FindCandidates {
+    /// Searches the shared rows and lists of a table. `keys` has the digest of each key by which events have written the table.
     async fn in_entries(
         &self,
         conn: &mut Conn<'_>,
         table: &str,
         keys: &[String],
-        suspects: &mut Vec<RenameCandidate>,
+        candidates: &mut Vec<RenameCandidate>,
     ) -> Result<()> {
         let written = self.0.tables().get(table);
-        // An entry does not show by which key it was written.
+        // An entry does not show by which key it was written. So if the table has a former key, every entry is a candidate.
         let has_former_key = written.is_some_and(|written| {
             let effects = self.0.iter().flat_map(|source| &source.effects);
-            let today = effects
+            let current = effects
                 .filter_map(|effect| effect.key())
                 .chain(written.rows().map(|row| &row.key));
-            let today: BTreeSet<String> = today
+            let current: BTreeSet<String> = current
                 .filter(|key| key.shape.table == table)
                 .map(|key| key.shape.digest())
                 .collect();
-            keys.iter().any(|key| !today.contains(key))
+            keys.iter().any(|key| !current.contains(key))
         });
+
         for row in sample(conn, table).await? {
             let origins = match written {
                 Some(_) if !has_former_key => {
@@ -91,7 +96,7 @@ impl FindSuspects {
                 }
                 _ => Vec::from_iter(&row.origins.newest),
             };
-            suspects.extend(origins.into_iter().map(|origin| RenameCandidate {
+            candidates.extend(origins.into_iter().map(|origin| RenameCandidate {
                 origin: origin.clone(),
                 table: written.is_some().then(|| table.to_owned()),
                 may_hide_columns: false,
@@ -106,7 +111,7 @@ pub(super) async fn sample(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Share
     const SAMPLE: &str =
         "select origins from webhook_origins where table_name = ? order by row_key limit ?";
     let values = [Value::Text(table), ENTRIES.into()];
-    // A damaged entry is reported by the events that need it.
+    // A damaged entry is skipped here. The events that need it report the damage.
     let entries = conn.query(SAMPLE, &values, |row| Ok(row.get::<String>("origins").ok()));
     let decode = |json: String| {
         let alike = || Some(SharedList::decode(&json).ok()?.1?.state);
@@ -121,7 +126,7 @@ pub(super) async fn sample(conn: &mut Conn<'_>, table: &str) -> Result<Vec<Share
         .collect())
 }
 
-/// Lists the events that a row has for a former column or list.
+/// Lists the origins that a row has stored for a former column or list.
 fn under_former_names<'r>(
     row: &'r SharedRow,
     table: &str,
@@ -144,11 +149,11 @@ fn under_former_names<'r>(
     origins
 }
 
-/// Searches the entities of a source's oldest and newest events. They have the order of their own rows.
+/// Searches the entities of a source's oldest and newest events. An entity stores the origins of its own rows.
 async fn in_entities(
     conn: &mut Conn<'_>,
     source: &Source,
-    suspects: &mut Vec<RenameCandidate>,
+    candidates: &mut Vec<RenameCandidate>,
 ) -> Result<()> {
     let mut keys = BTreeSet::new();
     for direction in ["asc", "desc"] {
@@ -166,15 +171,16 @@ async fn in_entities(
         });
         keys.extend(found.await.step(STEP)?);
     }
+
     for key in keys {
         let Ok(origins) = read_entity(conn, &key).await?.origins() else {
             continue;
         };
         for name in origins.named_tables() {
-            let (row, today) = (origins.row(name), source.ordered_table(name));
-            let is_unchanged = today.is_some_and(|table| {
+            let (row, current) = (origins.row(name), source.ordered_table(name));
+            let is_unchanged = current.is_some_and(|table| {
                 row.named_columns()
-                    .all(|column| table.columns.iter().any(|own| own == column))
+                    .all(|column| table.columns.iter().any(|mapped| mapped == column))
             });
             if !is_unchanged
                 && let Some(position) = row.newest.and_then(|index| origins.events().get(index))
@@ -183,13 +189,13 @@ async fn in_entities(
                     .await?
                     .unwrap_or_default();
                 let origin = Origin::new(&key, position, admission.seq, admission.received_at);
-                suspects.push(RenameCandidate {
+                candidates.push(RenameCandidate {
                     origin: Arc::new(Origin {
                         epoch: origins.epoch,
                         ..origin
                     }),
-                    table: today.is_some().then(|| table_identity(name)),
-                    may_hide_columns: today.is_some(),
+                    table: current.is_some().then(|| table_identity(name)),
+                    may_hide_columns: current.is_some(),
                 });
             }
         }

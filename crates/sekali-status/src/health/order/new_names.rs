@@ -1,7 +1,7 @@
-//! Guesses what a former name has become, if its events cannot say: they are pruned or erased, or have no entity.
+//! Guesses what a former name has become, if its events cannot be probed because they are pruned or erased, or have no entity.
 //!
-//! The sign is a table, key, list or column that has values, although no order is stored under its name. It ends once events
-//! have been stored there. A name that no event has written yet looks the same, so this gives only a warning.
+//! The sign is a table, key, list or column that has values, although no order is stored under its name. The sign disappears once
+//! events have been stored under that name. A name that no event has written yet looks the same, so this gives only a warning.
 
 use std::sync::Arc;
 
@@ -16,6 +16,7 @@ use super::probe::{MissingOrderPart, OrderPart};
 
 const STEP: &str = "look for values without an order";
 
+/// Finds the parts that a source's effects write, and that have values but no stored order.
 pub(super) struct FindNewNames {
     pub(super) source: Arc<Source>,
     /// The table that has a former key, list or column. `None` if a whole table may have been renamed.
@@ -41,6 +42,7 @@ impl Transaction for FindNewNames {
             {
                 continue;
             }
+
             for part in self.unordered(conn, effect, key).await? {
                 let column = match &part {
                     OrderPart::Column { name } => name,
@@ -76,11 +78,13 @@ impl FindNewNames {
                 key: shape.columns.clone(),
             }]);
         }
+
         let mut parts = Vec::new();
         let rows = sample(conn, &shape.table).await?;
         if self.table.is_none() || rows.is_empty() {
             return Ok(parts);
         }
+
         if let Some(list) = effect.list()
             && rows
                 .iter()
@@ -90,13 +94,16 @@ impl FindNewNames {
                 name: list.name().into(),
             });
         }
+
         for name in effect
             .any_row()
             .into_iter()
             .flat_map(|row| row.ordered_columns())
         {
             let mut named = rows.iter().flat_map(|row| row.origins.named_columns());
-            if key.columns.iter().all(|(own, _)| own != name) && named.all(|other| other != name) {
+            if key.columns.iter().all(|(key_column, _)| key_column != name)
+                && named.all(|other| other != name)
+            {
                 parts.push(OrderPart::Column {
                     name: name.to_owned(),
                 });

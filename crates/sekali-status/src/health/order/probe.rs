@@ -1,4 +1,4 @@
-//! Compares what a stored event writes today with the stored order of those rows, and with the rows themselves.
+//! Computes what a stored event writes with the current effects, and compares that with those rows and their stored order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const MAX_ROWS: usize = 3;
 /// A part of a table's order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum OrderPart {
-    /// All of it for the rows with these key columns, payment attempts included.
+    /// The whole order of the rows with these key columns, including their payment attempts.
     Rows { key: String },
     /// Which rows the list with this name has.
     List { name: Arc<str> },
@@ -32,7 +32,7 @@ pub(super) enum OrderPart {
     Column { name: String },
 }
 
-/// A part that a source's events are missing from.
+/// A part of a table's order from which a source's events are missing.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MissingOrderPart {
     pub(super) source: Arc<str>,
@@ -43,55 +43,63 @@ pub(super) struct MissingOrderPart {
 
 /// Whether the table has what an event writes. If it does not, the effect or the column is new, and no order was lost.
 ///
-/// The greatest of all samples counts.
+/// If samples disagree, the greatest value counts, so the order of the variants matters.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TableEvidence {
-    /// The event gives no value or null, which a new column has too.
+    /// The event gives the column no value or null, and a new column looks the same.
     Unsure,
     Lacks,
     Has,
 }
 
-/// What the suspects have shown.
+/// What probing the candidates has found.
 pub(super) struct RenameFindings {
     pub(super) losses: Vec<MissingOrderPart>,
-    /// Each source, with a [table](RenameCandidate::table), none of whose suspects has a body and an entity.
+    /// Each pair of a source and a [table](RenameCandidate::table) for which no candidate has both a body and an entity.
     pub(super) unread: Vec<(Arc<str>, Option<String>)>,
 }
 
+/// Probes each distinct candidate, and combines the evidence.
 pub(super) async fn run(
     store: &Store,
     sources: &Sources,
-    suspects: Vec<RenameCandidate>,
+    candidates: Vec<RenameCandidate>,
 ) -> RenameFindings {
     let mut is_read = BTreeMap::<_, bool>::new();
     let (mut found, mut seen) = (BTreeMap::new(), BTreeSet::new());
     let owners = OwnerCache::default();
-    for suspect in suspects {
+
+    for candidate in candidates {
         if !seen.insert((
-            suspect.origin.seq,
-            suspect.table.clone(),
-            suspect.may_hide_columns,
+            candidate.origin.seq,
+            candidate.table.clone(),
+            candidate.may_hide_columns,
         )) {
             continue;
         }
-        let place = (suspect.origin.entity.source.clone(), suspect.table.clone());
+
+        let source_and_table = (
+            candidate.origin.entity.source.clone(),
+            candidate.table.clone(),
+        );
         let probe = RenameProbe {
             sources: sources.clone(),
             owners: owners.clone(),
-            suspect,
+            candidate,
             proven: with_evidence(&found, |evidence| evidence == TableEvidence::Has),
         };
-        // A damaged event, or an effect that does not fit its table, has its own problem. The other events still count.
+        // A damaged event, or an effect that does not match its table, is reported as another problem. Go on with the other events.
         let Ok(gaps) = store.read(probe).await else {
             continue;
         };
-        *is_read.entry(place).or_default() |= gaps.is_some();
+
+        *is_read.entry(source_and_table).or_default() |= gaps.is_some();
         for (loss, evidence) in gaps.into_iter().flatten() {
             let best = found.entry(loss).or_insert(evidence);
             *best = evidence.max(*best);
         }
     }
+
     is_read.retain(|_, is_read| !*is_read);
     RenameFindings {
         losses: with_evidence(&found, |evidence| evidence != TableEvidence::Lacks),
@@ -111,7 +119,7 @@ fn with_evidence(
 struct RenameProbe {
     sources: Sources,
     owners: OwnerCache,
-    suspect: RenameCandidate,
+    candidate: RenameCandidate,
     /// The losses that need no further evidence.
     proven: Vec<MissingOrderPart>,
 }
@@ -121,7 +129,7 @@ struct OrderGap<'e> {
     key: &'e RowKey,
     id: &'e RowId,
     part: OrderPart,
-    /// For a column, whether the event gives it another value than null.
+    /// For a column, whether the event gives it a value other than null.
     has_value: bool,
 }
 
@@ -133,7 +141,7 @@ impl Transaction for RenameProbe {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         const EVENT: &str = "select event_type, processing_status from webhook_inbox i join webhook_payloads p on p.seq = i.seq \
             where i.seq = ? and entity_id <> ''";
-        let (origin, mut found) = (&self.suspect.origin, Vec::new());
+        let (origin, mut found) = (&self.candidate.origin, Vec::new());
         let values = [origin.seq.into()];
         let event = conn.query_one(EVENT, &values, |row| {
             Ok((
@@ -144,17 +152,25 @@ impl Transaction for RenameProbe {
         let Some((event_type, status)) = event.await.step(STEP)? else {
             return Ok(None);
         };
-        // A rebuild could not restore any other event.
+
+        // A rebuild restores only processed events of a configured source, so any other event is no evidence.
         let (Some(Status::Processed), Some(source)) =
             (status, self.sources.get(&origin.entity.source))
         else {
             return Ok(Some(found));
         };
+
         let keys = source.effects_for(&event_type).filter_map(Effect::key);
         let tables: BTreeSet<&String> = keys
             .map(|key| &key.shape.table)
-            .filter(|table| self.suspect.table.as_ref().is_none_or(|own| own == *table))
+            .filter(|table| {
+                self.candidate
+                    .table
+                    .as_ref()
+                    .is_none_or(|renamed| renamed == *table)
+            })
             .collect();
+
         let mut loader = SnapshotLoader::new(&self.sources, &self.owners, 0);
         for table in tables {
             let event = TableEvent::read(conn, &mut loader, source, origin.seq, table).await?;
@@ -180,6 +196,7 @@ impl Transaction for RenameProbe {
 }
 
 impl RenameProbe {
+    /// Lists the parts of the stored order that should know the event, but do not.
     async fn gaps<'e>(
         &self,
         conn: &mut Conn<'_>,
@@ -192,6 +209,7 @@ impl RenameProbe {
         if event.is_unusable {
             return Ok(gaps);
         }
+
         for (id, writes) in event.rows.iter().take(MAX_ROWS) {
             if writes
                 .iter()
@@ -199,15 +217,27 @@ impl RenameProbe {
             {
                 continue;
             }
+
             let row = loader.peek(conn, id).await?;
             for write in writes {
                 let key = &write.effect.key;
                 gaps.extend(self.missing(&row, id, write).into_iter().map(|part| {
-                    let has_value = matches!(&part, OrderPart::Column { name } if write.effect.cell(&write.cells, name).to_text().is_some());
-                    OrderGap { key, id, part, has_value }
+                    let has_value = match &part {
+                        OrderPart::Column { name } => {
+                            write.effect.cell(&write.cells, name).to_text().is_some()
+                        }
+                        OrderPart::Rows { .. } | OrderPart::List { .. } => false,
+                    };
+                    OrderGap {
+                        key,
+                        id,
+                        part,
+                        has_value,
+                    }
                 }));
             }
-            if self.suspect.may_hide_columns && event.opaque.is_empty() {
+
+            if self.candidate.may_hide_columns && event.opaque.is_empty() {
                 gaps.extend(
                     self.hidden_columns(&row, writes, table)
                         .into_iter()
@@ -220,6 +250,8 @@ impl RenameProbe {
                 );
             }
         }
+
+        // An effect's own SQL statements have no values to compare, but they take part in the order of the row that they name.
         for write in event.opaque.iter().filter(|write| !write.is_unordered) {
             let effect = source
                 .effects
@@ -242,11 +274,11 @@ impl RenameProbe {
         Ok(gaps)
     }
 
-    /// Lists the parts of a row's order that lack a write. Pure.
+    /// Lists the parts of a row's order that do not know a write.
     fn missing(&self, row: &SharedRow, id: &RowId, write: &ComputedWrite) -> Vec<OrderPart> {
         let given = write.effect.given(Some(&write.cells));
         if let Some(report) = &write.report {
-            // The row may show an older payment attempt, so only its reports say what it knows.
+            // The row may show another payment attempt, so only its payment history says whether it knows this one.
             if row.payments.of_attempt(&report.attempt).next().is_none() {
                 return vec![rows(id)];
             }
@@ -255,6 +287,7 @@ impl RenameProbe {
                 .filter(|name| row.payments.origin_of(&report.attempt, name).is_none());
             return unknown.map(column).collect();
         }
+
         let mut parts = self.missing_origins(row, id, &given);
         if let Some(name) = &write.list
             && !parts.contains(&rows(id))
@@ -280,13 +313,14 @@ impl RenameProbe {
         unknown.map(|name| column(name)).collect()
     }
 
-    /// Returns whether the event should be an origin in place of `stored`. That one is then a late event which has won already, or
-    /// is left from before a rename that was undone.
+    /// Returns whether the candidate should be the origin in place of `stored`. If so, `stored` is a late event that has already
+    /// overwritten the candidate, or it is left from before a rename that was undone.
     fn is_missing_from(&self, id: &RowId, stored: Option<&Arc<Origin>>) -> bool {
         let Some(stored) = stored else {
             return true;
         };
-        let own = &self.suspect.origin;
+
+        let origin = &self.candidate.origin;
         let mut effects = self.sources.iter().flat_map(|source| &source.effects);
         let may_go_by_arrival = effects.any(|effect| {
             effect.order() == EffectOrder::None
@@ -294,10 +328,12 @@ impl RenameProbe {
                     .key()
                     .is_some_and(|key| key.shape.table == id.shape.table)
         });
-        // Only the payloads decide a tie, so equal times prove nothing.
-        own.time > stored.time
-            && own.is_newer(stored)
-            && (!may_go_by_arrival || own.seq > stored.seq)
+
+        // Only the payloads can break a tie, so equal times prove nothing. And if an effect has `order = "none"`, the later arrival
+        // wins, so an older event may rightly be the origin.
+        origin.time > stored.time
+            && origin.is_newer(stored)
+            && (!may_go_by_arrival || origin.seq > stored.seq)
     }
 
     /// Lists the columns that count as written by the event, although it has no value for them.
@@ -309,7 +345,7 @@ impl RenameProbe {
     ) -> Vec<OrderPart> {
         let is_hidden = |name: &&String| {
             let origin = row.origins.of_column(name);
-            origin.is_some_and(|origin| origin.is(&self.suspect.origin))
+            origin.is_some_and(|origin| origin.is(&self.candidate.origin))
                 && writes
                     .iter()
                     .all(|write| write.effect.cell(&write.cells, name) == Cell::Keep)

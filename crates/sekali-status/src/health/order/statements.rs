@@ -1,6 +1,6 @@
 //! Finds events whose statements ran before their effect had an order of rows: without `table` and `key`, or with `order = "none"`.
 //!
-//! They have left no former name. Their attempts show that the effect ran, and its row has no order at all.
+//! These events have left no former name. Instead, their attempts show that the effect ran, while its row has no order at all.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) fn ordered_statements(source: &Source) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// Searches the oldest and the newest of a source's events that have bodies.
+/// Finds such events among the oldest and the newest of a source's events that have bodies.
 pub(super) struct FindUnordered {
     pub(super) sources: Sources,
     pub(super) source: Arc<Source>,
@@ -49,14 +49,16 @@ impl Transaction for FindUnordered {
                     .step(Self::STEP)?,
             );
         }
+
         let applied = ReadAppliedEffects {
             seqs: Vec::from_iter(seqs),
         }
         .run(conn)
         .await?;
+
         let owners = OwnerCache::default();
         let mut loader = SnapshotLoader::new(&self.sources, &owners, 0);
-        let mut suspects = Vec::new();
+        let mut candidates = Vec::new();
         for (name, table) in ordered_statements(&self.source) {
             for (seq, effects) in &applied {
                 if effects.contains_key(name)
@@ -67,7 +69,7 @@ impl Transaction for FindUnordered {
                     && loader.find_owner(conn, id).await?.as_ref() != Some(&event.origin.entity)
                     && loader.peek(conn, id).await?.origins.newest.is_none()
                 {
-                    suspects.push(RenameCandidate {
+                    candidates.push(RenameCandidate {
                         origin: Arc::new(event.origin),
                         table: Some(table.to_owned()),
                         may_hide_columns: false,
@@ -75,6 +77,6 @@ impl Transaction for FindUnordered {
                 }
             }
         }
-        Ok(suspects)
+        Ok(candidates)
     }
 }
