@@ -1,7 +1,17 @@
-//! Finds a customer's events: by the id that admission stored, and in the bodies of events that have none.
+//! Finds a customer's events, by the stored customer id or else by reading their bodies.
 //!
-//! An event has no stored id if an earlier release admitted it, or its source mapped none then. Those releases also erase an
-//! event without clearing its id, so nothing here shows an erased event. `erasure` erases a customer.
+//! Admission stores the customer's id with the event, in the same statement. The column `customer_id` has one of three values:
+//!
+//! | value | meaning |
+//! | --- | --- |
+//! | an id | The event belongs to this customer, and the index finds it. |
+//! | empty | Admission looked for a customer and found none. |
+//! | null | Admission did not look, because an earlier release admitted the event or its source mapped no customer then. |
+//!
+//! With null, only the body can name the customer. So a lookup reads the index first, and then a bounded number of such bodies.
+//!
+//! Earlier releases also erase an event without clearing its customer id, so every query here leaves out erased events. Erasing a
+//! customer is the job of `erasure` in `sekali-repair`.
 
 use std::collections::BTreeMap;
 
@@ -35,7 +45,7 @@ pub struct Viewer {
 }
 
 impl Viewer {
-    /// Returns the customer of an event, unless it has none or the id is a private value.
+    /// Returns the customer of an event. Returns `None` if it has no customer, or if the id is a private value.
     pub async fn customer_of(&self, store: &Store, seq: i64) -> Result<Option<CustomerKey>> {
         let (events, _) = store.read(ReadBodies::first_of(&[seq])).await?;
         Ok(events.first().and_then(|event| {
@@ -55,7 +65,8 @@ impl Viewer {
         without_private(&body, &self.private).into_owned().into()
     }
 
-    /// Returns whether an event's customer id is no private value. Without a body, the source's configuration decides.
+    /// Returns whether the viewer may see an event's customer id, because the id is still there after private values are hidden.
+    /// If the body is gone, the source's configuration alone decides.
     fn may_see_id(&self, source: &Source, id: &str, headers: &str, shown_body: &Bytes) -> bool {
         !source.may_hide_customers(&self.private)
             || source
@@ -65,7 +76,7 @@ impl Viewer {
     }
 }
 
-/// Returns the customer of each of these events that has one and is not erased.
+/// Returns the customers of these events, by sequence number. Erased events and events without a customer are left out.
 pub async fn customers_of(
     store: &Store,
     sources: &Sources,

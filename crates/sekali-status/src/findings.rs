@@ -1,4 +1,5 @@
-//! Stores what imports and the endpoint's check have found, for the verdict. Findings have counts and names, and never a value.
+//! Stores what imports and the endpoint check have found, so that `health` can report it. Findings contain counts and names, but
+//! never a value from the provider's data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 pub mod unhandled;
 
-/// Something that asks a source's provider. Each has a row in `webhook_reconciliations`.
+/// A job that calls the API of a source's provider. Each has a row in `webhook_reconciliations`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProviderJob {
     /// An import of all objects.
@@ -25,7 +26,9 @@ pub enum ProviderJob {
 }
 
 impl ProviderJob {
-    /// Lists the jobs that a server runs for a source, each with the time between two runs. Any schedule also checks the endpoint.
+    /// Lists the jobs that a server runs for a source, each with the time between two runs.
+    ///
+    /// The endpoint check has no schedule of its own. It runs as often as the most frequent import or reconciliation.
     pub fn scheduled_by(source: &SourceDefinition) -> Vec<(Self, Duration)> {
         let import = source.import.as_ref();
         let all = import.and_then(|import| import.every).map(Duration::from);
@@ -38,6 +41,7 @@ impl ProviderJob {
             .and_then(|reconcile| reconcile.every)
             .map(Duration::from);
         let endpoint = [all, unfinished, reconcile].into_iter().flatten().min();
+
         [
             (Self::Import, all),
             (Self::Unfinished, unfinished),
@@ -48,7 +52,7 @@ impl ProviderJob {
         .collect()
     }
 
-    /// Returns the key of its row. No source has a slash in its id.
+    /// Returns the key of the job's row. It cannot collide with a source's id, because ids contain no slash.
     pub fn key(self, source: &str) -> Arc<str> {
         let name = match self {
             Self::Import => "import",
@@ -64,17 +68,17 @@ impl ProviderJob {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct JobFindings {
-    /// When it ended, in milliseconds UTC.
+    /// When the run ended, in milliseconds UTC.
     pub at: i64,
-    /// Each thing that is wrong, with how often.
+    /// Each cause of a problem, with how often the run found it.
     pub causes: BTreeMap<String, u64>,
     /// Since when every run has found each cause, in milliseconds UTC.
     pub since: BTreeMap<String, i64>,
-    /// Why it failed or is incomplete.
+    /// Why the run failed or is incomplete.
     pub failure: Option<String>,
-    /// What may need a look.
+    /// A remark for the operator, which is not a problem.
     pub note: Option<String>,
-    /// How many requests it took.
+    /// How many requests the run made.
     pub requests: u64,
 }
 

@@ -1,4 +1,4 @@
-//! What operators ask: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
+//! Answers operators' questions: the verdict of `sekali status`, and the lists and pages about events. No delivery passes through here.
 //!
 //! - [`health`] finds the problems. [`watch`], [`nodes`], [`outages`], [`handlers`] and [`findings`] collect its evidence.
 //! - [`reports`] and [`customers`] read what is stored, and [`display`] prepares it for people.

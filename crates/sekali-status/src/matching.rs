@@ -1,4 +1,6 @@
-//! Finds a text in content, ignoring case and the usual encodings, and tells a whole address or id from a part of a longer one. Pure.
+//! Searches content for a text, ignoring case and the usual encodings. It does no I/O.
+//!
+//! It distinguishes a whole address or id from a part of a longer one:
 //!
 //! | text              | is whole in               | is only a part of                                                   |
 //! | ----------------- | ------------------------- | ------------------------------------------------------------------- |
@@ -13,7 +15,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use percent_encoding::percent_decode_str;
 
-/// How far a hit is followed in each direction, in characters. The part of an address before its `@` is no longer.
+/// How far a hit is widened in each direction, in characters. This is the maximum length of an address's part before the `@`.
 const MAX_REACH: usize = 64;
 /// How HTML writes the apostrophe of `o'neil@example.com`.
 const HTML_APOSTROPHES: [&str; 4] = ["&#39;", "&#039;", "&#x27;", "&apos;"];
@@ -46,7 +48,7 @@ impl SearchHits {
                     partial.insert(word);
                 }
             }
-            // A later reading has fewer escapes left in its words.
+            // Prefer the partial hits of a later reading, because its words have fewer escapes left.
             if !partial.is_empty() {
                 hits.partial = partial;
             }
@@ -93,17 +95,17 @@ impl SearchHits {
     }
 }
 
-/// Which hits of a search are erased.
+/// Which hits of a search count as a match, for example for an erasure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MatchMode {
     /// Only whole addresses, ids and words.
     Whole,
-    /// Also those that only contain the text.
+    /// Also longer ones that merely contain the text.
     Partial,
 }
 
 impl MatchMode {
-    /// Returns whether something with these hits is erased.
+    /// Returns whether content with these hits is a match.
     pub fn takes(self, hits: &SearchHits) -> bool {
         match self {
             Self::Whole => !hits.whole.is_empty(),
@@ -116,7 +118,7 @@ impl MatchMode {
 pub fn is_whole(content: &str, hit: &Range<usize>) -> bool {
     let word = word_around(content, hit);
     let is_domain = content[hit.clone()].starts_with('@');
-    // The escape may be another letter. The reading in which it is undone decides.
+    // A `\u` escape after the hit may encode another letter. The reading in which that escape is decoded decides.
     let meets_escape = content[hit.end..]
         .trim_start_matches(is_joiner)
         .starts_with("\\u");
@@ -128,6 +130,7 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
     let text = &content[hit.clone()];
     let is_inner = |character| is_letter(character) || is_joiner(character);
     let mut word = hit.clone();
+
     if text.starts_with(is_inner) {
         // An apostrophe joins `o'neil`, but `neil's` is still about Neil.
         let joins = |character: &char| match character {
@@ -146,6 +149,7 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
             word.start = before.len() - reach(before.chars().rev().take_while(joins));
         }
     }
+
     if text.ends_with(is_inner) {
         let after = content[hit.end..].chars();
         word.end += reach(after.take_while(|character| is_inner(*character)));
@@ -153,14 +157,14 @@ fn word_around(content: &str, hit: &Range<usize>) -> Range<usize> {
     word
 }
 
-/// Counts the bytes up to the last letter, so that the full stop of a sentence is left out.
+/// Returns the length in bytes up to the last letter, so that the full stop at the end of a sentence is left out.
 fn reach(characters: impl Iterator<Item = char>) -> usize {
     let run: String = characters.take(MAX_REACH).collect();
     run.trim_end_matches(|character| !is_letter(character))
         .len()
 }
 
-/// Digits, underscores and combining accents count as letters.
+/// Returns whether a character is part of a word. Digits, underscores and combining accents count as letters.
 fn is_letter(character: char) -> bool {
     character.is_alphanumeric() || matches!(character, '_' | '\u{300}'..='\u{36f}')
 }
@@ -169,7 +173,7 @@ fn is_joiner(character: char) -> bool {
     matches!(character, '.' | '-' | '+' | '@' | '%')
 }
 
-/// Returns content as it is, and with JSON's escapes, percent-encoding and base64 undone.
+/// Returns the readings of some content: as it is, and with JSON escapes, percent-encoding and base64 decoded.
 pub fn readings(content: &[u8]) -> Vec<String> {
     let mut readings = vec![String::from_utf8_lossy(content).into_owned()];
     // A form may have JSON in a field, JSON may have base64 of more JSON, and that may have a URL.
@@ -190,7 +194,7 @@ pub fn readings(content: &[u8]) -> Vec<String> {
 
 fn from_form(text: &str) -> Option<String> {
     let with_spaces = |field: &str| {
-        // A form would have encoded the `@`, so the `+` of `to=jo+ann@example.com` is no space.
+        // A form would have encoded the `@`, so the `+` of `to=jo+ann@example.com` is not a space.
         if field.contains('=') && !field.contains('@') && !field.contains("\\u0040") {
             field.replace('+', " ")
         } else {
@@ -212,7 +216,7 @@ fn without_percents(text: &str) -> Option<String> {
         .then(|| percent_decode_str(text).decode_utf8_lossy().into_owned())
 }
 
-/// Several backslashes count as one, which also undoes the escapes of JSON within JSON.
+/// Decodes JSON escapes. Several backslashes count as one, which also decodes JSON that is nested in a JSON string.
 fn without_escapes(text: &str) -> Option<String> {
     let (first, escaped) = text.split_once('\\')?;
     let mut units: Vec<u16> = first.encode_utf16().collect();

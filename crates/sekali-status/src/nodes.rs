@@ -1,6 +1,10 @@
-//! What each `serve` process reports about itself. It is the verdict's evidence that a server runs.
+//! Stores what each `serve` process reports about itself.
 //!
-//! A heartbeat is one statement. Nodes of 0.1.1 and engines in Rust applications do not report.
+//! Every ten seconds, a node writes its [`NodeReport`] to its row of `webhook_nodes`. This heartbeat is one statement. `health` reads
+//! the reports to decide whether a server runs, can store deliveries and has loaded its config file. `sekali reload` uses the same
+//! rows: it raises `reload_request`, and each node answers with that number in its next report.
+//!
+//! Reports are evidence for operators, and no event depends on them. Nodes of 0.1.1 and engines in Rust applications do not report.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,9 +18,9 @@ use crate::outages::{Outage, OutageKind, REPORT_TIMEOUT};
 
 /// How long a node that is gone stays in the list.
 const LISTED_MS: i64 = 3_600_000;
-/// The id of the row that a migration writes for nodes that may still run without reporting.
+/// The id of a placeholder row that a migration writes. It stands for older nodes that may still run without reporting.
 const OLDER_NODES: &str = "older";
-/// The name of the cursor that a migration writes for nodes that know no notices and no imported objects.
+/// The name of a cursor that a migration writes. It stands for older nodes that do not understand notices or imported objects.
 const NODES_WITHOUT_IMPORTS: &str = "older nodes";
 const DELETE: &str = "delete from webhook_nodes where id = ?";
 /// The size of the write that shows whether a disk has room. It is larger than nearly all deliveries.
@@ -176,7 +180,7 @@ pub struct Node {
 /// The nodes, and the signs of processes that do not report.
 #[derive(Clone, Debug, Default)]
 pub struct Nodes {
-    /// The nodes by name, with those that ended lately.
+    /// The nodes, sorted by name. It includes those that ended recently.
     pub all: Vec<Node>,
     /// Whether the database was migrated from a release whose nodes do not report, and the upgrade is not finished.
     may_have_older: bool,
@@ -202,7 +206,7 @@ impl Nodes {
             .max_by_key(|node| node.seen_at)
     }
 
-    /// Returns whether a process that does not report may be receiving: it has stored a delivery after the last node ended.
+    /// Returns whether a process that does not report may be receiving, because a delivery was stored after the last node ended.
     pub fn may_have_unreported(&self) -> bool {
         let Some(last) = self.last_receiver() else {
             return self.may_have_older || self.last_delivery_at.is_some();
@@ -216,11 +220,11 @@ impl Nodes {
         self.last_delivery_at.is_some_and(|at| at > ended_by)
     }
 
-    /// Replaces the stored report of the calling process, which may have been unable to store its latest.
-    pub(crate) fn include(&mut self, own: NodeReport, now_ms: i64) {
-        self.all.retain(|node| node.report.id != own.id);
+    /// Replaces the stored report of the calling process, which may have been unable to store its latest report.
+    pub(crate) fn include(&mut self, report: NodeReport, now_ms: i64) {
+        self.all.retain(|node| node.report.id != report.id);
         self.all.push(Node {
-            report: own,
+            report,
             state: NodeState::Running,
             seen_at: now_ms,
         });
@@ -266,6 +270,7 @@ impl Transaction for ReadNodes {
                 })
             },
         );
+
         let (older, all): (Vec<_>, _) = all
             .await
             .step(Self::STEP)?
@@ -281,24 +286,25 @@ impl Transaction for ReadNodes {
     }
 }
 
-/// Returns the latest arrival among the newest rows. Ids are not in the order of arrival, since refusals are written later.
+/// Returns when the latest delivery arrived. Ids are not in the order of arrival, since refusals are written later, so this takes the
+/// maximum over the newest rows.
 async fn last_delivery_at(conn: &mut Conn<'_>) -> Result<Option<i64>> {
     const LAST: &str = "select max(received_at) from (select received_at from webhook_deliveries order by id desc limit 1000) d";
     let last = conn.query_value::<Option<i64>>(LAST, &[]).await;
     Ok(last.step("read the last delivery")?.flatten())
 }
 
-/// Renews a node's row, or creates it. `request` is the number of the last reload request that the node has seen, and the
-/// result is the current one.
+/// Renews a node's row, or creates it. `request` is the number of the last reload request that the node has seen. Returns the number
+/// of the current request.
 pub async fn send_heartbeat(store: &Store, report: &NodeReport, request: i64) -> Result<i64> {
-    // Admission's connections are the ones that have to work.
+    // This uses admission's connections, because the heartbeat is meant to show that those work.
     if store
         .report_autocommit(RenewNode(report.clone(), request))
         .await?
     {
         return Ok(request);
     }
-    store.report(Join(report.clone())).await
+    store.report(JoinNodes(report.clone())).await
 }
 
 fn to_json(report: &NodeReport) -> String {
@@ -306,7 +312,7 @@ fn to_json(report: &NodeReport) -> String {
     serde_json::to_string(report).unwrap_or_default()
 }
 
-/// Renews the row, unless it is missing or has another reload request.
+/// Renews a node's row, unless the row is missing or has a different reload request. Returns whether it was renewed.
 struct RenewNode(NodeReport, i64);
 
 impl Transaction for RenewNode {
@@ -338,9 +344,9 @@ impl Transaction for RenewNode {
 }
 
 /// Returns a node's reload request, after creating its row if it has none.
-struct Join(NodeReport);
+struct JoinNodes(NodeReport);
 
-impl Transaction for Join {
+impl Transaction for JoinNodes {
     type Output = i64;
     const STEP: &'static str = RenewNode::STEP;
 
@@ -357,9 +363,10 @@ impl Transaction for Join {
         if let Some(request) = conn.query_value(REQUEST, &[id]).await.step(Self::STEP)? {
             return Ok(request);
         }
+
         let now = conn.now_ms().await.step(Self::STEP)?;
         if report.receives {
-            succeed(conn, report, now).await?;
+            replace_predecessors(conn, report, now).await?;
         }
         let (json, request) = (to_json(report), report.config.answered);
         let values = [id, now.into(), Value::Text(&json), request.into()];
@@ -369,7 +376,7 @@ impl Transaction for Join {
 }
 
 /// Records the outage that a new receiving node ends, if there was one, and deletes the rows of its predecessors.
-async fn succeed(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<()> {
+async fn replace_predecessors(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<()> {
     let nodes = ReadNodes.run(conn).await?;
     if let Some(last) = nodes.last_receiver()
         && now - last.seen_at >= timings::GONE_AFTER.ms()
@@ -385,7 +392,9 @@ async fn succeed(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<(
         };
         outage.record(conn, &report.id).await?;
     }
-    // Only one process serves a SQLite file, or listens at an address.
+
+    // Only one process can serve a SQLite file, so all earlier nodes have ended. Likewise, only one can listen at an address, so a
+    // node with the same name that no longer runs has been replaced.
     let is_alone = conn.is_local();
     let ended = nodes.all.iter().filter(|node| {
         let is_replaced = node.report.name == report.name && node.state != NodeState::Running;
@@ -393,12 +402,12 @@ async fn succeed(conn: &mut Conn<'_>, report: &NodeReport, now: i64) -> Result<(
     });
     for node in ended {
         let deleted = conn.execute(DELETE, &[Value::Text(&node.report.id)]).await;
-        deleted.step(Join::STEP)?;
+        deleted.step(JoinNodes::STEP)?;
     }
     Ok(())
 }
 
-/// Records the operator's word that no node of an earlier version runs any more.
+/// Records the operator's confirmation that no node of an earlier version runs any more.
 #[derive(Clone, Copy, Debug)]
 pub struct FinishUpgrade;
 
@@ -421,7 +430,7 @@ impl Transaction for FinishUpgrade {
     }
 }
 
-/// Fails while a node of 0.1.2 or earlier may run. It holds the name of the feature that such a node would get wrong.
+/// Fails while a node of 0.1.2 or earlier may be running. The field names the feature that such a node would get wrong.
 #[derive(Clone, Copy, Debug)]
 pub struct RequireNewNodes(pub &'static str);
 
@@ -467,7 +476,8 @@ impl Transaction for Leave {
     }
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<u64> {
-        // Deliveries have the node's time. A later one must be another process's, even if this clock is ahead.
+        // Deliveries are stamped with the node's clock, which may be ahead of the database's. `stopped_at` must not be before the last
+        // delivery, because a later delivery is taken as a sign of another process.
         let now = conn.now_ms().await.step(Self::STEP)?;
         let stopped_at = last_delivery_at(conn)
             .await?
@@ -482,7 +492,8 @@ impl Transaction for Leave {
     }
 }
 
-/// Fails if deliveries still could not be stored. A heartbeat does not show that, since it needs no room and other privileges.
+/// Fails if deliveries still cannot be stored. A heartbeat does not show that, since it needs no free space and needs different
+/// privileges.
 pub async fn probe_store(store: &Store, node_id: &str) -> Result<()> {
     // Random, so that no database compresses it.
     let bytes = std::iter::repeat_with(|| fastrand::u8(..))
@@ -494,6 +505,7 @@ pub async fn probe_store(store: &Store, node_id: &str) -> Result<()> {
     Ok(())
 }
 
+/// Checks the privileges to insert into admission's tables, and sets the node's column `probe` to the bytes.
 struct ProbeStore(String, Option<Vec<u8>>);
 
 impl Transaction for ProbeStore {
@@ -515,7 +527,7 @@ impl Transaction for ProbeStore {
     }
 }
 
-/// Asks all nodes to reload, and returns the number that each will answer.
+/// Asks all nodes to reload, and returns the number with which each will answer.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestReload;
 

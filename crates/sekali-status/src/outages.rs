@@ -1,6 +1,9 @@
-//! Times in which deliveries could not be received. A node records one when the database can take it.
+//! Stores outages: periods in which deliveries could not be received.
 //!
-//! They let an alert follow an outage that nothing could report while it lasted. Lost deliveries stay until they are settled.
+//! During an outage of the database, a node keeps what it cannot write in memory, and records it once the database is back. The record
+//! lets an alert follow an outage that nothing could report while it lasted. It is evidence for operators, and no event depends on it.
+//!
+//! Lost deliveries stay on record until they are settled. Other outages are kept for [`RECENT_MS`].
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +18,12 @@ pub const RECENT_MS: i64 = 24 * 3_600_000;
 /// The time limit of a node's statements.
 pub const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What was out.
+/// What was unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutageKind {
     /// No node received webhooks.
     NoServer,
-    /// A node could not store.
+    /// A node could not store deliveries.
     StoreUnavailable,
     /// A source whose sender does not retry was answered 503.
     DeliveriesLost,
@@ -41,13 +44,13 @@ impl OutageKind {
 /// One outage, as one node saw it.
 #[derive(Clone, Debug)]
 pub struct Outage {
-    /// What was out.
+    /// What was unavailable.
     pub kind: OutageKind,
     /// The source of lost deliveries. Otherwise empty.
     pub subject: String,
     /// When it began, in milliseconds UTC.
     pub first_at: i64,
-    /// When it ended.
+    /// When it ended, in milliseconds UTC.
     pub last_at: i64,
     /// How many deliveries were answered 503.
     pub refused: i64,
@@ -55,7 +58,7 @@ pub struct Outage {
     pub cause: Option<String>,
 }
 
-/// A node repeats a write whose answer it did not get, and may have counted more deliveries by then.
+/// An upsert, because a node repeats a write that got no answer, and may have counted more deliveries by then.
 static OUTAGES: Insert = Insert::new(
     "webhook_outages",
     &[
@@ -91,6 +94,7 @@ impl Outage {
         conn.change(BulkWrite::insert(&OUTAGES, row))
             .await
             .step(STEP)?;
+
         conn.execute(FORGET, &[(self.last_at - RECENT_MS).into()])
             .await
             .step(STEP)
@@ -174,10 +178,10 @@ impl Transaction for SettleLost {
     const STEP: &'static str = "settle lost deliveries";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<i64> {
-        let is_own = |outage: &Outage| {
+        let is_of_source = |outage: &Outage| {
             outage.kind == OutageKind::DeliveriesLost && *outage.subject == *self.source
         };
-        let Some(lost) = ReadOutages.run(conn).await?.into_iter().find(is_own) else {
+        let Some(lost) = ReadOutages.run(conn).await?.into_iter().find(is_of_source) else {
             let problem = format!("source {} has no lost deliveries to settle", self.source);
             return Err(Error::Conflict { problem });
         };
@@ -198,7 +202,7 @@ pub struct SettleCompared {
     pub source: Arc<str>,
     /// The start of the window, in milliseconds UTC.
     pub since_ms: i64,
-    /// Its end.
+    /// The end of the window, in milliseconds UTC.
     pub until_ms: i64,
 }
 

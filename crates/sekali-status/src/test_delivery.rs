@@ -105,7 +105,7 @@ pub struct AppClient {
 }
 
 impl AppClient {
-    /// Lists the application's handlers, and fails unless it takes imported objects. It runs none of them.
+    /// Lists the application's handlers without running any. Fails unless the application accepts imported objects.
     pub async fn probe_import(&self) -> Result<Vec<Registration>, String> {
         let reply = self
             .handlers

@@ -1,4 +1,4 @@
-//! Reads stored bodies, newest first, until a budget is spent. Bodies have no index, so this walks the inbox by its numbers.
+//! Reads stored bodies, newest first, until a budget is spent. Bodies have no index, so this walks the inbox by sequence number.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -16,26 +16,27 @@ use crate::reports::ReadEvents;
 
 const STEP: &str = "look for a customer in bodies";
 
-/// The most events that one query passes, and the most bodies that one reads.
+/// The most sequence numbers that one query searches for events.
 const WINDOW_LEN: i64 = 10_000;
+/// The most bodies that one query reads.
 const BODIES_PER_QUERY: usize = 100;
 
-/// An event that is not erased, with what tells its customer.
+/// An event that is not erased, with everything needed to find its customer.
 pub struct EventBody {
-    /// Its number in the inbox.
+    /// The event's sequence number in the inbox.
     pub seq: i64,
     pub(super) source: String,
     scope: String,
     /// The column `customer_id`.
     pub(super) stored_id: Option<String>,
     pub(super) headers: String,
-    /// `None` if it was pruned or is damaged.
+    /// `None` if the body was pruned or is damaged.
     pub body: Option<Bytes>,
     is_damaged: bool,
 }
 
 impl EventBody {
-    /// Returns the customer that admission stored. If it did not look for one, the body decides.
+    /// Returns the customer that admission stored. If admission did not look for a customer, reads it from the body.
     pub fn customer(&self, sources: &Sources) -> Option<CustomerKey> {
         match &self.stored_id {
             Some(id) if id.is_empty() => None,
@@ -44,7 +45,7 @@ impl EventBody {
         }
     }
 
-    /// Returns the customer that today's configuration reads from the body.
+    /// Returns the customer that the current configuration reads from the body.
     pub fn customer_in_body(&self, sources: &Sources) -> Option<CustomerKey> {
         let mapping = &sources.get(&self.source)?.mapping;
         let id = mapping.stored_customer_id(&self.headers, self.body.as_ref()?)?;
@@ -64,7 +65,7 @@ impl EventBody {
 pub(super) struct ReadBodies(ReadEvents);
 
 impl ReadBodies {
-    /// Reads the first of these events, as many as one query takes.
+    /// Creates a query for the first [`BODIES_PER_QUERY`] of these events.
     pub(super) fn first_of(seqs: &[i64]) -> Self {
         Self(ReadEvents {
             seqs: seqs.iter().copied().take(BODIES_PER_QUERY).collect(),
@@ -73,7 +74,7 @@ impl ReadBodies {
 }
 
 impl Transaction for ReadBodies {
-    /// The events, and how many of the numbers were consumed.
+    /// The events, and how many of the sequence numbers were read. If the bodies are large, that is not all of them.
     type Output = (Vec<EventBody>, usize);
     const STEP: &'static str = STEP;
 
@@ -87,6 +88,7 @@ impl Transaction for ReadBodies {
         if self.0.seqs.is_empty() {
             return Ok((Vec::new(), 0));
         }
+
         let seqs = &self.0.seqs[..self.0.fitting(conn).await?];
         let rows: ValueRows<'_> = seqs.iter().copied().collect();
         let events = conn.select_all(&BODIES, &rows, |index, row| {
@@ -109,7 +111,7 @@ impl Transaction for ReadBodies {
 /// How much a scan may read.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanBudget {
-    /// The events that it passes, whether it reads their bodies or not.
+    /// How many sequence numbers the scan may pass, whether it reads their bodies or not.
     events: i64,
     bodies: usize,
     bytes: usize,
@@ -117,7 +119,7 @@ pub struct ScanBudget {
 
 impl ScanBudget {
     /// For a page that has to answer at once.
-    pub(super) const GLANCE: Self = Self {
+    pub(super) const QUICK: Self = Self {
         events: 10_000,
         bodies: 300,
         bytes: 2 << 20,
@@ -135,7 +137,7 @@ impl ScanBudget {
         bytes: usize::MAX,
     };
 
-    /// Counts a pruned or damaged body too, since looking for it costs as much.
+    /// Deducts these events from the budget. A pruned or damaged body counts too, since looking for it costs as much.
     fn spend(&mut self, events: &[EventBody]) {
         let bodies = events.iter().filter_map(|event| event.body.as_ref());
         self.bytes = self.bytes.saturating_sub(bodies.map(Bytes::len).sum());
@@ -157,7 +159,7 @@ pub struct LookedBack {
     pub received_at: i64,
 }
 
-/// The bodies to read.
+/// A scan of the stored bodies of some sources.
 #[derive(Clone, Debug)]
 pub struct BodyScan {
     /// The ids of the sources.
@@ -166,16 +168,16 @@ pub struct BodyScan {
     pub scope: Option<String>,
     /// Which of their events are read.
     pub reads: ScannedEvents,
-    /// The range of the inbox.
+    /// The range of sequence numbers.
     pub seqs: Range<i64>,
 }
 
 /// The events whose bodies a scan reads.
 #[derive(Clone, Copy, Debug)]
 pub enum ScannedEvents {
-    /// Those for which admission has not looked for a customer.
+    /// The events for which admission did not look for a customer.
     Unknown,
-    /// Also those in which it found none.
+    /// The events for which admission did not look for a customer, or found none.
     WithoutId,
     /// All events.
     All,
@@ -183,9 +185,9 @@ pub enum ScannedEvents {
 
 /// The result of a scan.
 pub struct ScanResult<T> {
-    /// What the bodies have yielded.
+    /// The values that the caller's `find` has returned.
     pub found: Vec<T>,
-    /// `None` if it has read all bodies.
+    /// Where the scan stopped. `None` if it has read all bodies.
     pub(crate) looked_back: Option<LookedBack>,
     /// The events without a stored id whose bodies are damaged.
     pub damaged: Vec<i64>,
@@ -207,6 +209,7 @@ impl BodyScan {
         if self.sources.is_empty() {
             return Ok(scanned);
         }
+
         let find = Arc::new(find);
         while !budget.is_spent() {
             let Some(EventWindow { start, len, seqs }) =
@@ -214,15 +217,18 @@ impl BodyScan {
             else {
                 return Ok(scanned);
             };
+
             let mut rest = &seqs[..];
             while !rest.is_empty() && !budget.is_spent() {
                 let (events, read_len) = store.read(ReadBodies::first_of(rest)).await?;
                 rest = &rest[read_len..];
                 budget.spend(&events);
+
                 let damaged = events
                     .iter()
                     .filter(|event| event.is_damaged && event.stored_id.is_none());
                 scanned.damaged.extend(damaged.map(|event| event.seq));
+
                 // Parsing bodies is slow, and must not block deliveries on this thread.
                 let find = find.clone();
                 let found = tokio::task::spawn_blocking(move || {
@@ -234,31 +240,34 @@ impl BodyScan {
                         .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic())),
                 );
             }
+
+            // The next window ends after the newest unread event, or where this window starts if all of it was read.
             budget.events -= len;
             self.seqs.end = rest.first().map_or(start, |unread| unread + 1);
         }
+
         scanned.looked_back = store.read(ReadStop(self.seqs)).await?;
         Ok(scanned)
     }
 }
 
-/// Returns the number of the newest event in a range that still has a body.
+/// Returns the sequence number of the newest event in a range that still has a body.
 async fn newest_body(conn: &mut Conn<'_>, seqs: &Range<i64>) -> Result<Option<i64>> {
     const NEWEST: &str = "select seq from webhook_payloads where seq < ? order by seq desc limit 1";
     let newest = conn.query_value(NEWEST, &[seqs.end.into()]).await;
     Ok(newest.step(STEP)?.filter(|seq| seqs.contains(seq)))
 }
 
-/// Some neighbouring events.
+/// A range of consecutive sequence numbers, which a scan searches with one query.
 struct EventWindow {
-    /// The lowest number.
+    /// The lowest sequence number.
     start: i64,
     len: i64,
-    /// Those whose bodies a scan reads, newest first.
+    /// The events in the window whose bodies the scan reads, newest first.
     seqs: Vec<i64>,
 }
 
-/// Reads the newest window of a scan, unless no body is left.
+/// Reads the newest window of a scan. Returns `None` if no body is left in the scan's range.
 struct NextWindow(BodyScan);
 
 impl Transaction for NextWindow {
@@ -276,7 +285,9 @@ impl Transaction for NextWindow {
             return Ok(None);
         };
         let start = seqs.start.max(newest + 1 - WINDOW_LEN);
-        // The expressions keep planners from the other indexes, in which these events are not neighbours.
+
+        // The columns are wrapped in `coalesce` and `length` so that the query planner scans by `seq`. In any other index, the
+        // events of the window are not next to each other.
         let mut sql = format!(
             "select seq from webhook_inbox where seq >= ? and seq <= ? and coalesce(source, '') in ({})",
             vec!["?"; sources.len()].join(", ")
@@ -292,6 +303,7 @@ impl Transaction for NextWindow {
             ScannedEvents::All => "",
         });
         sql.push_str(" and processing_status <> 'erased' order by seq desc");
+
         let seqs = conn.query_column(&sql, &values).await.step(STEP)?;
         Ok(Some(EventWindow {
             start,
@@ -301,7 +313,7 @@ impl Transaction for NextWindow {
     }
 }
 
-/// Says where a scan stopped, given the events that it has not reached. It has not stopped early if those have no body.
+/// Reads where a scan stopped, given the range that it has not reached. Returns `None` if that range has no bodies anyway.
 struct ReadStop(Range<i64>);
 
 impl Transaction for ReadStop {

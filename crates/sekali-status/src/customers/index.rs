@@ -1,7 +1,7 @@
 //! Reads the index of stored customer ids.
 //!
-//! Each query repeats the index's condition, and asks for an order that only this index has. A planner could otherwise walk the
-//! whole inbox by `seq` for a customer whom it takes for a frequent one.
+//! Each query repeats the condition of the partial index, and asks for an order that only this index has. Otherwise the query planner
+//! could walk the whole inbox by `seq` if it estimates that the customer has many events.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::{Conn, Transaction, Value};
@@ -11,7 +11,7 @@ const STEP: &str = "look for a customer's id";
 const WITH_ID: &str = "from webhook_inbox where customer_id = ? and customer_id <> '' and source = ? \
     and processing_status <> 'erased'";
 
-/// Lists the numbers of a customer's newest events below a number.
+/// Lists the sequence numbers of a customer's newest events before `below`.
 pub(super) struct NewestEvents {
     pub(super) customer: CustomerKey,
     pub(super) below: i64,
@@ -36,7 +36,7 @@ impl Transaction for NewestEvents {
     }
 }
 
-/// Lists the customers with an id in some sources, one for each tenant.
+/// Lists the customers that have this id in the given sources. Each tenant that uses the id is a separate customer.
 pub(super) struct WithId {
     pub(super) id: String,
     pub(super) sources: Vec<String>,

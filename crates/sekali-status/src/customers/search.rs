@@ -14,7 +14,7 @@ use crate::display::redact::redact_rows;
 use crate::matching::{MatchMode, SearchHits};
 use crate::reports::{EventRow, ReadEvents};
 
-/// The most customers of a search, and the most events of each.
+/// The most customers that a search returns, and the most events that it shows of each.
 const MAX_MATCHES: usize = 10;
 
 /// The customers that a search has found.
@@ -38,7 +38,7 @@ pub struct Matches {
 }
 
 impl Matches {
-    /// Returns whether a search for this text looks for an address in all bodies.
+    /// Returns whether the text looks like an email address. A search for an address reads the bodies of all events.
     pub fn is_address(text: &str) -> bool {
         text.split_once('@').is_some_and(|(name, domain)| {
             !name.is_empty() && domain.contains('.') && !domain.contains(['@', ':', '/'])
@@ -46,10 +46,11 @@ impl Matches {
     }
 }
 
-/// What a search has learnt from one body.
+/// What a search has found in one body.
 struct BodyMatch {
     seq: i64,
     customer: Option<CustomerKey>,
+    /// Whether admission stored the event's customer, so that the index covers the event.
     is_indexed: bool,
     is_match: bool,
 }
@@ -63,7 +64,7 @@ impl Viewer {
         look_from: Option<i64>,
     ) -> Result<Matches> {
         let is_address = Matches::is_address(text);
-        // Some providers name no customer, but their payments have her address.
+        // Some providers name no customer, but their payments contain the buyer's email address.
         let sources: Vec<String> = self
             .sources
             .iter()
@@ -90,24 +91,24 @@ impl Viewer {
         let budget = if is_address || look_from.is_some() {
             ScanBudget::SEARCH
         } else {
-            ScanBudget::GLANCE
+            ScanBudget::QUICK
         };
         let (viewer, text) = (self.clone(), text.to_owned());
         let mut scanned = scan
-            .run(store, budget, move |event| viewer.clue(event, &text))
+            .run(store, budget, move |event| viewer.match_body(event, &text))
             .await?;
-        scanned.found.sort_by_key(|clue| Reverse(clue.seq));
+        scanned.found.sort_by_key(|hit| Reverse(hit.seq));
 
         let mut seqs = Vec::new();
-        for clue in scanned.found.iter().filter(|clue| clue.is_match) {
-            match &clue.customer {
+        for hit in scanned.found.iter().filter(|hit| hit.is_match) {
+            match &hit.customer {
                 Some(customer)
                     if customers.len() <= MAX_MATCHES && !customers.contains(customer) =>
                 {
                     customers.push(customer.clone());
                 }
                 Some(_) => {}
-                None => seqs.push(clue.seq),
+                None => seqs.push(hit.seq),
             }
         }
         let has_more = customers.len().max(seqs.len()) > MAX_MATCHES;
@@ -121,11 +122,11 @@ impl Viewer {
                 below: i64::MAX,
                 limit: MAX_MATCHES + 1,
             };
-            let clues = scanned
+            let hits = scanned
                 .found
                 .iter()
-                .filter(|clue| !clue.is_indexed && clue.customer.as_ref() == Some(&customer));
-            let found = clues.map(|clue| clue.seq).collect();
+                .filter(|hit| !hit.is_indexed && hit.customer.as_ref() == Some(&customer));
+            let found = hits.map(|hit| hit.seq).collect();
             let indexed = store.read(newest).await?;
             timelines.push(
                 self.page(store, customer, indexed, found, MAX_MATCHES)
@@ -146,10 +147,11 @@ impl Viewer {
         })
     }
 
-    /// Reads an event's customer, and whether it has the text. It uses only what the viewer may see.
-    fn clue(&self, event: &EventBody, text: &str) -> Option<BodyMatch> {
+    /// Reads an event's customer, and checks whether the event matches the text. A private value never counts as a match.
+    fn match_body(&self, event: &EventBody, text: &str) -> Option<BodyMatch> {
         let (source, body) = (self.sources.get(&event.source)?, event.body.as_ref()?);
         let mut customer = event.customer(&self.sources);
+
         let has_address = |body: &[u8]| {
             Matches::is_address(text) && MatchMode::Whole.takes(&SearchHits::find(body, text))
         };
@@ -158,6 +160,7 @@ impl Viewer {
                 .as_ref()
                 .is_some_and(|customer| customer.id == text)
         };
+
         let mut is_match = has_id(&customer) || has_address(body);
         // Hiding values is slow, so it is done only for the few bodies that match.
         if is_match {
@@ -166,6 +169,7 @@ impl Viewer {
                 .take_if(|customer| !self.may_see_id(source, &customer.id, &event.headers, &shown));
             is_match = has_id(&customer) || has_address(&shown);
         }
+
         Some(BodyMatch {
             seq: event.seq,
             customer,

@@ -22,11 +22,11 @@ const PAGE_LEN: usize = 50;
 pub struct TimelineRequest {
     /// The customer.
     pub customer: CustomerKey,
-    /// Only events below this number.
+    /// Only events with a lower sequence number.
     pub before: Option<i64>,
-    /// Where an earlier look into bodies stopped. This one continues there, and takes longer.
+    /// Where an earlier scan of bodies stopped. This request continues there, with a larger budget.
     pub look_from: Option<i64>,
-    /// The events that earlier looks have found. Those of other customers are ignored.
+    /// The events that earlier scans have found. Events of other customers are ignored.
     pub found: Vec<i64>,
 }
 
@@ -67,7 +67,7 @@ pub struct CustomerEvent {
 }
 
 impl Viewer {
-    /// Reads a page of a customer's events. It looks into a limited number of bodies, and says where it stopped.
+    /// Reads a page of a customer's events. It reads a limited number of bodies, and reports where it stopped.
     pub async fn timeline(&self, store: &Store, request: TimelineRequest) -> Result<Timeline> {
         let TimelineRequest {
             customer,
@@ -104,7 +104,7 @@ impl Viewer {
             seqs: indexed.get(PAGE_LEN).copied().unwrap_or(0)
                 ..below.min(look_from.unwrap_or(below)),
         };
-        let budget = look_from.map_or(ScanBudget::GLANCE, |_| ScanBudget::SEARCH);
+        let budget = look_from.map_or(ScanBudget::QUICK, |_| ScanBudget::SEARCH);
         let (sources, wanted) = (self.sources.clone(), customer.clone());
         let find =
             move |event: &EventBody| (event.customer(&sources)? == wanted).then_some(event.seq);
@@ -120,7 +120,7 @@ impl Viewer {
         })
     }
 
-    /// Reads the newest `len` of the events that the index and the bodies gave.
+    /// Builds a page of the newest `len` events among those from the index (`indexed`) and from bodies (`found`).
     pub(super) async fn page(
         &self,
         store: &Store,
@@ -132,10 +132,13 @@ impl Viewer {
         let found = BTreeSet::from_iter(found);
         let all = &found | &BTreeSet::from_iter(indexed);
         let seqs: Vec<i64> = all.iter().rev().copied().take(len).collect();
-        let last = seqs.last().copied().filter(|_| all.len() > len);
+        let has_more = all.len() > len;
+        let last = if has_more { seqs.last().copied() } else { None };
         let events = self.events(store, &customer, seqs).await?;
-        // If the id is a private value, not even the numbers of its events may confirm it.
-        let shown = events.iter().map(|one| one.event.seq);
+
+        // If the id is a private value, `events` is empty. Then `next` and `found` must be empty too, because a sequence number
+        // would confirm that the id exists.
+        let shown = events.iter().map(|shown| shown.event.seq);
         Ok(Timeline {
             source: customer.source,
             scope: customer.scope,
@@ -148,6 +151,7 @@ impl Viewer {
         })
     }
 
+    /// Reads events with their payments. Leaves out those whose customer id the viewer may not see.
     async fn events(
         &self,
         store: &Store,
@@ -162,6 +166,7 @@ impl Viewer {
                 name: customer.source.clone(),
             })?;
         let reader = PaymentReader::new(source);
+
         let (mut rows, mut payments) = (Vec::new(), Vec::new());
         while !seqs.is_empty() {
             // If the bodies are large, the store returns only some of them.
@@ -180,24 +185,21 @@ impl Viewer {
                 }
             }
         }
+
         redact_rows(&mut rows, store, &self.private).await?;
-        let events = rows.into_iter().zip(payments);
-        Ok(events
-            .map(
-                |(
-                    event,
-                    Payment {
-                        amount,
-                        currency,
-                        state,
-                    },
-                )| CustomerEvent {
-                    event,
-                    amount,
-                    currency,
-                    state,
-                },
-            )
-            .collect())
+        let events = rows.into_iter().zip(payments).map(|(event, payment)| {
+            let Payment {
+                amount,
+                currency,
+                state,
+            } = payment;
+            CustomerEvent {
+                event,
+                amount,
+                currency,
+                state,
+            }
+        });
+        Ok(events.collect())
     }
 }

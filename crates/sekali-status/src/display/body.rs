@@ -37,7 +37,7 @@ pub fn without_private<'b>(body: &'b [u8], private: &[Pointer]) -> Cow<'b, [u8]>
     }
 }
 
-/// Lists the first differences between two bodies, each as a path and two values.
+/// Lists the first `limit` differences between two bodies, each as a path and two values. A missing value is empty.
 pub fn differences(
     one: &[u8],
     other: &[u8],
@@ -48,15 +48,17 @@ pub fn differences(
         let mut found = Vec::new();
         if let Ok(mut json) = Json::parse(body) {
             hide(&mut json, private);
-            collect(&mut found, &json, String::new());
+            collect_leaves(&mut found, &json, String::new());
         }
         found
     };
     let (one, other) = (leaves(one), leaves(other));
+
     let by_path = |all: &[(String, String)]| all.iter().cloned().collect::<HashMap<_, _>>();
     let (in_one, in_other) = (by_path(&one), by_path(&other));
     let value =
         |all: &HashMap<String, String>, path: &str| all.get(path).cloned().unwrap_or_default();
+
     let added = other.iter().filter(|(path, _)| !in_one.contains_key(path));
     let differing = one
         .iter()
@@ -72,17 +74,18 @@ pub fn differences(
     differing.map(row).collect()
 }
 
-fn collect(found: &mut Vec<(String, String)>, json: &Json<'_>, path: String) {
+/// Adds each leaf of a JSON value to `found`, with its path. An empty object or array is a leaf too.
+fn collect_leaves(found: &mut Vec<(String, String)>, json: &Json<'_>, path: String) {
     match json {
         Json::Object(members) if !members.is_empty() => {
             for (name, value) in members {
                 let name = String::from_utf8_lossy(name.as_bytes());
-                collect(found, value, format!("{path}/{name}"));
+                collect_leaves(found, value, format!("{path}/{name}"));
             }
         }
         Json::Array(items) if !items.is_empty() => {
             for (index, item) in items.iter().enumerate() {
-                collect(found, item, format!("{path}/{index}"));
+                collect_leaves(found, item, format!("{path}/{index}"));
             }
         }
         value => found.push((path, value.to_string())),
@@ -124,6 +127,9 @@ fn write(text: &mut String, json: &Json<'_>, depth: usize) {
 mod tests {
     use super::*;
 
+    const NESTED: &[u8] =
+        br#"{"id":12345678901234567890.10,"email":"a@b","all":[{"card":"4242"},{"card":null}]}"#;
+
     fn private(paths: &[&str]) -> Vec<Pointer> {
         paths
             .iter()
@@ -134,8 +140,7 @@ mod tests {
 
     #[test]
     fn private_values_are_hidden_at_any_depth() {
-        let body = br#"{"id":12345678901234567890.10,"email":"a@b","all":[{"card":"4242"},{"card":null}]}"#;
-        let text = pretty(body, &private(&["/email", "/all/*/card"]));
+        let text = pretty(NESTED, &private(&["/email", "/all/*/card"]));
         assert!(text.contains("12345678901234567890.10"), "{text}");
         assert!(!text.contains("a@b") && !text.contains("4242"), "{text}");
         assert_eq!(text.matches(HIDDEN).count(), 3);

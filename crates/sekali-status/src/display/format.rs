@@ -13,13 +13,14 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
         return Ok(at_ns.div_euclid(1_000_000));
     }
     let back = text.parse::<Span>().map_err(|_| {
-        "expected a time with an offset, such as 2026-12-01T08:00:00Z, or an age, such as 30m, 2h or 7d"
+        "expected a time with an offset, such as 2026-12-01T08:00:00Z, \
+         or an age, such as 30m, 2h or 7d"
     })?;
     let back_ms = i64::try_from(back.0.as_millis()).unwrap_or(i64::MAX);
     Ok(Clock::System.now_ms().saturating_sub(back_ms))
 }
 
-/// Returns a mark to put after the status of an event that was not delivered.
+/// Returns a suffix for the status of an event that did not arrive as a webhook, such as ` (imported)`.
 pub fn origin_mark(event: &EventRow) -> &'static str {
     match event.origin {
         EventOrigin::Reconciled => " (reconciled)",
@@ -30,7 +31,7 @@ pub fn origin_mark(event: &EventRow) -> &'static str {
     }
 }
 
-/// Says whether an event was signed, or else why it is trusted.
+/// Describes an event's signature. If it has none, says why the event is trusted.
 pub fn signature(event: &EventRow) -> &'static str {
     match (event.origin, event.signature_valid) {
         (EventOrigin::Reconciled, _) => {
@@ -48,7 +49,7 @@ pub fn signature(event: &EventRow) -> &'static str {
     }
 }
 
-/// Says what became of an effect, from its decision: `applied`, `applied, changed 2 rows` or `changed no row`.
+/// Formats the stored decision about an effect, such as `applied`, `applied, changed 2 rows` or `changed no row`.
 pub fn decision_text(decision: &Value) -> String {
     let word = decision["decision"].as_str().unwrap_or_default();
     let counts = decision["statement_rows"]
@@ -72,7 +73,7 @@ pub fn decision_text(decision: &Value) -> String {
     }
 }
 
-/// Names the columns that a late event wrote, from an effect's decision. Empty if it wrote all of its columns or none.
+/// Formats the columns that a late event wrote, from the decision about an effect. Empty if it wrote all columns or none.
 pub fn columns_note(decision: &Value) -> String {
     let names = decision["columns"].as_array().into_iter().flatten();
     match names.filter_map(Value::as_str).collect::<Vec<_>>() {

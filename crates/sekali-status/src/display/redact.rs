@@ -19,19 +19,21 @@ pub async fn redact_story(
     if paths.is_empty() {
         return Ok(());
     }
+
     let private = private(history.body.as_deref(), paths);
-    let hidden = |text: &mut Option<String>| {
+    let redact = |text: &mut Option<String>| {
         *text = text.as_deref().map(|text| private.left_out_of(text));
     };
-    hidden(&mut history.event.error_message);
-    hidden(&mut history.event.result.error);
+    redact(&mut history.event.error_message);
+    redact(&mut history.event.result.error);
     for message in &mut history.messages {
-        hidden(&mut message.topic);
-        hidden(&mut message.message);
+        redact(&mut message.topic);
+        redact(&mut message.message);
     }
     let attempts = history.attempts.iter_mut().map(|row| &mut row.message);
     let sends = history.sends.iter_mut().map(|row| &mut row.message);
-    attempts.chain(sends).for_each(hidden);
+    attempts.chain(sends).for_each(redact);
+
     let deliveries = history
         .deliveries
         .iter_mut()
@@ -41,6 +43,7 @@ pub async fn redact_story(
         HIDDEN.clone_into(hash);
     }
     hide_hashes(&mut history.event);
+
     match &mut history.entity {
         Some(entity) => redact_rows(&mut entity.events, store, paths).await,
         None => Ok(()),
@@ -65,7 +68,7 @@ pub async fn redact_rows(rows: &mut [EventRow], store: &Store, paths: &[Pointer]
     redact_errors(errors, store, paths).await
 }
 
-/// Removes private values from errors. Each comes with the sequence number of the event that it may quote.
+/// Removes private values from errors. Each error comes with the sequence number of the event that it may quote.
 pub async fn redact_errors(
     mut errors: Vec<(i64, &mut Option<String>)>,
     store: &Store,
@@ -74,6 +77,7 @@ pub async fn redact_errors(
     if paths.is_empty() {
         return Ok(());
     }
+
     let mut seqs: Vec<i64> = errors
         .iter()
         .filter(|(_, error)| error.is_some())
@@ -81,6 +85,7 @@ pub async fn redact_errors(
         .collect();
     seqs.sort_unstable();
     seqs.dedup();
+
     while !seqs.is_empty() {
         // If the bodies are large, the store returns only some of them.
         let batch = ReadEvents { seqs: seqs.clone() };
@@ -96,7 +101,8 @@ pub async fn redact_errors(
     Ok(())
 }
 
-/// Collects a body's private values. If the body was pruned, only the redaction done when the text was stored applies.
+/// Collects a body's private values. If the body was pruned, none are known, and a text keeps only the redaction that it got when
+/// it was stored.
 fn private(body: Option<&[u8]>, paths: &[Pointer]) -> Private {
     body.map(|body| Private::of(body, paths))
         .unwrap_or_default()

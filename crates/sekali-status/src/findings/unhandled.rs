@@ -1,4 +1,6 @@
-//! The payments that a provider has, and no event has reported. One stops counting when its event comes, or it is dismissed.
+//! Tracks payments that the provider has, but that no event has reported.
+//!
+//! A payment stops being a problem when its event arrives, or when an operator dismisses it.
 
 use std::sync::Arc;
 
@@ -14,18 +16,18 @@ const STEP: &str = "look for payments that were never handled";
 /// A payment that an import has not written.
 pub(crate) struct UnhandledPayment {
     pub(crate) entity: EntityKey,
-    /// The entity's last event at that time, or 0.
+    /// The entity's last event when the payment was found, or 0.
     after_seq: i64,
-    /// The event types that can report it.
+    /// The event types that can report the payment.
     awaited: Vec<String>,
     pub(crate) found_at: i64,
 }
 
-/// An event that could run all of its effects.
+/// An event that was allowed to run all of its effects. An imported object, for example, is not.
 pub struct SentEvent {
-    /// Its number in the inbox.
+    /// The event's sequence number in the inbox.
     pub seq: i64,
-    /// Its type.
+    /// The event's type.
     pub event_type: String,
 }
 
@@ -37,12 +39,13 @@ static SENT: Select = Select::new(
     &[Kind::Key, Kind::Key, Kind::Key, Kind::Key],
 );
 
-/// Lists those events of each entity, as far as workers have taken them up.
+/// Lists the [`SentEvent`]s of each entity. Events that no worker has picked up yet are not included.
 async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec<Vec<SentEvent>>> {
     let mut rows = ValueRows::with_capacity(4, entities.len());
     entities
         .iter()
         .for_each(|entity| rows.push(columns(entity)));
+
     let found = conn.select_all(&SENT, &rows, |index, row| {
         Ok((
             index,
@@ -52,6 +55,7 @@ async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec
             },
         ))
     });
+
     let mut events = Vec::from_iter(entities.iter().map(|_| Vec::new()));
     for (index, event) in found.await.step(STEP)? {
         events[index].push(event);
@@ -59,7 +63,7 @@ async fn sent_events(conn: &mut Conn<'_>, entities: &[&EntityKey]) -> Result<Vec
     Ok(events)
 }
 
-/// Reads the events of each entity that could run all of their effects.
+/// Reads the [`SentEvent`]s of each entity.
 pub struct ReadSent(pub Vec<EntityKey>);
 
 impl Transaction for ReadSent {
@@ -71,7 +75,7 @@ impl Transaction for ReadSent {
     }
 }
 
-/// Records a payment.
+/// Records an unhandled payment.
 pub struct SaveUnhandled {
     /// The object that was paid.
     pub entity: EntityKey,
@@ -102,6 +106,7 @@ impl Transaction for SaveUnhandled {
                 columns: &["after_seq", "awaited"],
             },
         );
+
         let awaited = serde_json::json!(self.awaited).to_string();
         let mut rows = ValueRows::with_capacity(7, 1);
         rows.push_both(
@@ -112,6 +117,7 @@ impl Transaction for SaveUnhandled {
                 conn.now_ms().await.step(STEP)?.into(),
             ],
         );
+
         conn.change(BulkWrite::insert(&SAVE, rows))
             .await
             .step(STEP)
@@ -136,7 +142,7 @@ impl Transaction for IsDismissed {
     }
 }
 
-/// Reads a source's payments that are neither handled by now nor dismissed.
+/// Reads a source's payments that are still unhandled and not dismissed.
 pub(crate) struct ReadUnhandled(pub(crate) Arc<str>);
 
 impl Transaction for ReadUnhandled {
@@ -144,21 +150,21 @@ impl Transaction for ReadUnhandled {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let all = not_dismissed(conn, &self.0).await?.into_iter();
-        Ok(all
-            .filter_map(|(one, has_come)| (!has_come).then_some(one))
+        let payments = not_dismissed(conn, &self.0).await?.into_iter();
+        Ok(payments
+            .filter_map(|(payment, has_arrived)| (!has_arrived).then_some(payment))
             .collect())
     }
 }
 
-/// Lists a source's payments that are not dismissed, each with whether its event has come since.
+/// Lists a source's payments that are not dismissed, each with whether its event has arrived since.
 async fn not_dismissed(
     conn: &mut Conn<'_>,
     source: &Arc<str>,
 ) -> Result<Vec<(UnhandledPayment, bool)>> {
     const OPEN: &str = "select scope, entity_type, entity_id, after_seq, awaited, found_at from webhook_unhandled where source = ? and dismissed = 0";
 
-    let all = conn
+    let payments = conn
         .query(OPEN, &[Value::Text(source)], |row| {
             let entity = from_row!(row => EntityKey {
                 source: source.clone(),
@@ -173,25 +179,28 @@ async fn not_dismissed(
         })
         .await
         .step(STEP)?;
-    let mut have_come = Vec::new();
-    for some in all.chunks(500) {
-        let events = sent_events(conn, &Vec::from_iter(some.iter().map(|one| &one.entity))).await?;
-        for (one, events) in some.iter().zip(events) {
-            have_come.push(
-                events.iter().any(|event| {
-                    event.seq > one.after_seq && one.awaited.contains(&event.event_type)
-                }),
-            );
+
+    let mut have_arrived = Vec::new();
+    for batch in payments.chunks(500) {
+        let events = sent_events(
+            conn,
+            &Vec::from_iter(batch.iter().map(|payment| &payment.entity)),
+        )
+        .await?;
+        for (payment, events) in batch.iter().zip(events) {
+            have_arrived.push(events.iter().any(|event| {
+                event.seq > payment.after_seq && payment.awaited.contains(&event.event_type)
+            }));
         }
     }
-    Ok(all.into_iter().zip(have_come).collect())
+    Ok(payments.into_iter().zip(have_arrived).collect())
 }
 
-/// Forgets the payments whose events have come. Once those are pruned, they would count again.
+/// Deletes the payments whose events have arrived. Otherwise they would count as unhandled again once those events are pruned.
 pub async fn forget_handled(conn: &mut Conn<'_>, source: &str) -> Result<()> {
     if conn.may("select", "webhook_unhandled").await.step(STEP)? {
-        for (payment, has_come) in not_dismissed(conn, &source.into()).await? {
-            if has_come {
+        for (payment, has_arrived) in not_dismissed(conn, &source.into()).await? {
+            if has_arrived {
                 forget(conn, &payment.entity).await?;
             }
         }
@@ -215,7 +224,7 @@ impl Transaction for DismissUnhandled {
     }
 }
 
-/// Forgets an entity's payment.
+/// Deletes the record of an entity's unhandled payment.
 pub async fn forget(conn: &mut Conn<'_>, entity: &EntityKey) -> Result<()> {
     const DELETE: &str = "delete from webhook_unhandled where source = ? and scope = ? and entity_type = ? and entity_id = ?";
     conn.execute(DELETE, &columns(entity))

@@ -49,7 +49,7 @@ struct WrittenRow<'s, 'h> {
     shown: Vec<Cell>,
 }
 
-/// The rows after the events so far, by table and key.
+/// The values that the rows have after the events applied so far, by table and key.
 type RowsByKey<'e> = HashMap<(&'e str, Vec<Option<String>>), BTreeMap<&'e str, ShownValue>>;
 
 /// Returns the column changes of one entity's events. `seqs` lists them in the order in which they were applied.
@@ -131,6 +131,7 @@ fn apply_write<'e>(
         cells,
         shown,
     } = written;
+
     let key = (
         row.write.table(),
         row.key(&cells)
@@ -143,6 +144,7 @@ fn apply_write<'e>(
     let before = rows.entry(key).or_default();
     let is_new = before.is_empty();
     let is_written = |name: &str| only.is_none_or(|only| only.iter().any(|column| column == name));
+
     let change =
         |column: &str, before: Option<ShownValue>, after: Option<ShownValue>| ColumnChange {
             event_seq,
@@ -151,18 +153,21 @@ fn apply_write<'e>(
             before: before.and_then(|shown| shown.text),
             after: after.and_then(|shown| shown.text),
         };
+
     if is_deleted {
         return before
             .extract_if(.., |name, _| is_written(name))
             .map(|(column, previous)| change(column, Some(previous), None))
             .collect();
     }
+
     let mut changes = Vec::new();
     for (name, (value, text)) in row.names().zip(cells.into_iter().zip(shown)) {
         let is_left_alone = !is_new && row.write.columns().policy(name).only_fills_new_row();
         if value == Cell::Keep || !is_written(name) || is_left_alone {
             continue;
         }
+
         let after = ShownValue {
             value: value.into_text(),
             text: text.into_text(),

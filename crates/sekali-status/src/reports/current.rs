@@ -1,7 +1,7 @@
 //! Reads an entity's rows from the user's tables, and names the event that set each value.
 //!
-//! It covers the tables that upserts keep in the order of events. What an event wrote is extracted from its body with
-//! the current effects.
+//! It covers the tables that upserts write in the order of events. What an event wrote is not stored, so it is extracted from the
+//! event's body with the current effects.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub struct CurrentEntity {
 pub struct CurrentRow {
     /// The table.
     pub table: String,
-    /// The result of reading it. Unless the row was found, the values are those of the events.
+    /// The result of looking for the row. If it was not found, `values` has what the events wrote.
     pub lookup: RowLookup,
     /// The mapped columns, keys first.
     pub values: Vec<CurrentValue>,
@@ -73,9 +73,9 @@ pub struct CurrentValue {
     pub value: Option<String>,
     /// The id of the event that set it.
     pub event_id: Option<String>,
-    /// The number of that event, if it is still stored.
+    /// The sequence number of that event, if it is still stored.
     pub event_seq: Option<i64>,
-    /// The event's value, if the table certainly has another.
+    /// The value that the event wrote, if the table certainly has a different one.
     pub instead_of: Option<String>,
 }
 
@@ -96,6 +96,7 @@ pub async fn current_entity(
     let origins = decode_origins(entity, &state)?;
     let tables = WrittenTables::new(source.effects.iter());
     let events = origin_events(store, source, seqs).await?;
+
     let mut rows = Vec::new();
     for table in source.ordered_tables() {
         let reader = RowReader {
@@ -111,16 +112,18 @@ pub async fn current_entity(
         };
         rows.extend(reader.read(store).await);
     }
+
+    // An event that was applied between the reads would explain any difference. So differences count only if the entity is unchanged.
     let differs = rows
         .iter()
         .flat_map(|row| &row.values)
         .any(|value| value.instead_of.is_some());
-    // An event that was applied between the reads explains any difference.
     if differs && store.read(ReadOrigins(entity.clone())).await?.0 != state {
         for value in rows.iter_mut().flat_map(|row| &mut row.values) {
             value.instead_of = None;
         }
     }
+
     Ok(CurrentEntity {
         rows,
         has_counted_versions: source.mapping.counts_changes(),
@@ -129,12 +132,12 @@ pub async fn current_entity(
     })
 }
 
-/// A form is hidden as a whole, and so is the document inside it.
+/// Returns whether the whole body is private. A form is hidden as a whole, and so is the document inside it.
 fn is_all_private(source: &Source) -> bool {
     !source.private.is_empty() && source.mapping.decode.document.is_some()
 }
 
-/// Reads events and plans their rows. Returns them by id.
+/// Reads events and plans the rows that they write. Returns them by event id.
 async fn origin_events(
     store: &Store,
     source: &Source,
@@ -177,11 +180,12 @@ struct RowReader<'a> {
 }
 
 impl<'a> RowReader<'a> {
-    /// Returns `None` if the entity's events do not write the table.
+    /// Reads the row, and compares each column with what its origin wrote. Returns `None` if the entity's events do not write the table.
     async fn read(&self, store: &Store) -> Option<CurrentRow> {
         self.origins.newest?;
         self.source.rows_in(&self.table.name).next()?;
         let table = self.table.name.clone();
+
         let named = match self.key_from_events().or_else(|| self.key_from_entity()) {
             None => Err("no stored event has its key"),
             Some((row, key)) if row.lookups[..key.len()].iter().any(Option::is_some) => {
@@ -200,6 +204,7 @@ impl<'a> RowReader<'a> {
                 });
             }
         };
+
         let write = self.tables.get(&row.key.shape.table)?.widened(row).clone();
         let names: Vec<String> = write.columns().names().cloned().collect();
         let mut expected = key.clone();
@@ -213,6 +218,7 @@ impl<'a> RowReader<'a> {
             expected: expected.clone(),
             time_offset: self.source.time_offset().map(str::to_owned),
         };
+
         let has_private = !self.source.hidden_paths().is_empty();
         let unreadable = |why: &str| (RowLookup::Unreadable(why.to_owned()), Vec::new());
         let (lookup, stored) = match tokio::time::timeout(ROW_TIMEOUT, store.read(read)).await {
@@ -225,6 +231,7 @@ impl<'a> RowReader<'a> {
             Ok(Err(error)) => unreadable(&chain(&error)),
             Err(_) => unreadable("the database did not answer in time"),
         };
+
         let mut values = Vec::new();
         for (index, (column, cell)) in names.into_iter().zip(expected).enumerate() {
             let written = cell.clone().into_text();
@@ -233,20 +240,27 @@ impl<'a> RowReader<'a> {
                 None if cell.is_value() => (written.clone(), false),
                 None => continue,
             };
-            let is_shared = self.has_other_writers(&column);
+
+            // If another entity's events may write the row, a different value is probably theirs, and has no origin here.
             let is_foreign = self.is_shared && differs;
+            let has_other_writers = self.has_other_writers(&column);
+
             // A statement or handler may have copied a private value into any column.
             let is_hidden = self.is_private(&column)
                 || (has_private && self.table.has_opaque_writes && value != written);
+
+            // The origin gives no value if the column was mapped later, or an earlier release recorded only the entity's last event.
             let event = self.origin_event(&column);
-            // The column was mapped later, or an earlier release recorded only the entity's last event.
             let is_unset = cell == Cell::Keep
-                && !is_shared
+                && !has_other_writers
                 && !self.is_looked_up(&column)
                 && event.is_some_and(|event| event.rows.is_some());
+            let is_key = index < key.len();
             let origin = self.origins.of_column(&column).filter(|_| {
-                index >= key.len() && !is_unset && !is_foreign && !self.only_fills_new_row(&column)
+                !is_key && !is_unset && !is_foreign && !self.only_fills_new_row(&column)
             });
+            let is_overwritten = differs && origin.is_some() && !is_hidden && !has_other_writers;
+
             values.push(CurrentValue {
                 value: if is_hidden {
                     Some(HIDDEN.to_owned())
@@ -255,11 +269,11 @@ impl<'a> RowReader<'a> {
                 },
                 event_id: origin.map(|origin| origin.event_id.clone()),
                 event_seq: origin.and(event).map(|event| event.seq),
-                instead_of: (differs && origin.is_some() && !is_hidden && !is_shared)
-                    .then(|| written.unwrap_or_else(|| "null".to_owned())),
+                instead_of: is_overwritten.then(|| written.unwrap_or_else(|| "null".to_owned())),
                 column,
             });
         }
+
         Some(CurrentRow {
             table,
             lookup,
@@ -283,7 +297,7 @@ impl<'a> RowReader<'a> {
             .collect()
     }
 
-    /// Returns what a column's origin wrote to the row with this key, or [`Cell::KeepDuration`].
+    /// Returns what a column's origin wrote to the row with this key, or [`Cell::Keep`].
     fn written(&self, column: &str, key: &[Cell]) -> Cell {
         if self.is_looked_up(column) || self.only_fills_new_row(column) {
             return Cell::Keep;
@@ -309,7 +323,7 @@ impl<'a> RowReader<'a> {
             .next()
     }
 
-    /// Finds the key without a body. That works if the key is read from the same fields as the entity's.
+    /// Finds the row's key without a body. That works if the key is read from the same fields as the entity's key.
     fn key_from_entity(&self) -> Option<(&'a RowEffect, Vec<Cell>)> {
         let (mapping, entity) = (&self.source.mapping, self.entity);
         let parts: [(EventField, &[ValueSource], &str); 4] = [
@@ -322,6 +336,7 @@ impl<'a> RowReader<'a> {
             (EventField::Scope, &mapping.scope, &entity.scope),
             (EventField::Source, &[], &entity.source),
         ];
+
         let cell = |column: &ValueDefinition| {
             let (.., value) =
                 parts
@@ -333,6 +348,7 @@ impl<'a> RowReader<'a> {
                     })?;
             Some(Cell::Text((*value).to_owned()))
         };
+
         self.source
             .rows_in(&self.table.name)
             .filter(|(_, row)| !row.write.kind().deletes())

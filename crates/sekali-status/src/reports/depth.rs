@@ -104,10 +104,12 @@ async fn depths(
         let known = depth.oldest_received_at.into_iter();
         depth.oldest_received_at = known.chain(oldest).min();
     }
+
     let dead = conn.query(dead, &never, counted).await;
     for (id, len, last) in dead.step(STEP)? {
         let depth = depths.entry(id).or_default();
-        (depth.dead_letters, depth.last_dead_at) = (len, last);
+        depth.dead_letters = len;
+        depth.last_dead_at = last;
     }
     Ok(depths)
 }

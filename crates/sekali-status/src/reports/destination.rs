@@ -22,7 +22,7 @@ pub struct PageMessages {
 }
 
 impl PageMessages {
-    /// Of the messages that were never tried, at least this many are listed.
+    /// The list includes at least this many of the messages that were never tried.
     pub const MIN_QUEUED: i64 = SCAN_LEN;
 
     /// Selects the messages that are `processed` or `dead_letter`. Any other status selects all that wait.
@@ -34,11 +34,13 @@ impl PageMessages {
         }
     }
 
+    /// Lists the dead letters, or the waiting messages. Those are either scheduled, or still in a chunk.
     async fn unsent(&self, conn: &mut Conn<'_>) -> Result<Vec<i64>> {
         const QUEUED: &str =
             "select seqs from webhook_outbox_parcels where destination = ? order by id limit ?";
         let (id, after) = (Value::Text(&self.destination), self.cursor.unwrap_or(0));
         let is_dead = self.status == Status::DeadLetter;
+
         // `+ 0` keeps the planner from walking the primary key through the delivered messages.
         let (due, order) = if is_dead {
             (">=", "next_attempt_at, seq")
@@ -54,6 +56,7 @@ impl PageMessages {
             .query_column::<i64>(&sql, &[id, after.into()])
             .await
             .step(STEP)?;
+
         if !is_dead {
             let chunks = conn
                 .query(QUEUED, &[id, SCAN_LEN.into()], |row| {
@@ -68,7 +71,7 @@ impl PageMessages {
         Ok(seqs)
     }
 
-    /// Also returns where the scan stopped, unless it reached the oldest message.
+    /// Lists the delivered messages. Also returns where the scan stopped, unless it reached the oldest message.
     async fn delivered(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, Option<i64>)> {
         const LOWEST: &str =
             "select seq from webhook_outbox where seq < ? order by seq desc limit 1 offset ?";
@@ -158,6 +161,7 @@ impl Transaction for ReadDestinationAttempts {
             (select max(id) from webhook_outbox_attempts) as last_attempt_id, \
             (select seq from webhook_outbox where destination = ? and next_attempt_at is not null \
              and error_message is not null order by next_attempt_at desc, seq desc limit 1) as unsent_seq";
+
         let id = Value::Text(&self.0);
         let (next_at, last_attempt, unsent) = conn
             .query_one(ENDS, &[id, id, id], |row| {
@@ -174,6 +178,8 @@ impl Transaction for ReadDestinationAttempts {
             .await
             .step(STEP)?
             .unwrap_or_default();
+
+        // Look for the last error among the newest attempts first. If it is older, look at the attempts of a message that is still unsent.
         for (among, bound, order) in [
             ("a.id > ?", last_attempt - SCAN_LEN, "a.id"),
             ("a.message_seq = ?", unsent, "a.started_at"),
@@ -200,6 +206,7 @@ impl Transaction for ReadDestinationAttempts {
                 return Ok(found);
             }
         }
+
         Ok(DestinationAttempts {
             next_at,
             ..DestinationAttempts::default()

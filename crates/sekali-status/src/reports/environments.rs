@@ -1,4 +1,5 @@
-//! Finds out which of a provider's environments a source's events come from. Marks are not stored, so this reads bodies.
+//! Finds out whether a source's events are live or from the provider's test mode. The field that marks the environment is not
+//! stored separately, so this reads bodies.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ const MAX_RECENT: i64 = 5000;
 /// How many events one transaction reads.
 const CHUNK: usize = 50;
 
-/// Counts the newest events of a source by their marks.
+/// Counts the newest events of a source by environment.
 pub async fn recent_environments(
     store: &Store,
     source: &Arc<Source>,
@@ -78,12 +79,12 @@ impl Transaction for ReadEnvironmentMarks {
 /// A source that has run nothing, because all of its events are of the other environment.
 pub(crate) struct AllExcluded {
     pub(crate) environment: Environment,
-    /// How many events were looked at.
+    /// How many events were sampled.
     pub(crate) count: usize,
     pub(crate) latest_at: i64,
 }
 
-/// Reads whether a source ignores all of its events for their environment. A source that works costs one short query.
+/// Checks whether a source ignores all of its events because of their environment. For a source that works, this costs one short query.
 pub(crate) struct FindAllExcluded(pub(crate) Arc<Source>);
 
 impl Transaction for FindAllExcluded {
@@ -103,6 +104,7 @@ impl Transaction for FindAllExcluded {
             ))
         });
         let mut rows: Vec<(i64, Option<Status>, i64)> = rows.await.step(STEP)?;
+
         rows.retain(|(_, status, _)| !status.is_some_and(Status::is_pending));
         if rows
             .iter()
@@ -110,14 +112,16 @@ impl Transaction for FindAllExcluded {
         {
             return Ok(None);
         }
+
         let marks =
             ReadEnvironmentMarks(source.clone(), rows.iter().map(|(seq, ..)| *seq).collect())
                 .run(conn)
                 .await?;
-        let is_own = |mark: &Environment| Some(*mark) == source.only_environment();
-        if marks.is_empty() || marks.iter().any(is_own) || has_run_any(conn, source).await? {
+        let is_wanted = |mark: &Environment| Some(*mark) == source.only_environment();
+        if marks.is_empty() || marks.iter().any(is_wanted) || has_run_any(conn, source).await? {
             return Ok(None);
         }
+
         Ok(marks.first().map(|environment| AllExcluded {
             environment: *environment,
             count: marks.len(),
@@ -126,7 +130,8 @@ impl Transaction for FindAllExcluded {
     }
 }
 
-/// Looks at many more events, without their bodies. Otherwise a live source that gets mostly test events would look idle.
+/// Returns whether any event has run, in a much larger sample that needs no bodies. Without this, a live source that gets mostly test
+/// events would look idle.
 async fn has_run_any(conn: &mut Conn<'_>, source: &Source) -> Result<bool> {
     const RUN: &str = "select count(*) from (select processing_status from webhook_inbox where source = ? order by scope, event_id limit ?) e \
         where processing_status not in ('ignored_unmatched', 'received', 'processing')";

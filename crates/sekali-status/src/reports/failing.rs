@@ -1,5 +1,5 @@
-//! Finds the sources and destinations whose events or messages keep failing, before those become dead letters, and
-//! reads the errors from which the verdict tells a cause.
+//! Finds the sources and destinations whose events or messages keep failing, before those become dead letters. Also reads the errors
+//! from which `health` derives a cause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use sekali_model::timings;
 
 use super::destination::ReadDestinationAttempts;
 
-/// This many that have failed only once count as well, if nothing has succeeded since.
+/// Items that have failed only once count as failing if there are this many, and nothing has succeeded since.
 const MIN_FAILED_ONCE: i64 = 3;
 
 /// The events of a source, or the messages of a destination, that keep failing.
@@ -22,11 +22,11 @@ pub(crate) struct FailingItems {
     pub(crate) count: i64,
     /// When the oldest was stored, in milliseconds UTC.
     pub(crate) since: i64,
-    /// The number of the oldest.
+    /// The sequence number of the oldest.
     oldest: i64,
     /// Why the newest failed.
     pub(crate) last: LastFailure,
-    /// Whether the destination is unavailable for these messages, while it takes others.
+    /// Whether the destination is unavailable for these messages, while it accepts others.
     pub(crate) is_partial_outage: bool,
 }
 
@@ -36,7 +36,7 @@ pub(crate) struct LastFailure {
     pub(crate) reason: Option<Reason>,
     /// It may quote a sender or a destination.
     pub(crate) error: Option<String>,
-    /// The source and the type of its event. If several wait with the same error, that of the oldest.
+    /// The source and the type of the failed event. If several wait with the same error, this describes the oldest.
     pub(crate) event: Option<(String, String)>,
 }
 
@@ -48,13 +48,13 @@ struct QueueNames {
     table: &'static str,
     subject: &'static str,
     stored_at: &'static str,
-    /// The column with the number of the row's event.
+    /// The column with the sequence number of the row's event.
     event_seq: &'static str,
-    /// Leaves out the failures that this rule is not about.
+    /// An SQL condition that leaves out the failures which do not count.
     condition: &'static str,
 }
 
-/// Only its client can retry the event of a route.
+/// The inbox. Failures of routes do not count, because only a route's client can retry its event.
 const EVENTS: QueueNames = QueueNames {
     table: "webhook_inbox",
     subject: "source",
@@ -63,7 +63,7 @@ const EVENTS: QueueNames = QueueNames {
     condition: "seq > 0 and status_reason <> 'route_failed'",
 };
 
-/// An outage has a rule of its own, which ends when the destination answers again.
+/// The outbox. Outages do not count, because they are a problem of their own, which ends when the destination answers again.
 const MESSAGES: QueueNames = QueueNames {
     table: "webhook_outbox",
     subject: "destination",
@@ -91,7 +91,9 @@ impl Transaction for ReadFailing {
         let events = EVENTS.failing(conn, before).await.step(Self::STEP)?;
         let mut messages = MESSAGES.failing(conn, before).await.step(Self::STEP)?;
         for mut failing in UNANSWERED.failing(conn, before).await.step(Self::STEP)? {
-            let is_listed = messages.iter().any(|one| one.subject == failing.subject);
+            let is_listed = messages
+                .iter()
+                .any(|listed| listed.subject == failing.subject);
             if !is_listed && was_passed_over(conn, &failing).await.step(Self::STEP)? {
                 failing.is_partial_outage = true;
                 messages.push(failing);
@@ -101,8 +103,8 @@ impl Transaction for ReadFailing {
     }
 }
 
-/// Returns whether the destination took a later message between two failed attempts of the oldest one. That tells a
-/// handler that hangs for some events from an outage whose messages still wait for their retry.
+/// Returns whether the destination accepted a later message between two failed attempts of the oldest message. That distinguishes a
+/// handler that hangs for some events from a past outage whose messages still wait for their retry.
 async fn was_passed_over(conn: &mut Conn<'_>, failing: &FailingItems) -> Result<bool, DbError> {
     const TAKEN: &str = "select count(*) \
         from (select destination, processing_status, processed_at from webhook_outbox where seq > ? order by seq limit 1000) later, \
@@ -114,10 +116,11 @@ async fn was_passed_over(conn: &mut Conn<'_>, failing: &FailingItems) -> Result<
 }
 
 impl QueueNames {
+    /// Lists the sources or destinations with rows that were stored before `before_ms` and keep failing.
     async fn failing(
         &self,
         conn: &mut Conn<'_>,
-        before: i64,
+        before_ms: i64,
     ) -> Result<Vec<FailingItems>, DbError> {
         let Self {
             table,
@@ -126,6 +129,7 @@ impl QueueNames {
             condition,
             ..
         } = self;
+
         // An attempt that is running is already counted in `attempts`.
         let failed = format!(
             "select {subject} as subject, count(*) as total, min({stored_at}) as since, min(seq) as oldest, max(seq) as newest, \
@@ -137,8 +141,9 @@ impl QueueNames {
             "select count(*) from (select {subject} as subject, processing_status from {table} where seq > ? order by seq limit 1000) later \
              where subject = ? and processing_status = 'processed'"
         );
+
         let groups = conn
-            .query(&failed, &[NEVER_MS.into(), before.into()], |row| {
+            .query(&failed, &[NEVER_MS.into(), before_ms.into()], |row| {
                 let failing = from_row!(row => FailingItems {
                     subject,
                     count: row.get("total")?,
@@ -153,6 +158,7 @@ impl QueueNames {
                 ))
             })
             .await?;
+
         let mut all = Vec::new();
         for (mut failing, newest, failures) in groups {
             let later = [failing.oldest.into(), failing.subject.as_str().into()];
@@ -168,9 +174,10 @@ impl QueueNames {
         Ok(all)
     }
 
-    /// Gives a failure the event of the oldest row that waits with the same error.
+    /// Replaces a failure's event with that of the oldest row that waits with the same error.
     ///
-    /// A handler that hangs holds locks and threads, so that later events time out too, with handlers that are sound.
+    /// The oldest is the likely culprit. A handler that hangs holds locks and threads, so later events time out too, although their
+    /// handlers are fine.
     async fn blame_oldest(
         &self,
         conn: &mut Conn<'_>,
@@ -245,7 +252,7 @@ async fn read_event(conn: &mut Conn<'_>, seq: i64) -> Result<Option<(String, Str
 
 /// Reads whether an event or a message that is old enough to count as failing has yet to succeed.
 ///
-/// A redrive resets its attempts, so that it no longer counts as failing although nothing has changed.
+/// This is needed after a redrive, which resets the attempts. The item then no longer counts as failing, although nothing is fixed.
 pub enum AwaitsRetry {
     /// Asks about the events of this source.
     Events(String),
@@ -278,7 +285,7 @@ impl Transaction for AwaitsRetry {
     }
 }
 
-/// Reads the last failure of each of these, by id.
+/// Reads the last failure of each of these sources and destinations.
 pub(crate) struct ReadLastFailures {
     /// The destinations that do not answer.
     pub(crate) outages: Vec<String>,

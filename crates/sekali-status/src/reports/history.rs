@@ -101,7 +101,7 @@ pub struct EventRow {
 }
 
 impl EventRow {
-    /// Returns the sentence of its detail, or else of its reason.
+    /// Returns the explanation of the event's detail code, or else of its reason code.
     pub fn explanation(&self) -> Option<&'static str> {
         let reason = self.reason.as_deref().and_then(Reason::from_code);
         self.status_detail
@@ -109,13 +109,13 @@ impl EventRow {
             .or(reason.map(Reason::sentence))
     }
 
-    /// Returns whether its forward's application has refused it for good.
+    /// Returns whether the application that the event is forwarded to has refused it permanently.
     pub fn is_refused(&self) -> bool {
         self.status == Status::Processed.code()
             && self.reason.as_deref() == Some(Reason::MessageRefused.code())
     }
 
-    /// Returns its reason, followed by its detail: `constraint (wait_timed_out)`.
+    /// Formats the reason code and the detail code, as in `constraint (wait_timed_out)`.
     pub fn codes(&self) -> Option<String> {
         match (&self.reason, self.status_detail) {
             (Some(reason), Some(detail)) => Some(format!("{reason} ({detail})")),
@@ -141,6 +141,7 @@ fn event_row(row: &NamedRow<'_>) -> Result<EventRow, DbError> {
         .get::<Option<Vec<u8>>>("payload_hash")?
         .unwrap_or_default();
     let signature_valid = row.get("signature_valid")?;
+
     Ok(EventRow {
         seq: row.get("seq")?,
         source: row.get("source")?,

@@ -108,7 +108,8 @@ pub(super) async fn read_messages(
     conn.query(&sql, &values, message_row).await
 }
 
-/// Finds messages by the start of their id, in either of its forms. The form with a number needs all of that number.
+/// Finds messages by the start of their id. An id is either stored in `message_id`, or contains the message's sequence number. For the
+/// second form, the text must include the whole number.
 #[derive(Clone, Debug)]
 pub struct FindMessages(pub String);
 
@@ -289,10 +290,10 @@ impl Transaction for ReadMessageDestination {
     }
 }
 
-/// Whether a replay has written another message in place of the dead or discarded row `o` of `webhook_outbox`.
+/// The SQL for whether a replay has written another message in place of the dead or discarded row `o` of `webhook_outbox`.
 ///
-/// Messages of one transaction have one time, so two effects with one name do not replace each other. Handlers drop a repeat by
-/// themselves, so a dead letter for them can always be retried.
+/// Messages of one transaction have the same `created_at`, so two effects with the same name do not replace each other. A dead letter
+/// for handlers (it has a `sort_key`) never counts as replaced. Handlers drop repeats by themselves, so it can always be retried.
 #[macro_export]
 macro_rules! is_replaced {
     () => {

@@ -1,4 +1,4 @@
-//! How many events are missing, as far as the comparisons with providers' logs know.
+//! Counts the events that reconciliation has found in a provider's log, but that are not in the inbox.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub struct Completeness {
     pub problem: Option<String>,
 }
 
-/// Reads the state of these sources. Without any, it reads nothing, so that the database role needs no access.
+/// Reads the completeness of these sources. If there are none, it runs no query, so that the database role needs no grant.
 pub async fn read_completeness(
     store: &Store,
     sources: &[&str],

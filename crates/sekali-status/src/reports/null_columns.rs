@@ -1,5 +1,5 @@
-//! Finds what only stored events reveal about effects: a mistyped path in an optional column, and a list that the provider
-//! cut short.
+//! Finds problems of effects that only stored events reveal: a mistyped path in an optional column, and a list that the provider
+//! has cut short.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +20,14 @@ const CHUNK: usize = 20;
 
 /// Warns of each mapped column that gets NULL from all recent events of its effect, once there are a hundred of them.
 ///
-/// The stored payloads are read with the present configuration, so a correction ends the warning at once.
+/// The stored payloads are read with the current configuration, so a correction ends the warning at once.
 pub async fn null_columns(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
     let mut warnings = event_warnings(store, sources).await?;
     warnings.retain(|warning| warning.code == WarningCode::AlwaysNull);
     Ok(warnings)
 }
 
-/// Warns of what [`null_columns`] does, and of lists that recent events had only in part.
+/// Returns the warnings of [`null_columns`], and warns of lists that the provider has cut short in recent events.
 pub async fn event_warnings(store: &Store, sources: &Sources) -> Result<Vec<Warning>> {
     let mut warnings = Vec::new();
     for source in sources.iter() {
@@ -41,7 +41,7 @@ pub async fn event_warnings(store: &Store, sources: &Sources) -> Result<Vec<Warn
     Ok(warnings)
 }
 
-/// What some events gave one effect.
+/// What a sample of events gave to the columns of one effect.
 #[derive(Default)]
 struct NullTally {
     events: usize,
@@ -65,23 +65,32 @@ impl NullTally {
             return Vec::new();
         };
         let (table, events) = (row.write.table(), self.events);
+        let mut warnings = Vec::new();
+
         let columns = row.names().zip(row.value_sources()).zip(&self.is_filled);
-        let empty = columns.filter(|(_, is_filled)| !**is_filled && events >= MIN_EVENTS).map(|((name, paths), _)| {
-            let message = format!("{table}.{name} got NULL from all of the last {events} events, which have no value at {paths}");
-            Warning::new(WarningCode::AlwaysNull, message)
-        });
-        let cut_short = (self.cut_short > 0).then(|| {
+        for ((name, paths), is_filled) in columns {
+            if !is_filled && events >= MIN_EVENTS {
+                let message = format!(
+                    "{table}.{name} got NULL from all of the last {events} events, \
+                     which have no value at {paths}"
+                );
+                warnings.push(Warning::new(WarningCode::AlwaysNull, message));
+            }
+        }
+
+        if self.cut_short > 0 {
             let message = format!(
-                "the provider cut the list short in {} of the last {events} events, so {table} may lack rows, and may keep some that \
-                 left the list", self.cut_short
+                "the provider cut the list short in {} of the last {events} events, \
+                 so {table} may lack rows, and may keep some that left the list",
+                self.cut_short
             );
-            Warning::new(WarningCode::ListCutShort, message)
-        });
-        empty.chain(cut_short).collect()
+            warnings.push(Warning::new(WarningCode::ListCutShort, message));
+        }
+        warnings
     }
 }
 
-/// Returns a tally for each effect of a source that writes columns, by its index.
+/// Returns a tally for each of a source's effects that writes columns, by the effect's index.
 async fn tallies(
     store: &Store,
     sources: &Sources,
@@ -99,6 +108,7 @@ async fn tallies(
     if tallies.is_empty() {
         return Ok(tallies);
     }
+
     let has_lists = source.effects.iter().any(|effect| effect.list().is_some());
     let newest = store
         .read(ReadNewest {
@@ -117,6 +127,8 @@ async fn tallies(
                 tally.fill(found.is_filled);
             }
         }
+
+        // Once every column has had a value, more events cannot cause a warning. But any event may have a list that is cut short.
         if !has_lists
             && tallies
                 .values()
@@ -165,6 +177,7 @@ impl Transaction for ReadTallies {
             let Some(event) = PlannedEvent::of(&self.sources, event) else {
                 continue;
             };
+
             for (index, plan) in event.plans() {
                 let (effect, rows, is_cut_short) = match plan {
                     EffectPlan::Row(row) => (&row.effect, std::slice::from_ref(&row.cells), false),
@@ -176,6 +189,7 @@ impl Transaction for ReadTallies {
                     | EffectPlan::Message(_)
                     | EffectPlan::Handler(_) => continue,
                 };
+
                 let tally = tallies.entry(index).or_default();
                 let mut is_counted = is_cut_short;
                 for cells in rows {
@@ -192,13 +206,13 @@ impl Transaction for ReadTallies {
     }
 }
 
-/// Returns which columns would get a value, or `None` if the row does not fit its table.
+/// Returns which columns would get a value, or `None` if the values do not match the table's column types.
 async fn has_values(
     conn: &mut Conn<'_>,
     effect: &RowEffect,
     cells: &[Cell],
 ) -> Result<Option<Vec<bool>>> {
-    // A value that is looked up need not fit the column that the result goes into.
+    // A value that is looked up need not have the type of the column that the lookup's result goes into.
     if effect.lookups.iter().any(Option::is_some) {
         return Ok(Some(cells.iter().map(Cell::is_value).collect()));
     }

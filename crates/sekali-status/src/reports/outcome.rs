@@ -1,7 +1,8 @@
 //! The outcome of a retry or replay.
 //!
-//! A bulk action leaves an attempt row with its id for each event or message. The outcome is the current status of
-//! those, so it needs no table of its own. Reading it scans the attempts that were made while the action ran.
+//! A bulk action writes an attempt row (a "note") with the action's id for each event or message that it queues. The outcome is the
+//! current status of those events or messages, so it needs no table of its own. Reading it scans the attempts that were made while
+//! the action ran.
 
 use std::fmt;
 
@@ -16,9 +17,10 @@ use crate::reports::replays::ShowReplay;
 const STEP: &str = "read the outcome of a bulk action";
 /// The most attempts that one statement scans.
 const SCAN_LEN: i64 = 20_000;
-/// How far attempts may be out of time order. The second value allows for a node with a wrong clock.
+/// How far attempts may be out of time order. The second value allows for a node with a wrong clock, and is tried only if the first
+/// does not find all notes.
 const SLACKS_MS: [i64; 2] = [2_000, 3_600_000];
-/// Ranks a status. An event with several messages gets their highest rank.
+/// Ranks a status: 4 is pending, 3 failed, 2 succeeded and 1 ignored. An event with several messages gets their highest rank.
 const RANK: &str = "case when processing_status in ('received', 'processing') then 4 \
     when processing_status in ('failed', 'dead_letter') or status_reason = 'message_refused' then 3 \
     when processing_status = 'processed' and coalesce(status_reason, '') <> 'unchanged' then 2 else 1 end";
@@ -44,7 +46,7 @@ pub struct BulkOutcome {
 }
 
 impl BulkOutcome {
-    /// Returns whether the action queues no more, and nothing is pending.
+    /// Returns whether the action has queued everything, and nothing is pending.
     pub fn is_finished(&self) -> bool {
         self.is_all_queued && self.pending == 0
     }
@@ -119,7 +121,7 @@ pub struct RetryReceipt {
     pub destination: Option<String>,
     /// When queueing began, in milliseconds UTC on the database's clock.
     pub since: i64,
-    /// When queueing ended.
+    /// When queueing ended, in milliseconds UTC on the database's clock.
     pub until: i64,
     /// How many were queued.
     pub count: u32,
@@ -147,7 +149,7 @@ impl RetryReceipt {
         }
     }
 
-    /// Returns the words with which the note of each retried event or message must start.
+    /// Returns the text with which the note of each retried event or message must start.
     pub fn label(&self) -> String {
         format!("retry {:08x}", self.id)
     }
@@ -218,6 +220,7 @@ impl ActionAttempts<'_> {
         })
     }
 
+    /// Counts the action's events or messages by their [`RANK`]. Index 0 counts the notes whose rows are gone.
     async fn count_ranks(&self, conn: &mut Conn<'_>, slack_ms: i64) -> Result<[i64; 5]> {
         let (table, rows, mut values) = match self.subject {
             OutcomeRows::Events | OutcomeRows::Results => (
@@ -244,6 +247,7 @@ impl ActionAttempts<'_> {
             }
         };
         values.push(Value::Text(&self.pattern));
+
         let column = match self.subject {
             OutcomeRows::Results => "a.inbox_seq".to_owned(),
             _ => format!("(select max({RANK}) from {rows})"),
@@ -252,6 +256,8 @@ impl ActionAttempts<'_> {
             "select {column} from {table} a \
              where {is_note} and a.message like ? and a.id >= ? and a.id < ?"
         );
+
+        // Scan only the attempts from the time of the action, in slices, and stop as soon as all of its notes are found.
         let mut from = first_id_since(conn, table, self.since.saturating_sub(slack_ms)).await?;
         let end = first_id_since(conn, table, self.until.saturating_add(slack_ms)).await?;
         let mut ranks = [0; 5];

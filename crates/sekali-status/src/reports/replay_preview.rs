@@ -1,4 +1,4 @@
-//! Counts the events that a replay would take, by the replay's own rules.
+//! Counts the events that a replay would run, using the same rules as the replay itself.
 
 use std::time::{Duration, Instant};
 
@@ -12,8 +12,9 @@ use sekali_engine::store::{
 
 /// Counting stops after this time.
 const BUDGET: Duration = Duration::from_secs(10);
-/// The most events per step. Planning messages needs the bodies, so it takes fewer.
+/// The most events per step, for a replay that applies events.
 const APPLY_LEN: usize = 5_000;
+/// The most events per step, for a replay to a destination. It is lower because planning messages needs the bodies.
 const DELIVER_LEN: usize = 200;
 
 /// What a replay would do if it ran now.
@@ -44,13 +45,12 @@ impl ReplayPreview {
                 filter: filter.clone(),
             })
             .await?;
-        let (mut preview, began) = (
-            Self {
-                end_seq,
-                ..Self::default()
-            },
-            Instant::now(),
-        );
+
+        let mut preview = Self {
+            end_seq,
+            ..Self::default()
+        };
+        let began = Instant::now();
         let limit = destination.map_or(APPLY_LEN, |_| DELIVER_LEN);
         while from < end_seq && began.elapsed() < BUDGET {
             let (seqs, next) = store
@@ -61,6 +61,7 @@ impl ReplayPreview {
                     limit,
                 })
                 .await?;
+
             let (replayed, read_len) = match destination {
                 None => {
                     let mut chosen = store.read(FindRedrivable::new(&seqs, force)).await?;
@@ -81,10 +82,12 @@ impl ReplayPreview {
                     )
                 }
             };
+
             preview.replayed += replayed;
             preview.skipped += read_len - replayed;
             from = seqs.get(read_len).copied().unwrap_or(next);
         }
+
         preview.is_cut = from < end_seq;
         Ok(preview)
     }

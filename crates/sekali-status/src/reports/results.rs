@@ -1,8 +1,12 @@
-//! The one result of each event, which commands, the API and the console all show.
+//! Computes the result of each event: done, nothing to do, late, waiting, retrying or failed.
 //!
-//! An event's stored status ends with its apply transaction: it is `processed` while its handlers still fail. The
-//! result also covers what came after. It is never stored, so old nodes and operators' commands cannot leave it stale.
-//! This module reads the evidence, and `parts` decides.
+//! An event's stored status covers only its apply transaction, so it is `processed` even while its handlers still fail. The result
+//! also covers what came after. It is never stored, so old nodes and operators' commands cannot leave it stale. Instead,
+//! [`fill_results`] reads the event's attempts and messages, and one pure function in `parts` decides from those and the event's row.
+//! Every query that returns events calls it, so commands, the API and the console cannot disagree.
+//!
+//! The price is that SQL cannot filter by result. Lists find unfinished results through the queues (see `unfinished`), and the others
+//! by a bounded scan. A retry of an event queues whichever of its parts have failed.
 
 use std::fmt;
 use std::str::FromStr;
@@ -55,7 +59,7 @@ impl ResultKind {
         Self::Failed,
     ];
 
-    /// Returns its spelling in JSON and in filters.
+    /// Returns the result's spelling in JSON and in filters.
     pub fn code(self) -> &'static str {
         match self {
             Self::NothingToDo => "nothing_to_do",
@@ -63,7 +67,7 @@ impl ResultKind {
         }
     }
 
-    /// Returns its words, for people.
+    /// Returns the result's label for people.
     pub fn words(self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -75,7 +79,7 @@ impl ResultKind {
         }
     }
 
-    /// Returns whether it changes without an operator.
+    /// Returns whether the result will change without an operator's help.
     pub fn is_pending(self) -> bool {
         matches!(self, Self::Waiting | Self::Retrying)
     }
@@ -128,8 +132,8 @@ impl EventResult {
     }
 }
 
-/// Whether a scheduled row of the inbox or the outbox makes its event `retrying`, unless it waits for a lock.
-/// `parts` has the same rule for rows in memory.
+/// The SQL for whether a scheduled row of the inbox or the outbox makes its event `retrying`. The caller must still leave out the rows
+/// that wait for a lock. `parts` has the same rule for rows in memory, and the two must agree.
 pub(super) const IS_RETRYING: &str = "(processing_status = 'failed' or processing_status = 'processing' and attempts > 1 \
     or processing_status = 'received' and status_reason = 'effect_failed')";
 
@@ -181,11 +185,12 @@ pub async fn fill_results(conn: &mut Conn<'_>, events: &mut [EventRow]) -> Resul
         Ok((index, row.get::<String>("decisions")?))
     });
     for (index, decisions) in attempts.await.step(STEP)? {
-        // A damaged record says as little as a pruned one.
+        // A damaged record is treated like a pruned one.
         evidence[index]
             .attempts
             .extend(serde_json::from_str(&decisions).ok());
     }
+
     let messages = conn.select_all(&MESSAGES, &seqs, |index, row| {
         let status: Option<Status> = row.get("processing_status")?;
         let message = from_row!(row => MessageSummary {

@@ -1,4 +1,4 @@
-//! Finds what keeps rows from being ordered, as far as only the database can tell.
+//! Finds what keeps rows from being ordered, as far as only the database can show it: missing grants, and lists without a parent.
 
 use std::sync::Arc;
 
@@ -19,6 +19,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             .iter()
             .flat_map(|source| source.effects.iter().map(|effect| (&source.id, effect)))
     };
+
     let mut warnings = Vec::new();
     if effects().any(|(_, effect)| effect.key().is_some() || effect.follows_states())
         && matches!(store.write(MayOrderRows).await, Ok(false))
@@ -27,6 +28,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             one entity can overwrite what another wrote, and each and follow_states fail; run the grants in docs/run/database-roles.md again";
         warnings.push(Warning::new(WarningCode::MissingGrant, message));
     }
+
     warnings.extend(
         store
             .write(ReadGrants)
@@ -34,6 +36,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             .into_iter()
             .flat_map(missing_grants),
     );
+
     if sources.iter().any(|source| source.feeds_app())
         && matches!(
             store.write(MayInsert("webhook_applications")).await,
@@ -44,6 +47,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             docs/run/database-roles.md again";
         warnings.push(Warning::new(WarningCode::UnwatchedHandlers, message));
     }
+
     if effects().next().is_some()
         && matches!(store.write(MayInsert("webhook_fields")).await, Ok(false))
     {
@@ -51,6 +55,7 @@ pub async fn row_order_warnings(store: &Store, sources: &Sources) -> Vec<Warning
             the newest events; run the grants in docs/run/database-roles.md again";
         warnings.push(Warning::new(WarningCode::UnwatchedSources, message));
     }
+
     for (id, effect) in effects() {
         if let Some(list) = effect.list()
             && let Ok(parent) = store.read(ReadParent(list.clone())).await
@@ -79,7 +84,7 @@ impl Transaction for MayInsert {
 }
 
 fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
-    let needs = [
+    let required = [
         (
             grants.reports,
             "webhook_nodes, webhook_outages and webhook_fitted_effects, so `status` and `reload` do not see its nodes, and a dropped column stops `serve` from starting",
@@ -93,12 +98,14 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
             "webhook_row_keys, so a search does not find events by the keys of your rows",
         ),
     ];
+
     let details = (!grants.details).then(|| {
-        let message = "this role may not update status_detail and status_detail_at of webhook_inbox, so events get no \
-            detail code; run the grant script of this version";
+        let message = "this role may not update status_detail and status_detail_at of \
+            webhook_inbox, so events get no detail code; run the grant script of this version";
         Warning::new(WarningCode::MissingColumnGrant, message)
     });
-    needs
+
+    required
         .into_iter()
         .filter(|(is_granted, _)| !is_granted)
         .map(|(_, lack)| {
@@ -110,17 +117,17 @@ fn missing_grants(grants: Grants) -> impl Iterator<Item = Warning> {
         .chain(details)
 }
 
-/// Says why a delete of the parent's row would leave the rows of a list behind.
+/// Explains why deleting the parent's row would leave the rows of a list behind. Returns `None` if it would not.
 fn orphan_risk<'e>(
     parent: Option<&ParentRow>,
     effects: impl Iterator<Item = &'e Effect>,
     list: &Effect,
 ) -> Option<String> {
-    let own_table = &list.key()?.shape.table;
+    let list_table = &list.key()?.shape.table;
     let mut deletes = effects.filter_map(|effect| {
         let row = effect
             .row()
-            .filter(|row| row.write.kind().deletes() && row.key.shape.table != *own_table)?;
+            .filter(|row| row.write.kind().deletes() && row.key.shape.table != *list_table)?;
         Some((effect.name(), &row.key.shape))
     });
     let Some(parent) = parent else {

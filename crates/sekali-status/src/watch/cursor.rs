@@ -1,7 +1,7 @@
 //! The loop that all watchers share: read the rows after a cursor, then save the result and move the cursor together.
 //!
-//! Any number of nodes may run it. Each round is read outside of a write, so that SQLite's writer stays free for deliveries.
-//! The price is that two nodes may read the same round. Only the one that moves the cursor saves it.
+//! Any number of nodes may run it. Each round reads outside of a write transaction, so that SQLite's writer stays free for deliveries.
+//! The price is that two nodes may read the same rows. Only the node that moves the cursor saves its result.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{BulkWrite, Insert, OnConflict, ValueRows};
@@ -27,11 +27,11 @@ pub(super) trait Watcher: Sized + 'static {
     ) -> impl Future<Output = Result<()>> + Send;
 }
 
-/// What a watcher has made of the rows between two positions of its cursor.
+/// The result of one round: a watcher's summary of the rows between two positions of its cursor.
 pub(super) struct WatchBatch<W: Watcher> {
     /// The name of the cursor in `webhook_cursors`.
     pub(super) cursor: &'static str,
-    /// Its stored position, which starts at 0.
+    /// The cursor's stored position, which starts at 0.
     pub(super) from: i64,
     pub(super) to: i64,
     /// Whether another round follows at once.
@@ -81,7 +81,7 @@ impl<W: Watcher> Transaction for WatchBatch<W> {
     }
 }
 
-/// Makes the rounds that are running fail to save, so that they cannot overwrite an operator's change.
+/// Keeps the rounds that are running from saving, so that they cannot overwrite an operator's change. It moves the cursor back by one.
 ///
 /// Nodes of every version notice a moved cursor. The price is that the next round sees one row again, so this does not suit
 /// a watcher that counts.

@@ -1,8 +1,8 @@
-//! Each source's account of its event types: how many came, and whether any event has ever done something.
+//! Each source's statistics about its event types: how many events arrived, and whether any event has ever done something.
 //!
-//! Workers only mark an event that does not match its effects. A background task counts the inbox ([`count_event_types`]), and a reader adds the
-//! newest events itself. An event's result changes with a retry or a replay, so results are not summed up. The account has
-//! the numbers of each type's newest events instead, and a reader asks for their results.
+//! Workers count nothing, and only mark an event that does not match its effects. A background task counts the inbox
+//! ([`count_event_types`]), and a reader adds the newest events itself. An event's result changes with a retry or a replay, so results
+//! are not summed up. Instead, the statistics keep the sequence numbers of each type's newest events, and a reader looks up their results.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ const MAX_TYPES: usize = 250;
 /// How many of a type's newest events are remembered.
 const MAX_NEWEST: usize = 100;
 
-/// The events of one source. The serialized names are stored.
+/// The statistics of one source. They are stored as JSON, so the names of the fields must not change.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct EventTypeStats {
@@ -34,13 +34,13 @@ pub(crate) struct EventTypeStats {
     others: TypeCount,
     /// Whether an event has done something, or that can no longer be ruled out.
     pub(crate) has_acted: bool,
-    /// Until then, the events that may still do something, because they wait or have failed.
+    /// While `has_acted` is false, the events that may still do something, because they wait or have failed.
     unfinished: Vec<i64>,
-    /// The events that lose against an older one, which was stored with another offset. Oldest first.
+    /// The events that lose against an older event, which was stored with another `time_offset`. Oldest first.
     pub(crate) shifted: Vec<i64>,
-    /// The events that do not match their effects, or that no worker has judged yet.
+    /// The candidates for `mismatches`: events that are marked as not matching their effects, or that a worker may still mark.
     suspects: Vec<i64>,
-    /// The former, by `seq`, once the suspects are judged.
+    /// The marked events among `suspects`, by `seq`. `detect_mismatches` fills it.
     #[serde(skip)]
     pub(crate) mismatches: BTreeMap<i64, Mismatch>,
 }
@@ -82,7 +82,7 @@ pub enum IdleCause {
 pub enum Dismissal {
     /// The order of this key, list or column is lost.
     LostOrder(String),
-    /// The events up to this `seq` have lost against one with another offset.
+    /// The events up to this `seq` have lost against an event with another `time_offset`.
     ShiftedUpTo(i64),
     /// Events of this type get this detail code, because they do not match their effects.
     Mismatch {
@@ -100,7 +100,7 @@ pub enum Dismissal {
         /// When it was found, in milliseconds UTC.
         at: i64,
     },
-    /// Its events do nothing, for this cause.
+    /// The source's events do nothing, for this cause.
     #[serde(untagged)]
     Idle(IdleCause),
 }
@@ -146,7 +146,7 @@ impl EventTypeStats {
         count.newest.push(seq);
     }
 
-    /// Enforces the limits. The rarest types give way, so that a flood of types cannot push out those that matter.
+    /// Enforces the limits. The rarest types are merged into `others`, so that a flood of types cannot push out those that matter.
     fn trim(&mut self) {
         let mut ranked: Vec<_> = self
             .types
@@ -169,7 +169,7 @@ impl EventTypeStats {
         }
     }
 
-    /// Lists each type's count, and last that of the others, which has no name.
+    /// Lists each type's name and count. The last entry is the count of `others`, without a name, unless it is zero.
     fn counts(&self) -> impl Iterator<Item = (Option<&str>, &TypeCount)> {
         let named = self
             .types
@@ -221,7 +221,7 @@ mod tests {
 
     #[test]
     fn endless_types_lose_no_event_and_push_out_no_frequent_type() {
-        let mut account = EventTypeStats::default();
+        let mut stats = EventTypeStats::default();
         for seq in 1..=30_000 {
             let is_real = seq > 20_000 && seq % 10 == 0;
             let name = if is_real {
@@ -229,23 +229,20 @@ mod tests {
             } else {
                 format!("type-{seq}")
             };
-            account.add(&name, seq, seq);
+            stats.add(&name, seq, seq);
             if seq % 1000 == 0 {
-                account.trim();
+                stats.trim();
             }
         }
-        assert_eq!(
-            (account.types.len(), account.received()),
-            (MAX_TYPES, 30_000)
-        );
-        assert_eq!(account.types["paid"].received, 1000);
+        assert_eq!((stats.types.len(), stats.received()), (MAX_TYPES, 30_000));
+        assert_eq!(stats.types["paid"].received, 1000);
         assert!(
-            account
+            stats
                 .counts()
                 .all(|(_, count)| count.newest.len() <= MAX_NEWEST)
         );
         assert_eq!(
-            account.newest(2),
+            stats.newest(2),
             [(30_000, Some("paid")), (29_999, Some("type-29999"))]
         );
     }

@@ -1,4 +1,4 @@
-//! Notices when a sender stops sending a mapped field, or changes its shape. An optional column would otherwise turn NULL,
+//! Detects when a sender stops sending a mapped field, or changes its shape. An optional column would otherwise turn NULL,
 //! or a text column fill with JSON, without any error.
 //!
 //! It reads samples of the stored events in the background, so admission and workers do nothing for it. The price is that
@@ -26,12 +26,12 @@ mod store;
 pub use problems::{DismissFields, FieldFault, FieldProblems, ReadFieldProblems};
 pub use problems::{ReadVanishedFields, VanishedField};
 
-/// A round samples this many of a type's oldest new events, and as many of its newest. So one round can both learn a
-/// field and miss it.
+/// A round samples this many of a type's oldest new events, and as many of its newest. So a single round can both learn that a
+/// field is steady, and find that it has vanished.
 const SAMPLES_PER_END: usize = MIN_STEADY as usize;
 /// The range of `seq` that one statement lists. The first round also looks back this far.
 const PAGE_LEN: i64 = 10_000;
-/// The range of `seq` that one round covers. The rest waits, since skipping it could hide a quiet source.
+/// The range of `seq` that one round covers. The rest waits for the next round, since skipping it could hide a quiet source.
 const MAX_ROUND_LEN: i64 = 50 * PAGE_LEN;
 /// The most event types of a source that are watched. Senders choose the types.
 const MAX_TYPES: usize = 250;
@@ -48,7 +48,7 @@ pub async fn watch_fields(store: &Store, sources: &Sources) -> Result<()> {
 struct FieldWatcher(Sources);
 
 impl Watcher for FieldWatcher {
-    /// The event types whose fields have changed. One without fields is deleted.
+    /// The event types whose fields have changed. A type that has no fields left is deleted.
     type Changes = BTreeMap<TypeKey, FieldStates>;
     const STEP: &'static str = store::STEP;
 
@@ -67,6 +67,7 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatc
     if old_cursor == last_seq && still_mapped(sources, &progress.alerting) == progress.alerting {
         return Ok(None);
     }
+
     // The cursor is ahead if the newest events were pruned.
     let after = if old_cursor == 0 {
         (last_seq - PAGE_LEN).max(0)
@@ -74,15 +75,18 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatc
         old_cursor.min(last_seq)
     };
     let new_cursor = last_seq.min(after + MAX_ROUND_LEN);
+
     let stored = store.read(ReadFieldStates::All).await?;
     let mut states = still_mapped(sources, &stored);
     let samples = list_samples(store, sources, &states, after, new_cursor).await?;
+
     for source in sources.iter() {
         let mut types: Vec<_> = samples
             .iter()
             .filter(|((id, _), seqs)| **id == *source.id && !seqs.is_empty())
             .collect();
-        // Each type gets an equal share. Rare types go first, and leave the rest of theirs to the others.
+
+        // Each type gets an equal share of the bytes. Rare types go first, and leave what they do not use to the others.
         types.sort_by_key(|(_, seqs)| seqs.len());
         let mut bytes_left = MAX_SOURCE_BYTES;
         for (index, &(key, seqs)) in types.iter().enumerate() {
@@ -98,6 +102,7 @@ async fn read_round(store: &Store, sources: &Sources) -> Result<Option<WatchBatc
             states.insert(key.clone(), fields);
         }
     }
+
     states.retain(|key, fields| stored.get(key) != Some(&*fields));
     Ok(Some(WatchBatch {
         cursor: CURSOR,
@@ -142,6 +147,7 @@ async fn list_samples(
 ) -> Result<BTreeMap<TypeKey, Vec<i64>>> {
     let mut samples: BTreeMap<TypeKey, Vec<i64>> =
         known.keys().map(|key| (key.clone(), Vec::new())).collect();
+
     let has_fields = sources
         .iter()
         .flat_map(|source| &source.effects)
@@ -158,6 +164,7 @@ async fn list_samples(
         {
             let (id, event_type) = &key;
             if let Some(seqs) = samples.get_mut(&key) {
+                // Keep the oldest and the newest samples, by dropping one from the middle.
                 if seqs.len() == 2 * SAMPLES_PER_END {
                     seqs.remove(SAMPLES_PER_END);
                 }
@@ -195,6 +202,7 @@ impl Transaction for ObserveEvents {
             if bytes >= self.max_bytes {
                 break;
             }
+
             // The event or its body may have been pruned or erased.
             let found = find_event(conn, *seq)
                 .await?
@@ -206,6 +214,7 @@ impl Transaction for ObserveEvents {
             let Some((body, event)) = found else {
                 continue;
             };
+
             self.source
                 .mapping
                 .look(&headers::read(&event.headers), &body, |lookup| {

@@ -94,7 +94,7 @@ impl LastHour {
         }
     }
 
-    /// Returns the deliveries by source, and by minute. Sources without any are omitted, but empty minutes are not.
+    /// Returns the deliveries by source, and by minute. Sources without deliveries are omitted, but empty minutes are not.
     pub fn tallies(&self) -> (BTreeMap<String, Tally>, Vec<MinuteTally>) {
         let now = start_of_minute(self.clock.now_ms());
         let mut sources = BTreeMap::<String, Tally>::new();
@@ -105,6 +105,7 @@ impl LastHour {
                 tally: Tally::default(),
             })
             .collect();
+
         let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
         let current = (self.totals)();
         let ends = samples.iter().skip(1).map(|(_, totals)| totals);

@@ -34,7 +34,7 @@ pub enum Series {
     Refused,
     /// Attempts that a destination answered, even if it refused that message.
     Reached,
-    /// Attempts at which a destination was unreachable or took no messages.
+    /// Attempts at which a destination was unreachable or accepted no messages.
     Unreachable,
     /// The most messages that waited for a destination.
     Backlog,
@@ -157,7 +157,7 @@ impl Traffic {
         }
     }
 
-    /// Finds [`Self::relapses`] in the newest attempts, since a bucket has only its first and its last time.
+    /// Finds [`Self::relapses`] in the newest attempts. A bucket cannot show them, since it has only its first and its last time.
     async fn read_relapses(&mut self, conn: &mut Conn<'_>) -> Result<()> {
         const FIRST: &str = "select min(a.started_at) from webhook_outbox_attempts a \
             where a.id > (select max(id) from webhook_outbox_attempts) - ? and a.started_at > ? \
@@ -185,10 +185,8 @@ impl Traffic {
             union all select 'cursor', name, 0, 0, last_id, 0, 0 from webhook_cursors";
         let mut traffic = Self::default();
         conn.query(STORED, &[], |row| {
-            let (subject, bucket) = (
-                row.get("subject")?,
-                Bucket::new(row.get("count")?, row.get("first_at")?, row.get("last_at")?),
-            );
+            let subject = row.get("subject")?;
+            let bucket = Bucket::new(row.get("count")?, row.get("first_at")?, row.get("last_at")?);
             if let Some(series) = Series::from_code(&row.get::<String>("series")?) {
                 traffic
                     .series
@@ -247,15 +245,14 @@ impl AuditTable {
             })
             .await;
         let (first, last) = ends.step(STEP)?.flatten().unwrap_or((1, 0));
-        // SQLite starts its ids again once a table is empty.
-        Ok((
-            if (first..=last).contains(&cursor) {
-                cursor
-            } else {
-                first - 1
-            },
-            last,
-        ))
+
+        // SQLite starts its ids again once a table is empty, so a cursor outside of the table's ids is ignored.
+        let after = if (first..=last).contains(&cursor) {
+            cursor
+        } else {
+            first - 1
+        };
+        Ok((after, last))
     }
 
     async fn count(&self, conn: &mut Conn<'_>, after: i64, last: i64) -> Result<Vec<MinuteCount>> {
@@ -301,6 +298,7 @@ impl Transaction for ReadTraffic {
         };
         traffic.now_ms = conn.now_ms().await.step(STEP)?;
         traffic.complete_until = traffic.now_ms;
+
         let summed_until = traffic
             .series
             .iter()
@@ -309,6 +307,8 @@ impl Transaction for ReadTraffic {
             })
             .filter_map(|(_, buckets)| Some(buckets.values().next_back()?.last_at))
             .max();
+
+        // Add the rows that the recorder has not summed up yet. If there are too many, add only the newest, which leaves a gap.
         for table in &AUDIT_TABLES {
             let (after, last) = table
                 .unread(conn, traffic.cursors.get(table.name).copied().unwrap_or(0))
@@ -322,6 +322,7 @@ impl Transaction for ReadTraffic {
                 traffic.add(series, &subject, bucket);
             }
         }
+
         traffic.read_relapses(conn).await?;
         Ok(traffic)
     }

@@ -54,6 +54,7 @@ impl Transaction for ReadEvents {
         if self.seqs.is_empty() {
             return Ok((Vec::new(), 0));
         }
+
         let consumed = self.fitting(conn).await?;
         let rows: ValueRows<'_> = self.seqs[..consumed].iter().copied().collect();
         let events = events_by_seq(conn, &self.seqs[..consumed]).await?;
@@ -71,6 +72,7 @@ impl Transaction for ReadEvents {
             .step(Self::STEP)?
             .into_iter()
             .collect();
+
         let event = |row: EventRow| {
             let (headers, body) = payloads.remove(&row.seq).unwrap_or_default();
             let headers = headers.unwrap_or_default();
@@ -87,7 +89,7 @@ impl Transaction for ReadEvents {
 }
 
 impl ReadEvents {
-    /// Returns how many leading events fit in one batch.
+    /// Returns how many of the first events fit in one batch. The event that crosses the limit is included, so a batch is never empty.
     pub(crate) async fn fitting(&self, conn: &mut Conn<'_>) -> Result<usize> {
         let rows: ValueRows<'_> = self.seqs.iter().copied().collect();
         let lengths: HashMap<usize, Option<i64>> = conn

@@ -1,8 +1,8 @@
-//! Tells the cause of an error from the ids and values in its text.
+//! Removes ids and values from an error's text, so that errors with the same cause can be grouped.
 //!
 //! This is a heuristic. Quoted text and words that look like ids are values, unless the words before them announce a name.
 
-/// The words that a name or a code follows.
+/// The words that are followed by a name or a code, and not by a value.
 const BEFORE_NAMES: [&str; 16] = [
     "column",
     "constraint",
@@ -21,7 +21,7 @@ const BEFORE_NAMES: [&str; 16] = [
     "http",
     "with status",
 ];
-/// After these, PostgreSQL lists a row's values without quotes.
+/// After these markers, PostgreSQL lists a row's values without quotes.
 const BEFORE_ROWS: [&str; 2] = ["Failing row contains", ")=("];
 
 /// Returns an error's words without its ids and values.

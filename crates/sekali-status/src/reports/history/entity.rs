@@ -90,6 +90,7 @@ impl Transaction for ShowEntity {
             })
             .await
             .step(Self::STEP)?;
+
         let mut events = conn
             .query(EVENTS, &values, event_row)
             .await
@@ -101,6 +102,7 @@ impl Transaction for ShowEntity {
                 name: key.entity_id.clone(),
             });
         }
+
         let gaps = conn
             .query(GAPS, &values, |row| {
                 Ok(GapRow {
@@ -110,6 +112,7 @@ impl Transaction for ShowEntity {
             })
             .await
             .step(Self::STEP)?;
+
         let (version, occurred_at, last_event_id, deleted, state) = entity.unwrap_or_default();
         Ok(EntityHistory {
             source: key.source.to_string(),

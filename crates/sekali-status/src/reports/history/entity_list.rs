@@ -121,16 +121,18 @@ impl Transaction for ListEntities {
     const STEP: &'static str = "list entities";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Vec<EntityRow>> {
-        let (mut listed, after) = (Vec::new(), self.after.clone());
-        let (mut kind, mut after_id) = match (&self.entity_type, after) {
-            (_, Some((kind, id))) => (Some(kind), id),
-            (Some(kind), None) => (Some(kind.clone()), String::new()),
+        let mut listed = Vec::new();
+        let after = self.after.clone();
+        let (mut current_type, mut after_id) = match (&self.entity_type, after) {
+            (_, Some((current_type, id))) => (Some(current_type), id),
+            (Some(current_type), None) => (Some(current_type.clone()), String::new()),
             (None, None) => (
                 next_type(conn, &self.source, &self.scope, None).await?,
                 String::new(),
             ),
         };
-        while let Some(entity_type) = kind.take() {
+
+        while let Some(entity_type) = current_type.take() {
             let left = self.limit - listed.len();
             let values = [
                 Value::Text(&self.source),
@@ -146,8 +148,10 @@ impl Transaction for ListEntities {
                 }))
             });
             listed.extend(rows.await.step(Self::STEP)?);
+
             if listed.len() < self.limit && self.entity_type.is_none() {
-                kind = next_type(conn, &self.source, &self.scope, Some(&entity_type)).await?;
+                current_type =
+                    next_type(conn, &self.source, &self.scope, Some(&entity_type)).await?;
                 after_id.clear();
             }
         }

@@ -49,8 +49,8 @@ impl ReadEntityPage {
         }
     }
 
-    /// Lists the version and `seq` of the page's events and of one more. It takes two queries, because MySQL uses no
-    /// index to compare pairs.
+    /// Lists the version and `seq` of the page's events, and of the first event of the next page. It needs two queries, because MySQL
+    /// does not use an index to compare pairs.
     async fn positions(&self, conn: &mut Conn<'_>) -> Result<Vec<(i64, i64)>> {
         let (version, seq) = (Value::Int(self.before.0), Value::Int(self.before.1));
         let mut found = Vec::new();
@@ -78,6 +78,7 @@ impl ReadEntityPage {
                 .step(Self::STEP)?,
             );
         }
+
         found.truncate(PAGE_LEN + 1);
         Ok(found)
     }
@@ -97,11 +98,13 @@ impl Transaction for ReadEntityPage {
                 name: key.entity_id.clone(),
             });
         }
+
         let seqs: Vec<i64> = positions.iter().map(|(_, seq)| *seq).collect();
         let states = states(conn, &seqs).await?;
         let mut events = events_by_seq(conn, &seqs).await?;
         let older = events.pop_if(|event| seqs.get(PAGE_LEN) == Some(&event.seq));
         events.sort_by_key(|event| Reverse((event.source_version, event.occurred_at, event.seq)));
+
         let gaps = positions
             .windows(2)
             .map(|pair| (pair[1].0, pair[0].0))
@@ -111,6 +114,7 @@ impl Transaction for ReadEntityPage {
                 to: higher - 1,
             })
             .collect();
+
         Ok(EntityPage {
             history: EntityHistory {
                 source: key.source.to_string(),
@@ -156,6 +160,7 @@ pub(crate) async fn events_by_seq(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<V
     Ok(events)
 }
 
+/// Reads the state to which each event moved the state machine, from the decisions of its attempts.
 async fn states(conn: &mut Conn<'_>, seqs: &[i64]) -> Result<HashMap<i64, String>> {
     static DECISIONS: Select = Select::new(
         "decisions",

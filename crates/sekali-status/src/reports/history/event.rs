@@ -142,6 +142,7 @@ impl Transaction for ShowEvent {
             .await
             .step(Self::STEP)?
             .unwrap_or_default();
+
         let deliveries = conn
             .query(DELIVERIES, &seq, delivery_row)
             .await
@@ -156,17 +157,17 @@ impl Transaction for ShowEvent {
             .step(Self::STEP)?;
         let messages = of_event(conn, event.seq).await.step(Self::STEP)?;
         let sends = sends_of_event(conn, event.seq).await.step(Self::STEP)?;
-        let entity = match (ShowEntity {
+
+        let show_entity = ShowEntity {
             entity: entity_of(&event),
-        })
-        .run(conn)
-        .await
-        {
+        };
+        let entity = match show_entity.run(conn).await {
             Ok(entity) => Some(entity),
             // The event has no entity, or no worker has processed it yet.
             Err(Error::NotFound { .. }) => None,
             Err(error) => return Err(error),
         };
+
         Ok(EventHistory {
             event,
             headers,

@@ -25,7 +25,7 @@ pub struct FailedEvent {
     pub failed_at: i64,
     /// False if it was unusable when it arrived, or if its payload is gone.
     pub can_retry: bool,
-    /// Whether a later event overtook it, so that a bulk retry skips it.
+    /// Whether a later event of its entity was applied while it waited, so that a bulk retry skips it.
     #[doc(hidden)]
     pub is_overtaken: bool,
     /// The sequence number of its message, if that is what failed.
@@ -98,7 +98,7 @@ impl GroupFailures {
         }
     }
 
-    /// Selects all that makes an event's result `failed` or `retrying`, which includes its messages.
+    /// Selects everything that makes an event's result `failed` or `retrying`, which includes failed messages.
     #[doc(hidden)]
     #[must_use]
     pub fn by_result(self) -> Self {
@@ -137,7 +137,7 @@ impl GroupFailures {
         (sql, Vec::from_iter(self.source.as_deref().map(Value::Text)))
     }
 
-    /// Reads the events that match a condition, each as a group of its own.
+    /// Reads the events that match a condition, each as a separate group.
     async fn events(
         &self,
         conn: &mut Conn<'_>,
@@ -153,6 +153,7 @@ impl GroupFailures {
              error_message from webhook_inbox where {condition}"
         );
         let (sql, values) = self.limited(&sql, source);
+
         let groups = conn.query(&sql, &values, |row| {
             let event = from_row!(row => FailedEvent {
                 seq, failed_at, can_retry, is_overtaken,
@@ -177,7 +178,7 @@ impl GroupFailures {
         groups.await
     }
 
-    /// Reads the failed messages, each as a group of its own.
+    /// Reads the failed messages, each as a separate group.
     async fn messages(&self, conn: &mut Conn<'_>) -> Result<Vec<FailureGroup>, DbError> {
         const SOURCE: &str = "(select i.source from webhook_inbox i where i.seq = o.inbox_seq)";
         let sql = format!(
@@ -189,6 +190,7 @@ impl GroupFailures {
             self.condition()
         );
         let (sql, values) = self.limited(&sql, SOURCE);
+
         let groups = conn.query(&sql, &values, |row| {
             let code: Option<String> = row.get("status_reason")?;
             let reason = code.as_deref().and_then(Reason::from_code);
@@ -238,6 +240,7 @@ impl Transaction for GroupFailures {
             // `coalesce` keeps the planner from reading all events of the source.
             lists.push(self.events(conn, &refused, "coalesce(source, '')").await);
         }
+
         let (mut failures, mut is_cut) = (Vec::new(), false);
         for list in lists {
             let list = list.step(Self::STEP)?;
@@ -254,7 +257,7 @@ fn merged(failures: Vec<FailureGroup>) -> Vec<FailureGroup> {
     let mut groups: BTreeMap<_, FailureGroup> = BTreeMap::new();
     for failure in failures {
         let error = failure.sample.as_deref().unwrap_or_default();
-        // Such an error begins with the handler's name, which may look like an id.
+        // These errors begin with the handler's name. It may look like an id, which `error_pattern` would remove, so keep it separately.
         let handler = match failure.part {
             FailedPart::Handler(_) | FailedPart::Forward => error.split(' ').next(),
             FailedPart::Effect | FailedPart::Destination(_) => None,

@@ -49,6 +49,7 @@ impl Transaction for ReadLatest {
             .step(Self::STEP)?
             .into_iter()
             .collect();
+
         let newest = conn.query(NEWEST, &source, |row| {
             let version = row.get("source_version")?;
             let body = StoredBody::read(row)?.and_then(StoredBody::intact);

@@ -20,7 +20,7 @@ const MORE_ROWS: i64 = 5_000;
 const MAX_STEPS: usize = 4;
 /// The number of candidates fetched per statement.
 const CANDIDATES_PER_QUERY: usize = 200;
-/// The most events that one page passes over for their results, which no statement can filter by.
+/// The most events that one page skips because they have the wrong result. Results are not stored, so SQL cannot filter by them.
 const MAX_PASSED_OVER: usize = 1_000;
 
 const EVENTS: &str = concat!("select ", event_columns!(), " from webhook_inbox");
@@ -46,7 +46,7 @@ pub struct EventPage {
     pub events: Vec<EventRow>,
     /// The `before_seq` for the next page, or `None` if no more events can match.
     pub next: Option<i64>,
-    /// The events that a search in bodies has left out, because theirs are damaged.
+    /// The events that a search in bodies has left out, because their bodies are damaged.
     pub damaged: Vec<i64>,
 }
 
@@ -59,7 +59,7 @@ impl Transaction for ListEvents {
     }
 }
 
-/// Lists events with the filters that a replay does not have.
+/// Lists events, with additional filters that an [`EventFilter`] does not have.
 #[derive(Clone, Debug)]
 pub struct FindEvents {
     /// The other filters, and the page.
@@ -68,7 +68,7 @@ pub struct FindEvents {
     pub tenant: Option<String>,
     /// Only events that name a row by this key, or whose entity has this id.
     pub row_key: Option<String>,
-    /// Only events with one of these results, unless there are none.
+    /// Only events with one of these results. If it is empty, any result matches.
     pub results: Vec<ResultKind>,
     /// Leaves out the events of this source.
     pub except_source: Option<&'static str>,
@@ -102,6 +102,7 @@ impl Transaction for FindEvents {
             results: &self.results,
             passed_over: 0,
         };
+
         if let Some(since_ms) = filter.since_ms {
             search.min_seq = times::first_since(conn, since_ms).await?;
         }
@@ -110,6 +111,8 @@ impl Transaction for FindEvents {
         }
         search.narrow(" and coalesce(scope, '') = ?", tenant);
         search.narrow(" and coalesce(source, '') <> ?", self.except_source);
+
+        // A row key or an unfinished result limits the list to known candidates, so nothing else needs to be scanned.
         let only = match &self.row_key {
             Some(key) => Some(candidates::by_row_key(conn, key, search.below).await?),
             None => unfinished::candidates(conn, &self.results, search.below).await?,
@@ -118,10 +121,14 @@ impl Transaction for FindEvents {
             search.read(conn, &candidates).await?;
             return Ok(search.page());
         }
+
+        // The newest rows fill most pages.
         search.read_back(conn, FIRST_ROWS).await?;
         if search.is_done() {
             return Ok(search.page());
         }
+
+        // Matches are rare, so try to get candidates from an index.
         let mut found = candidates::find(conn, filter, search.below).await?;
         if let (None, Some(tenant)) = (&found, tenant) {
             found =
@@ -131,6 +138,8 @@ impl Transaction for FindEvents {
             search.read(conn, &candidates).await?;
             return Ok(search.page());
         }
+
+        // No index helps. Scan on for a limited number of steps, and let the caller continue from there.
         for _ in 0..MAX_STEPS {
             search.read_back(conn, MORE_ROWS).await?;
             if search.is_done() {
@@ -152,7 +161,7 @@ struct PageSearch<'f> {
     events: Vec<EventRow>,
     /// The wanted results. Empty if any will do.
     results: &'f [ResultKind],
-    /// The number of events that had another result.
+    /// The number of events that were skipped because they have another result.
     passed_over: usize,
 }
 
@@ -211,7 +220,7 @@ impl<'f> PageSearch<'f> {
     }
 
     /// Adds the events that match both the SQL condition `rows` and the filter. Moves the cursor to `lowest`, which is the
-    /// end of those rows, or to the last event that the page had room for.
+    /// lowest `seq` among those rows, or to the last event that the page had room for.
     async fn fetch(
         &mut self,
         conn: &mut Conn<'_>,
@@ -223,9 +232,10 @@ impl<'f> PageSearch<'f> {
             "{EVENTS} where {rows} and seq < ?{} order by seq desc limit ?",
             self.condition.sql
         );
+
         while !self.is_done() {
             let left = self.limit - self.events.len();
-            // Each miss makes the next read larger.
+            // The more events have been skipped, the more are read at once.
             let len = left.max(self.passed_over.min(CANDIDATES_PER_QUERY));
             let (below, limit) = (self.below, i64::try_from(len).unwrap_or(i64::MAX));
             let values = [
@@ -237,6 +247,7 @@ impl<'f> PageSearch<'f> {
             let events = conn.query(&sql, &values.concat(), event_row).await;
             let mut events = events.step(ListEvents::STEP)?;
             fill_results(conn, &mut events).await?;
+
             let is_last = events.len() < len;
             for event in events {
                 self.take(event);

@@ -1,4 +1,4 @@
-//! Counts and lists the events or messages that a bulk retry takes. Reads no finished rows.
+//! Counts and lists the events or messages that a bulk retry would retry. It reads no finished rows.
 
 use sekali_db::error::{DbError, Result, StepContext as _};
 use sekali_db::{Conn, NamedRow, Transaction, Value};
@@ -10,11 +10,11 @@ use serde::Deserialize;
 
 const STEP: &str = "find what can be retried";
 
-/// Whether `Redrive` takes a failed event or dead letter.
+/// The SQL condition under which `Redrive` accepts a failed event or dead letter.
 pub(super) const CAN_RETRY: &str = "(attempts > 0 or processing_status = 'failed') \
     and (select p.seq from webhook_payloads p where p.seq = webhook_inbox.seq) is not null";
 
-/// Selects dead letters, or else those that await a retry if the status is `failed`.
+/// Selects dead letters. If the status is `failed`, it selects the items that await a retry instead.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Retryable {
@@ -35,7 +35,7 @@ impl Retryable {
     }
 }
 
-/// Limits a retry to what was counted. The default has no limits.
+/// Limits a retry to the items that were counted beforehand. The default has no limits.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -93,6 +93,7 @@ impl Retryable {
                 vec![Value::Text(destination)],
             ),
         };
+
         let (due, status) = if self.is_dead() {
             ("=", Status::DeadLetter)
         } else {
@@ -107,7 +108,7 @@ impl Retryable {
     }
 }
 
-/// Counts what a retry would take.
+/// Counts the items that a bulk retry would retry.
 #[derive(Clone, Debug)]
 pub struct CountRetryable(Retryable);
 
@@ -138,7 +139,7 @@ impl Transaction for CountRetryable {
     }
 }
 
-/// Lists the next sequence numbers that a retry takes, oldest first.
+/// Lists the next sequence numbers to retry, oldest first.
 #[derive(Clone, Debug)]
 pub struct NextRetryable(Retryable, RetryBounds);
 

@@ -53,10 +53,13 @@ impl Transaction for SearchIds {
             .unwrap_or(&self.text)
             .parse::<i64>()
             .ok();
+
         let mut entities = self.entities(conn).await.step(Self::STEP)?;
         let (by_prefix, skipped_tenants) =
             ids::first_with_prefix(conn, &self.text, MAX_MATCHES + 1).await?;
         let (recent_seqs, recent_entities) = self.recent(conn).await.step(Self::STEP)?;
+
+        // Matches of a prefix come before those of any other part, and an event with this very number comes first.
         let mut seqs = Vec::new();
         add_new(&mut seqs, by_prefix);
         add_new(&mut seqs, recent_seqs);
@@ -65,9 +68,11 @@ impl Transaction for SearchIds {
             seqs.retain(|seq| *seq != number);
             seqs.insert(0, number);
         }
+
         let mut events = events_by_seq(conn, &seqs).await?;
         let mut replays = self.replays(conn).await.step(Self::STEP)?;
         let messages = FindMessages(self.text.clone()).run(conn).await?;
+
         let has_more = entities.len().max(events.len()).max(replays.len()) > MAX_MATCHES;
         entities.truncate(MAX_MATCHES);
         events.truncate(MAX_MATCHES);
@@ -120,7 +125,7 @@ impl SearchIds {
         Ok(found)
     }
 
-    /// Matches the ids of the newest events and their entities. The databases disagree on case, so it is done here.
+    /// Searches the ids of the newest events and their entities. The databases disagree on case, so the comparison is done in Rust.
     async fn recent(&self, conn: &mut Conn<'_>) -> Result<(Vec<i64>, Vec<EntityKey>), DbError> {
         const NEWEST: &str = "select entity_id, entity_type, source, scope, event_id, seq from webhook_inbox \
             order by seq desc limit ?";
@@ -161,7 +166,7 @@ impl SearchIds {
     }
 }
 
-/// Finds the first entity that has all parts of `key` but the last, which is compared by `operator`.
+/// Finds the first entity that equals `key` in all columns but the last. The last column is compared with `operator`.
 async fn first_entity(
     conn: &mut Conn<'_>,
     key: &[Value<'_>],
@@ -184,7 +189,7 @@ fn entity_key(row: &NamedRow<'_>) -> Result<EntityKey, DbError> {
     }))
 }
 
-/// Adds matches that are not listed yet, up to one more than is returned.
+/// Adds matches that are not listed yet. It keeps one more than [`MAX_MATCHES`], which shows that matches were left out.
 fn add_new<T: PartialEq>(found: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
     for item in more {
         if found.len() <= MAX_MATCHES && !found.contains(&item) {

@@ -9,7 +9,8 @@ use serde::Serialize;
 
 use super::EventHistory;
 
-/// Whether the variant `v` repeats the signed content of its event `i` under another key. That key may differ only in its tenant.
+/// The SQL for whether the variant `v` repeats the signed content of its event `i` under another key. The event ids may be equal,
+/// because the keys may differ only in the tenant.
 macro_rules! is_repeat {
     () => {
         "case when v.event_id <> i.event_id or v.payload_hash = i.payload_hash then 1 else 0 end"
@@ -19,12 +20,12 @@ macro_rules! is_repeat {
 impl EventHistory {
     /// Returns whether a variant repeats the event's signed content under another key, instead of changing its content.
     pub fn is_repeat(&self, variant: &VariantRow) -> bool {
-        // The hashes may be redacted.
+        // Compare the bodies, because the hashes may be redacted.
         variant.event_id != self.event.event_id
             || (variant.body.is_some() && variant.body == self.body)
     }
 
-    /// Says how a variant differs from the event.
+    /// Describes how a variant differs from the event.
     pub fn variant_words(&self, variant: &VariantRow) -> &'static str {
         variant_words(self.is_repeat(variant))
     }
@@ -59,7 +60,7 @@ pub struct OpenVariant {
 }
 
 impl OpenVariant {
-    /// Says how it differs from the original.
+    /// Describes how the variant differs from the original.
     pub fn words(&self) -> &'static str {
         variant_words(self.is_repeat)
     }

@@ -1,7 +1,7 @@
-//! Decides an event's result from its parts: its own state, each effect, and each message. No I/O.
+//! Decides an event's result from its parts: its inbox row, each effect, and each message. It does no I/O.
 //!
-//! The part that most needs attention decides. So an event whose row is written and whose handler fails is `retrying`,
-//! and one whose row is written and that no handler wants is `done`.
+//! The part that most needs attention decides. For example, if an event's row is written and its handler fails, the result is
+//! `retrying`. If its row is written and no handler matches it, the result is `done`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use crate::reports::EventRow;
 /// The most parts that a summary names.
 const MAX_NAMED: usize = 6;
 
-/// What is stored about an event beside its row of the inbox.
+/// What is stored about an event in addition to its inbox row.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResultEvidence {
     /// The decisions of each attempt that applied the event. A forced replay adds one, and pruning removes them.
@@ -52,9 +52,9 @@ pub(super) struct MessageSummary {
     pub(super) destination: String,
     pub(super) effect: String,
     pub(super) is_for_handlers: bool,
-    /// Whether it only tells the handlers of a new order among events of one moment.
+    /// Whether the message was sent only to give the handlers a new order among events with the same time.
     pub(super) revises_tie: bool,
-    /// Whether it ended unsent, and a replay has written another in its place.
+    /// Whether the message ended unsent, and a replay has written another in its place.
     pub(super) is_replaced: bool,
     pub(super) status: Status,
     pub(super) reason: Option<Reason>,
@@ -69,7 +69,7 @@ enum PartState {
     NothingToDo,
     Late,
     Done,
-    /// An operator gave it up. Nothing is left to do, but the event must not look done.
+    /// An operator has dismissed it. Nothing is left to do, but the event must not look done, so this outranks `Done`.
     Dismissed,
     Waiting,
     Retrying,
@@ -97,11 +97,16 @@ impl ResultPart {
     }
 }
 
+/// Decides an event's result.
 pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult {
     let mut parts = effect_parts(evidence);
-    parts.extend(own_part(event, evidence));
+    parts.extend(inbox_part(event, evidence));
     let messages = &evidence.messages;
-    parts.extend(messages.iter().flat_map(|one| message_parts(one, messages)));
+    parts.extend(
+        messages
+            .iter()
+            .flat_map(|message| message_parts(message, messages)),
+    );
     parts.sort_by_key(|part| Reverse(part.state));
 
     let mut named: Vec<&str> = Vec::new();
@@ -114,6 +119,7 @@ pub(super) fn result(event: &EventRow, evidence: &ResultEvidence) -> EventResult
         named.truncate(MAX_NAMED);
         named.push("and more");
     }
+
     let deciding = parts.first();
     EventResult {
         kind: match deciding.map_or(PartState::NothingToDo, |part| part.state) {
@@ -140,17 +146,18 @@ fn pending_state(status: Status, reason: Option<Reason>, attempts: i64) -> PartS
     }
 }
 
-/// Describes what the event's own row adds to its effects and messages.
-fn own_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart> {
+/// Describes what the event's inbox row adds to its effects and messages.
+fn inbox_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart> {
     let reason = event.reason.as_deref().and_then(Reason::from_code);
     let explained = |state, otherwise: &str| {
         ResultPart::new(state, event.explanation().map_or(otherwise.into(), phrase))
     };
+
     // A later release may have written a status that is unknown here.
     let status = Status::from_code(&event.status).unwrap_or(Status::Received);
     Some(match status {
         Status::Processed => return applied_part(event, reason, evidence),
-        // Nothing has failed, although it is stored like an event that waits for its table to fit.
+        // Nothing has failed, although the event is stored like one whose effect does not match its table.
         Status::Received if event.status_detail == Some(Detail::WaitingForLock) => {
             explained(PartState::Waiting, "").with_error(&event.error_message)
         }
@@ -163,7 +170,7 @@ fn own_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart> {
         }
         Status::IgnoredOutOfOrder => explained(PartState::Late, "a newer event was applied"),
         Status::IgnoredTransition => explained(ignored_state(reason), "no transition"),
-        // It is of the other environment.
+        // If there is a message, it says that the event is ignored because of its environment (test or live).
         Status::IgnoredUnmatched if reason == Some(Reason::NoEffect) => {
             match &event.error_message {
                 Some(exclusion) => ResultPart::new(PartState::NothingToDo, phrase(exclusion)),
@@ -179,7 +186,7 @@ fn own_part(event: &EventRow, evidence: &ResultEvidence) -> Option<ResultPart> {
     })
 }
 
-/// Describes the forward of an applied event, or the event itself if its attempts are gone.
+/// Describes the forward of an applied event. If the event's attempts are pruned, describes the event itself.
 fn applied_part(
     event: &EventRow,
     reason: Option<Reason>,
@@ -192,6 +199,7 @@ fn applied_part(
             answer.unwrap_or("the application refused it"),
         ));
     }
+
     if let Some((reason, summary)) = event.error_message.as_deref().and_then(read_summary) {
         let words = Vec::from_iter(summary_parts(&summary)).join("; ");
         return Some(ResultPart::new(handled_state(reason), words));
@@ -199,6 +207,7 @@ fn applied_part(
     if event.origin == EventOrigin::Imported {
         return Some(ResultPart::new(PartState::Done, "handled before Sekali"));
     }
+
     let has_applied =
         |decision: &AttemptDecision| decision.decision == StoredEffectDecision::Applied;
     let has_effect = evidence.attempts.iter().flatten().any(has_applied);
@@ -228,7 +237,7 @@ fn applied_part(
     }
 }
 
-/// Describes the effects, except those whose message is stored.
+/// Describes the effects, except those that wrote a message which is still stored. [`message_parts`] describes those.
 ///
 /// A forced replay may find an effect late that was applied the first time. Then only the first time counts.
 fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
@@ -239,7 +248,7 @@ fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
         .collect();
     let mut described: Vec<(&str, ResultPart)> = Vec::new();
     for decisions in &evidence.attempts {
-        // Effects may share a name, so each message stands for one of them.
+        // Effects may share a name, so each message accounts for only one of them.
         let mut unmatched = Vec::from_iter(sent.iter().map(|(effect, _)| *effect));
         for decision in decisions {
             let name = decision.effect.as_str();
@@ -254,6 +263,7 @@ fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
             }
         }
     }
+
     let done: BTreeSet<&str> = described
         .iter()
         .filter(|(_, part)| part.state == PartState::Done)
@@ -268,13 +278,14 @@ fn effect_parts(evidence: &ResultEvidence) -> Vec<ResultPart> {
 
 fn effect_part(decision: &AttemptDecision) -> ResultPart {
     let name = decision.effect.as_str();
-    // A default name is a verb and a table or destination.
+    // An effect's default name is a verb followed by a table or destination.
     let (did, target) = match name.split_once(' ') {
         Some(("upsert" | "insert" | "update" | "transition", table)) => ("wrote", table),
         Some(("delete", table)) => ("deleted from", table),
         Some(("message", destination)) => ("queued for", destination),
         _ => ("applied", name),
     };
+
     let (state, did) = match (decision.decision, decision.reason) {
         (StoredEffectDecision::Applied, _) if decision.columns.is_some() => {
             (PartState::Done, "wrote some columns of")
@@ -294,10 +305,11 @@ fn effect_part(decision: &AttemptDecision) -> ResultPart {
         (StoredEffectDecision::Skipped, Some(_)) => (PartState::Late, "too late for"),
         (StoredEffectDecision::Ignored, reason) => (ignored_state(reason), "no transition in"),
     };
+
     ResultPart::new(state, format!("{did} {target}"))
 }
 
-/// A state machine that has moved past a state makes its event late, as "pending" is after "paid".
+/// Returns the state of an ignored transition. It is late if the state machine has moved past it, like "pending" after "paid".
 fn ignored_state(reason: Option<Reason>) -> PartState {
     if reason == Some(Reason::StateClosed) {
         PartState::Late
@@ -309,7 +321,7 @@ fn ignored_state(reason: Option<Reason>) -> PartState {
 fn message_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<ResultPart> {
     let to = &message.destination;
     let part = match message.status {
-        // After an erasure, only the reason shows that it went to handlers.
+        // After an erasure, only the reason shows that the message went to handlers.
         Status::Processed
             if message.is_for_handlers || handled_state(message.reason) != PartState::Done =>
         {
@@ -361,7 +373,7 @@ fn handler_parts(message: &MessageSummary, all: &[MessageSummary]) -> Vec<Result
     }
 }
 
-/// Returns the state for the reason why no handler ran.
+/// Returns the state of a part that went to handlers. If none of them ran, `reason` says why.
 fn handled_state(reason: Option<Reason>) -> PartState {
     match reason {
         Some(Reason::NoEffect | Reason::Unchanged) => PartState::NothingToDo,

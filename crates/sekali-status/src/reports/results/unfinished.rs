@@ -1,4 +1,4 @@
-//! Finds the events that may be waiting, retrying or failed, through the queues and not through the finished rows.
+//! Finds the events that may be waiting, retrying or failed. It searches the queues, and so avoids scanning the finished rows.
 
 use sekali_db::error::{Result, StepContext as _};
 use sekali_db::rows::{Select, ValueRows};
@@ -11,7 +11,7 @@ use super::ResultKind;
 
 const STEP: &str = "look for unfinished events";
 
-/// The number of newest events among which those that a forward's application refused are found. They have no index.
+/// How many of the newest events are searched for those that a forward's application has refused. No index covers those.
 pub const REFUSALS_AMONG: i64 = 20_000;
 
 /// Returns the condition for the recent rows of `webhook_inbox` that a forward's application has refused.
@@ -34,6 +34,7 @@ pub(in crate::reports) async fn candidates(
     if results.is_empty() || !results.iter().all(is_unfinished) {
         return Ok(None);
     }
+
     let mut seqs = Vec::new();
     if results.contains(&ResultKind::Waiting) {
         let Some(queued) = queued(conn).await? else {
@@ -41,6 +42,7 @@ pub(in crate::reports) async fn candidates(
         };
         seqs = queued;
     }
+
     // `seq > 0` enables a partial index on PostgreSQL. `+ 0` keeps the planner from walking an index of all rows.
     let mut queries = Vec::new();
     let mut add = |seq: &str, table: &str, condition: &str| {
@@ -59,17 +61,18 @@ pub(in crate::reports) async fn candidates(
         add("inbox_seq", "webhook_outbox", &is_dead);
         add("seq", "webhook_inbox", &recent_refusals(conn).await?);
     }
+
     let mut lowest = 0;
     for sql in queries {
         let found: Vec<i64> = conn.query_column(&sql, &[below.into()]).await.step(STEP)?;
-        // Below the end of a full list, the other lists alone would miss some.
+        // A query that hit its limit has more rows below its last one. So the candidates are complete only down to there.
         lowest = lowest.max(found.get(MAX_CANDIDATES - 1).copied().unwrap_or(0));
         seqs.extend(found);
     }
     Ok(Some(Candidates::in_range(seqs, lowest, below)))
 }
 
-/// Lists the events that are in a chunk, or whose message is. Returns `None` if there are too many.
+/// Lists the events that are in a chunk, or have a message that is in a chunk. Returns `None` if there are too many.
 async fn queued(conn: &mut Conn<'_>) -> Result<Option<Vec<i64>>> {
     static EVENT: Select = Select::new("inbox_seq", "webhook_outbox", "seq = {0}", &[Kind::Int]);
     let mut events = chunked(conn, "webhook_parcels").await?;

@@ -1,4 +1,4 @@
-//! Keeps track of the events that a worker has marked as not matching their effects. No index has those marks.
+//! Keeps track of the events that a worker has marked as not matching their effects. No index covers those marks.
 
 use std::collections::BTreeMap;
 
@@ -10,17 +10,17 @@ use sekali_model::reason::{Detail, Status};
 
 use super::{Dismissal, Dismissals, EventTypeStats};
 
-/// The most marked events that an account keeps.
+/// The most marked events that a source's statistics keep.
 const MAX_MARKED: usize = 1_000;
-/// The most unfinished events that it keeps, to look at them again.
-const MAX_UNJUDGED: usize = 5_000;
+/// The most unfinished events that the statistics keep, to check them again later.
+const MAX_OPEN_CANDIDATES: usize = 5_000;
 
 /// How one event fails to match.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Mismatch {
-    /// It continues "they have".
+    /// What the event lacks, worded to follow "the event had".
     pub(crate) lack: &'static str,
-    /// What accepts all such events of its type.
+    /// The dismissal that accepts all such events of this type.
     pub(crate) dismissal: Dismissal,
 }
 
@@ -47,8 +47,9 @@ static STATES: Select = Select::new(
 );
 
 impl EventTypeStats {
-    /// Reads its suspects again, since a worker or a replay may have run them. Keeps those that are marked or unfinished.
-    pub(super) async fn judge_suspects(
+    /// Reads the candidates again, since a worker or a replay may have run them, and collects the marked ones in `mismatches`. Only
+    /// marked and unfinished events stay candidates.
+    pub(super) async fn detect_mismatches(
         &mut self,
         conn: &mut Conn<'_>,
         dismissed: Option<&Dismissals>,
@@ -56,6 +57,7 @@ impl EventTypeStats {
         if self.suspects.is_empty() {
             return Ok(());
         }
+
         let mut rows = ValueRows::with_capacity(1, self.suspects.len());
         for seq in &self.suspects {
             rows.push([(*seq).into()]);
@@ -67,9 +69,11 @@ impl EventTypeStats {
             Ok((seq, (is_open, mismatch)))
         });
         let found = BTreeMap::from_iter(found.await.step("read which events match their effects")?);
+
+        // Go from the newest to the oldest, so that the limits drop the oldest events.
         self.suspects.clear();
         for (seq, (is_open, mismatch)) in found.into_iter().rev() {
-            if is_open && self.suspects.len() < MAX_UNJUDGED {
+            if is_open && self.suspects.len() < MAX_OPEN_CANDIDATES {
                 self.suspects.push(seq);
             } else if let Some(mismatch) = mismatch
                 && self.mismatches.len() < MAX_MARKED

@@ -1,4 +1,4 @@
-//! The accounts as the console, the API and the command show them.
+//! The statistics of event types, as the console, the API and the command show them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -58,7 +58,7 @@ pub struct ResultCount {
 }
 
 impl SourceTypes {
-    /// Says what the numbers cover.
+    /// Describes which events the numbers cover.
     pub fn coverage(&self) -> String {
         let Some(since) = self.since else {
             return "No event has arrived.".to_owned();
@@ -97,7 +97,7 @@ impl EventTypeRow {
         }
     }
 
-    /// Returns the type, or words for the row of the rare types.
+    /// Returns the type, or a label for the row that sums up the rare types.
     pub fn name(&self) -> String {
         self.event_type
             .clone()
@@ -105,16 +105,14 @@ impl EventTypeRow {
     }
 }
 
-/// Reads the accounts of these sources, in their order.
+/// Reads the statistics of these sources, in the given order.
 pub async fn read_event_types(store: &Store, sources: &[String]) -> Result<Vec<SourceTypes>> {
-    let (accounts, empty) = (
-        AllEventTypeStats::read(store, Vec::new()).await?,
-        EventTypeStats::default(),
-    );
-    let account = |source: &String| accounts.by_source.get(source).unwrap_or(&empty);
+    let all_stats = AllEventTypeStats::read(store, Vec::new()).await?;
+    let empty = EventTypeStats::default();
+    let stats = |source: &String| all_stats.by_source.get(source).unwrap_or(&empty);
     let counts: Vec<_> = sources
         .iter()
-        .map(account)
+        .map(stats)
         .flat_map(EventTypeStats::counts)
         .collect();
     let results_cover = (MAX_RESULTS / counts.len().max(1)).clamp(1, MAX_NEWEST);
@@ -132,12 +130,12 @@ pub async fn read_event_types(store: &Store, sources: &[String]) -> Result<Vec<S
         EventTypeRow::new(name, count, &newest)
     };
     let report = |source: &String| {
-        let mut types: Vec<_> = account(source).counts().map(row).collect();
+        let mut types: Vec<_> = stats(source).counts().map(row).collect();
         types.sort_by_key(|row| (row.event_type.is_none(), Reverse(row.received)));
         SourceTypes {
             source: source.clone(),
-            since: account(source).since,
-            is_complete: accounts.is_complete,
+            since: stats(source).since,
+            is_complete: all_stats.is_complete,
             results_cover,
             types,
         }

@@ -1,7 +1,7 @@
-//! Finds events that lose against an older one, because that one was stored before their source named its time zone.
+//! Finds events that lose against an older event, because the older one was stored before the source named its time zone.
 //!
-//! Under `+02:00`, 15:00 in July was stored as 13:00 UTC. Under `Africa/Cairo`, the next event at 15:10 is 12:10 UTC.
-//! Positions never change, so an operator has to repair such an entity.
+//! Example: with `time_offset = "+02:00"`, 15:00 in July was stored as 13:00 UTC. After a change to `Africa/Cairo`, the next event at
+//! 15:10 is stored as 12:10 UTC, and so looks older. Stored positions never change, so an operator has to repair such an entity.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;
@@ -11,7 +11,7 @@ use sekali_db::{Conn, Value};
 use sekali_engine::sources::source::Source;
 use sekali_engine::store::find_event;
 
-/// The range of `seq` before the new events in which an older one is looked for.
+/// How many sequence numbers before the new events are searched for an older event.
 const LOOK_BACK: i64 = 10_000;
 /// The most bodies that one search reads, and the most findings that a source keeps.
 pub(super) const MAX_SHIFTED: usize = 200;
@@ -22,7 +22,7 @@ pub(super) async fn find_shifted(
     source: &Source,
     new: RangeInclusive<i64>,
 ) -> Result<Vec<i64>> {
-    // The position index lacks events that wait for their time. The inner limit keeps the planner on the range of `seq`.
+    // `webhook_positions` lacks events that wait for their time. The inner limit keeps the planner on the range of `seq`.
     const TIMES: &str = "select seq, scope, entity_type, entity_id, occurred_at from \
         (select seq, source, scope, entity_type, entity_id, source_version, occurred_at from webhook_inbox \
         where seq >= ? and seq <= ? order by seq limit ?) i \
@@ -31,6 +31,7 @@ pub(super) async fn find_shifted(
     if !source.time_offset().is_some_and(is_name) {
         return Ok(Vec::new());
     }
+
     let (first, last) = (new.start() - LOOK_BACK, *new.end());
     let values = [
         first.into(),
@@ -47,6 +48,8 @@ pub(super) async fn find_shifted(
         Ok((entity, row.get("occurred_at")?, row.get("seq")?))
     });
     let events: Vec<([String; 3], i64, i64)> = events.await.step("compare the times of events")?;
+
+    // Find the new events that are stored with an earlier time than a previous event of their entity.
     let (mut winners, mut losers) = (HashMap::new(), Vec::new());
     for (entity, at, seq) in events {
         let (winner_at, winner) = winners.entry(entity).or_insert((at, seq));
@@ -56,6 +59,8 @@ pub(super) async fn find_shifted(
             losers.push((seq, at, *winner));
         }
     }
+
+    // Most of those are simply late. Read the winner's time again with the current settings, and see whether it would still win.
     let mut shifted = Vec::new();
     for (seq, at, winner) in losers {
         let winner = find_event(conn, winner).await?;

@@ -1,4 +1,4 @@
-//! Counts the inbox, and stores each source's account in the row of `webhook_fields` that has no event type.
+//! Counts the inbox, and stores each source's statistics in the row of `webhook_fields` that has no event type.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,21 +25,21 @@ const STEP: &str = "count events by their types";
 const CURSOR: &str = "webhook_inbox";
 /// The most events that one transaction counts. A reader counts as many of the newest.
 const BATCH_LEN: i64 = 5_000;
-/// The stored accounts of a busy receiver are always behind, but not by this much.
+/// The stored statistics of a busy receiver always lag behind. If they lag by this much, they count as incomplete.
 const MAX_LAG_MS: i64 = 5 * MINUTE_MS;
-/// With more unfinished events than this, a source gets the benefit of the doubt.
+/// With more unfinished events than this, a source is assumed to have done something.
 const MAX_UNFINISHED: usize = 1_000;
-/// How many of a source's newest events are judged again each time, since a replay may have run them.
-const REJUDGED_LEN: usize = 100;
+/// How many of a source's newest events are checked again each time, since a replay may have run them.
+const RECHECKED_LEN: usize = 100;
 
-/// The accounts of all sources.
+/// The statistics of all sources.
 #[derive(Debug, Default)]
 pub struct AllEventTypeStats {
     pub(crate) by_source: BTreeMap<String, EventTypeStats>,
     pub(crate) dismissed: BTreeMap<String, Dismissals>,
     /// False if many events are not counted yet.
     pub(crate) is_complete: bool,
-    /// The last `seq` that the stored accounts include.
+    /// The last `seq` that the stored statistics include.
     cursor: i64,
 }
 
@@ -51,34 +51,35 @@ struct EventToCount {
     received_at: i64,
     status: Option<Status>,
     has_detail: bool,
-    /// An imported key or object never came here, and a notice is counted by the event that it gives.
+    /// Whether the event is left out of the counts. An imported key or object never arrived as a webhook, and a notice is counted
+    /// through the event that is fetched for it.
     is_imported: bool,
 }
 
-/// An unreadable value starts again.
+/// Parses a stored value. An unreadable one counts as empty, and starts afresh.
 fn parse<T: DeserializeOwned + Default>(json: Option<String>) -> T {
     json.and_then(|json| serde_json::from_str(&json).ok())
         .unwrap_or_default()
 }
 
 impl AllEventTypeStats {
-    /// Reads the accounts. If the database role may not read the stored ones, they have only the newest events.
+    /// Reads the statistics. If the database role may not read the stored ones, they cover only the newest events.
     ///
-    /// Only the sources in `judged` are asked whether their newest events have done something.
-    pub(crate) async fn read(store: &Store, judged: Vec<Arc<Source>>) -> Result<Self> {
+    /// Only the sources in `to_check` are checked for shifted and mismatched events, and for whether any event has done something.
+    pub(crate) async fn read(store: &Store, to_check: Vec<Arc<Source>>) -> Result<Self> {
         let read = |with_stored| {
-            store.read(ReadAccounts {
+            store.read(ReadStats {
                 with_stored,
-                judged: judged.clone(),
+                to_check: to_check.clone(),
             })
         };
         match if_granted(read(true).await)? {
-            Some(accounts) => Ok(accounts),
+            Some(all_stats) => Ok(all_stats),
             None => read(false).await,
         }
     }
 
-    /// Reads accounts and cursor in one statement, so that they match.
+    /// Reads the statistics and their cursor in one statement, so that they match.
     async fn stored(conn: &mut Conn<'_>) -> Result<Self> {
         const STORED: &str = "select c.cursor_seq, f.source, f.account, f.dismissed \
             from (select max(last_id) as cursor_seq from webhook_cursors where name = ?) c \
@@ -101,58 +102,63 @@ impl AllEventTypeStats {
         Ok(stored)
     }
 
-    /// Adds events, and finds out whether each source in `judged` has still never done anything.
+    /// Adds events to the counts. Then checks each source in `to_check` for shifted and mismatched events, and updates `has_acted`.
     async fn count(
         &mut self,
         conn: &mut Conn<'_>,
         events: &[EventToCount],
-        judged: &[Arc<Source>],
+        to_check: &[Arc<Source>],
     ) -> Result<()> {
         for event in events.iter().filter(|event| !event.is_imported) {
-            let account = self.by_source.entry(event.source.clone()).or_default();
-            account.add(&event.event_type, event.seq, event.received_at);
-            // This spares reading the results of a busy source that nothing matches.
-            if !account.has_acted && event.status != Some(Status::IgnoredUnmatched) {
-                account.unfinished.push(event.seq);
+            let stats = self.by_source.entry(event.source.clone()).or_default();
+            stats.add(&event.event_type, event.seq, event.received_at);
+            // An unmatched event has certainly done nothing. Leaving it out saves reading the results of a busy source that nothing matches.
+            if !stats.has_acted && event.status != Some(Status::IgnoredUnmatched) {
+                stats.unfinished.push(event.seq);
             }
         }
+
         let follows_gap = events
             .first()
             .is_some_and(|first| first.seq > self.cursor + 1);
-        for (source, account) in &mut self.by_source {
-            account.trim();
-            let Some(built) = judged.iter().find(|built| *built.id == **source) else {
-                // Nothing judges the events of a source that is no longer configured.
-                account.unfinished.truncate(MAX_UNFINISHED + 1);
+        for (source, stats) in &mut self.by_source {
+            stats.trim();
+            let Some(built) = to_check.iter().find(|built| *built.id == **source) else {
+                // Nothing checks the events of a source that is no longer configured, so keep its list from growing.
+                stats.unfinished.truncate(MAX_UNFINISHED + 1);
                 continue;
             };
-            let own: Vec<_> = events
+
+            let of_source: Vec<_> = events
                 .iter()
                 .filter(|event| event.source == *source)
                 .collect();
-            if let Some((first, last)) = own.first().zip(own.last()) {
-                let shifted = &mut account.shifted;
+            if let Some((first, last)) = of_source.first().zip(of_source.last()) {
+                let shifted = &mut stats.shifted;
                 shifted.extend(find_shifted(conn, built, first.seq..=last.seq).await?);
                 shifted.drain(..shifted.len().saturating_sub(MAX_SHIFTED));
             }
-            let suspects = own
+
+            let candidates = of_source
                 .iter()
                 .filter(|event| event.has_detail || may_run(event.status));
-            account.suspects.extend(suspects.map(|event| event.seq));
-            account
-                .judge_suspects(conn, self.dismissed.get(source))
+            stats.suspects.extend(candidates.map(|event| event.seq));
+            stats
+                .detect_mismatches(conn, self.dismissed.get(source))
                 .await?;
-            if !account.has_acted {
-                account.has_acted = (follows_gap
+
+            if !stats.has_acted {
+                stats.has_acted = (follows_gap
                     && acted_before_pruning(conn, source, self.cursor).await?)
-                    || judge_unfinished(conn, account).await?;
+                    || has_any_acted(conn, stats).await?;
             }
         }
         Ok(())
     }
 }
 
-/// Returns whether events were pruned before they were counted, and the source has moved an entity. Entities are never pruned.
+/// Returns whether events were pruned before they were counted, and some event had updated an entity by then. Entities are never
+/// pruned, so they still show that the source has done something.
 async fn acted_before_pruning(conn: &mut Conn<'_>, source: &str, cursor: i64) -> Result<bool> {
     const MOVED: &str = "select count(*) from (select last_event_id, updated_at from webhook_entities where source = ? limit 1000) e \
         where last_event_id is not null \
@@ -163,10 +169,10 @@ async fn acted_before_pruning(conn: &mut Conn<'_>, source: &str, cursor: i64) ->
     Ok(moved.is_some_and(|entities| entities > 0))
 }
 
-/// Returns whether an unfinished or a recent event has done something. Otherwise keeps those that still may.
-async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut EventTypeStats) -> Result<bool> {
-    let mut seqs = BTreeSet::from_iter(std::mem::take(&mut account.unfinished));
-    seqs.extend(account.newest(REJUDGED_LEN).iter().map(|(seq, _)| *seq));
+/// Returns whether an unfinished or a recent event has done something. If none has, keeps the events that still may.
+async fn has_any_acted(conn: &mut Conn<'_>, stats: &mut EventTypeStats) -> Result<bool> {
+    let mut seqs = BTreeSet::from_iter(std::mem::take(&mut stats.unfinished));
+    seqs.extend(stats.newest(RECHECKED_LEN).iter().map(|(seq, _)| *seq));
     let mut unfinished = Vec::new();
     for seqs in Vec::from_iter(seqs).chunks(RESULTS_LEN) {
         for event in events_by_seq(conn, seqs).await? {
@@ -183,7 +189,7 @@ async fn judge_unfinished(conn: &mut Conn<'_>, account: &mut EventTypeStats) -> 
             return Ok(true);
         }
     }
-    account.unfinished = unfinished;
+    stats.unfinished = unfinished;
     Ok(false)
 }
 
@@ -203,12 +209,12 @@ async fn events_after(conn: &mut Conn<'_>, after: i64) -> Result<Vec<EventToCoun
     .step(STEP)
 }
 
-struct ReadAccounts {
+struct ReadStats {
     with_stored: bool,
-    judged: Vec<Arc<Source>>,
+    to_check: Vec<Arc<Source>>,
 }
 
-impl Transaction for ReadAccounts {
+impl Transaction for ReadStats {
     type Output = AllEventTypeStats;
     const STEP: &'static str = STEP;
 
@@ -219,22 +225,25 @@ impl Transaction for ReadAccounts {
     async fn run(&self, conn: &mut Conn<'_>) -> Result<AllEventTypeStats> {
         const BEFORE_NEWEST: &str =
             "select seq from webhook_inbox where seq > ? order by seq desc limit 1 offset ?";
-        let mut accounts = if self.with_stored {
+        let mut all_stats = if self.with_stored {
             AllEventTypeStats::stored(conn).await?
         } else {
             AllEventTypeStats::default()
         };
-        let values = [accounts.cursor.into(), BATCH_LEN.into()];
+        let values = [all_stats.cursor.into(), BATCH_LEN.into()];
         let skipped: Option<i64> = conn.query_value(BEFORE_NEWEST, &values).await.step(STEP)?;
-        let events = events_after(conn, skipped.unwrap_or(accounts.cursor)).await?;
-        let counted = accounts.by_source.values().flat_map(EventTypeStats::counts);
+        let events = events_after(conn, skipped.unwrap_or(all_stats.cursor)).await?;
+        let counted = all_stats
+            .by_source
+            .values()
+            .flat_map(EventTypeStats::counts);
         let counted_until = counted.map(|(_, count)| count.last_at).max().unwrap_or(0);
-        accounts.is_complete = skipped.is_none()
+        all_stats.is_complete = skipped.is_none()
             || events
                 .first()
                 .is_some_and(|next| next.received_at - counted_until < MAX_LAG_MS);
-        accounts.count(conn, &events, &self.judged).await?;
-        Ok(accounts)
+        all_stats.count(conn, &events, &self.to_check).await?;
+        Ok(all_stats)
     }
 }
 
@@ -246,7 +255,7 @@ pub async fn count_event_types(store: &Store, sources: &Sources) -> Result<()> {
 struct TypeWatcher(Sources);
 
 impl Watcher for TypeWatcher {
-    /// Each source whose account has changed, with that account as JSON.
+    /// Each source whose statistics have changed, with the statistics as JSON.
     type Changes = Vec<(String, String)>;
     const STEP: &'static str = STEP;
 
@@ -255,7 +264,7 @@ impl Watcher for TypeWatcher {
     }
 
     async fn save(conn: &mut Conn<'_>, changed: &Self::Changes) -> Result<()> {
-        write(conn, &ACCOUNT, changed).await
+        write(conn, &STATS, changed).await
     }
 }
 
@@ -266,12 +275,14 @@ impl Transaction for ReadEventsToCount {
     const STEP: &'static str = STEP;
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
-        let mut accounts = AllEventTypeStats::stored(conn).await?;
-        let events = events_after(conn, accounts.cursor).await?;
+        let mut all_stats = AllEventTypeStats::stored(conn).await?;
+        let events = events_after(conn, all_stats.cursor).await?;
         if events.is_empty() {
             return Ok(None);
         }
-        // An event with a lower `seq` than a young one may not have committed yet. A time far ahead is a wrong clock.
+
+        // Count only events that have settled, because an event with a lower `seq` than a recent one may not have committed yet.
+        // A time far in the future comes from a wrong clock, and counts as settled too.
         let now_ms = conn.now_ms().await.step(STEP)?;
         let is_settled = |event: &&EventToCount| {
             (now_ms - event.received_at).abs() >= millis(TrafficRecorder::SETTLE_TIME)
@@ -280,21 +291,23 @@ impl Transaction for ReadEventsToCount {
         let Some(last) = settled.last() else {
             return Ok(None);
         };
-        let before = accounts.by_source.clone();
+
+        let before = all_stats.by_source.clone();
         let ids: BTreeSet<_> = settled.iter().map(|event| &event.source).collect();
         let sources: Vec<_> = ids
             .into_iter()
             .filter_map(|id| self.0.get(id).cloned())
             .collect();
-        accounts.count(conn, settled, &sources).await?;
-        let changed = accounts
+        all_stats.count(conn, settled, &sources).await?;
+
+        let changed = all_stats
             .by_source
             .into_iter()
-            .filter(|(source, account)| before.get(source) != Some(account))
-            .map(|(source, account)| (source, serde_json::json!(account).to_string()));
+            .filter(|(source, stats)| before.get(source) != Some(stats))
+            .map(|(source, stats)| (source, serde_json::json!(stats).to_string()));
         Ok(Some(WatchBatch {
             cursor: CURSOR,
-            from: accounts.cursor,
+            from: all_stats.cursor,
             to: last.seq,
             has_more: settled.len() as i64 == BATCH_LEN,
             changes: changed.collect(),
@@ -322,7 +335,7 @@ macro_rules! write_column {
     };
 }
 
-static ACCOUNT: Insert = write_column!("account");
+static STATS: Insert = write_column!("account");
 static DISMISSED: Insert = write_column!("dismissed");
 
 /// Writes one column of the rows of these sources.
@@ -347,7 +360,7 @@ async fn write(
         .map(drop)
 }
 
-/// Reads what operators have accepted, by source.
+/// Reads what operators have dismissed, by source.
 pub struct ReadDismissed;
 
 impl Transaction for ReadDismissed {
@@ -359,7 +372,7 @@ impl Transaction for ReadDismissed {
     }
 }
 
-/// Accepts these causes of a source's problems, and the ones that were dismissed before.
+/// Dismisses these causes of a source's problems, in addition to those that were dismissed before.
 pub struct DismissCauses {
     /// The id of the source.
     pub source: String,

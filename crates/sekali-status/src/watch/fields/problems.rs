@@ -103,7 +103,7 @@ pub enum FieldFault {
 pub struct DismissFields {
     /// The id of the source.
     pub source: String,
-    /// Which of its fields are accepted.
+    /// The fault to accept.
     pub fault: FieldFault,
 }
 

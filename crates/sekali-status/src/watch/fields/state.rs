@@ -1,11 +1,11 @@
-//! Decides from sampled events whether a field has vanished or changed its shape. No I/O.
+//! Decides from sampled events whether a field has vanished or changed its shape. It does no I/O.
 
 use sekali_engine::sources::effect::ValueShape;
 use serde::{Deserialize, Serialize};
 
 /// A field is steady if this many events in a row agree about it.
 pub(super) const MIN_STEADY: u32 = 20;
-/// Such a field is a problem once this many events in a row differ.
+/// A steady field is a problem once this many events in a row differ.
 const MIN_DIFFERENT: u32 = 5;
 
 /// What the sampled events of one type have shown about a field.
@@ -22,7 +22,7 @@ impl FieldState {
         shape: None,
     };
 
-    /// Takes one more event into account.
+    /// Updates the state with one more event.
     pub(super) fn observe(
         &mut self,
         is_present: bool,
@@ -61,7 +61,7 @@ impl FieldState {
         }
     }
 
-    /// Accepts the field's shape, if it has changed. It is then learned like a first one.
+    /// Accepts the field's shape, if it has changed. The shape is then learned from scratch.
     pub(super) fn dismiss_change(&mut self) {
         if self.change().is_some() {
             self.shape = None;
@@ -69,7 +69,7 @@ impl FieldState {
     }
 }
 
-/// Whether events have a field. The serialized names are stored, and older nodes can read no further variant.
+/// Whether events have a field. It is stored as JSON, and older nodes could not read an additional variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum FieldPresence {
@@ -155,7 +155,8 @@ impl ShapeState {
                 shape: seen,
                 events: 1,
             },
-            // While a sender rolls out a change, both shapes arrive. The end of that must still alert.
+            // The old shape is back before the change became a problem. While a sender rolls out a change, both shapes arrive. So the
+            // field counts as steady right away, and the end of the rollout still raises an alert.
             Differs { .. } => Steady {
                 shape: seen,
                 events: MIN_STEADY,

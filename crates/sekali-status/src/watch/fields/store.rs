@@ -15,7 +15,7 @@ pub(super) type TypeKey = (String, String);
 /// The fields of one event type, by their configured paths.
 pub(super) type FieldStates = BTreeMap<String, FieldState>;
 
-/// Reads the fields of a row. An unreadable column is learned again.
+/// Parses the fields of a row. An unreadable column counts as empty, and is learned again.
 ///
 /// Shapes have their own column, because older nodes rewrite `states` with only what they know.
 fn parse(row: &NamedRow<'_>) -> Result<FieldStates, DbError> {
@@ -54,7 +54,7 @@ pub(super) struct FieldProgress {
     pub(super) alerting: BTreeMap<TypeKey, FieldStates>,
 }
 
-/// Uses one statement, since idle nodes run it too.
+/// Reads the [`FieldProgress`]. It uses only one statement, since idle nodes run it too.
 pub(super) struct ReadFieldProgress;
 
 impl Transaction for ReadFieldProgress {
@@ -173,6 +173,7 @@ pub(super) async fn save(
             )
         })
         .collect();
+
     let mut rows = ValueRows::with_capacity(6, texts.len());
     for (((source, event_type), fields), (states, shapes)) in changed.iter().zip(&texts) {
         let key = [Value::Text(source), Value::Text(event_type)];
@@ -195,6 +196,7 @@ pub(super) async fn save(
             );
         }
     }
+
     conn.change(BulkWrite::insert(&STATES, rows))
         .await
         .step(STEP)

@@ -22,7 +22,7 @@ pub struct TrafficRecorder {
 }
 
 impl TrafficRecorder {
-    /// Ids do not commit in order. After this time, all that are lower than a visible one have committed or failed.
+    /// Ids do not commit in order. This long after an id became visible, all lower ids have committed or failed.
     pub const SETTLE_TIME: Duration = Duration::from_secs(10);
 
     /// Sums up the rows that an earlier call saw, once they have settled. Returns how many are left.
@@ -122,7 +122,7 @@ impl Transaction for ReadTrafficBatch {
     }
 }
 
-/// Adds counts and deletes old buckets. Age is measured from a series' newest bucket, so a silent source keeps its past.
+/// Adds counts and deletes old buckets. Age is measured from the newest bucket of a series, so a silent source keeps its history.
 struct AddCounts(Vec<MinuteCount>);
 
 static BUCKETS: Insert = Insert::new(
@@ -153,6 +153,7 @@ impl Transaction for AddCounts {
         for (series, subject, bucket) in &self.0 {
             after.add(*series, subject, *bucket);
         }
+
         let now = conn.now_ms().await.step(STEP)?;
         let mut rows = ValueRows::with_capacity(7, self.0.len());
         for (key @ (series, subject, span_ms), buckets) in &after.series {
@@ -162,6 +163,7 @@ impl Transaction for AddCounts {
                 Value::Text(subject),
                 (*span_ms).into(),
             ];
+
             let kept_ms = if *span_ms == HOUR_MS {
                 8 * 24 * HOUR_MS
             } else {
@@ -177,6 +179,7 @@ impl Transaction for AddCounts {
                     .await
                     .step(STEP)?;
             }
+
             for (start, bucket) in buckets.range(oldest..) {
                 if stored.and_then(|stored| stored.get(start)) != Some(bucket) {
                     rows.push_both(
@@ -186,6 +189,7 @@ impl Transaction for AddCounts {
                 }
             }
         }
+
         conn.change(BulkWrite::insert(&BUCKETS, rows))
             .await
             .step(STEP)
