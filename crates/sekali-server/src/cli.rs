@@ -175,6 +175,7 @@ pub(crate) fn main() -> ExitCode {
     let is_trial = parsed
         .as_ref()
         .is_ok_and(|cli| matches!(cli.command, Command::Test(_) | Command::Storm(_)));
+
     let result = match parsed {
         Ok(cli) => execute(cli.command),
         Err(usage) if usage.use_stderr() => usage.exit(),
@@ -183,9 +184,10 @@ pub(crate) fn main() -> ExitCode {
             Ok(DONE)
         }
     };
+
     match result.and_then(|code| output::check().map(|()| code)) {
         Ok(code) => ExitCode::from(code),
-        // For these commands, 1 means that they found a fault.
+        // For `test` and `storm`, exit code 1 means that they found a fault, so an error needs another code.
         Err(error) if is_trial => {
             output::error(&error);
             ExitCode::from(trial::COULD_NOT_RUN)
@@ -251,26 +253,30 @@ async fn serve(file: ConfigArgs, role: Role) -> anyhow::Result<u8> {
     role.check(&config)?;
     let _log = sekali_node::telemetry::start_logs(&config.log)?;
     log_env_file(&config);
+
     let shutdown_signal = run::shutdown_signal()?;
     let reload = Some(run::Reload::new(move || file.reload())?);
+
     // Open the database before binding: "already served" is a more useful error than "address in use".
     let mut shutdown_signal = std::pin::pin!(shutdown_signal);
     let store = tokio::select! {
         store = run::migrate_store(&config, true) => store?,
         () = &mut shutdown_signal => return Ok(DONE),
     };
+
     let listeners = run::Listeners::bind(&config, role).await?;
-    let orders = run::Signals {
+    let signals = run::Signals {
         stop: shutdown_signal,
         reload,
     };
-    run::run(config, role, store, listeners, orders).await?;
+    run::run(config, role, store, listeners, signals).await?;
     Ok(DONE)
 }
 
 /// Prints an error with its causes and returns its exit code.
 fn report_error(error: &anyhow::Error) -> ExitCode {
     output::error(error);
+
     if error
         .downcast_ref()
         .is_some_and(sekali_db::error::Error::is_forbidden)
@@ -279,6 +285,7 @@ fn report_error(error: &anyhow::Error) -> ExitCode {
             "  hint: the database role in store.url lacks a privilege; use the role that owns the tables",
         );
     }
+
     let code = match error.downcast_ref::<sekali_db::error::Error>() {
         Some(sekali_db::error::Error::NotFound { .. }) => 3,
         Some(sekali_db::error::Error::Conflict { .. }) => 4,

@@ -5,7 +5,7 @@
 
 mod cli;
 
-/// The system allocator took a tenth of the time of a delivery.
+/// With the system allocator, allocating takes a tenth of the time of a delivery.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -17,7 +17,7 @@ fn main() -> std::process::ExitCode {
     cli::main()
 }
 
-/// Lets a test see a problem reported without waiting half a minute for it.
+/// Shortens the server's timings by the factor in `SEKALI_TEST_SPEED`, so that a test need not wait half a minute to see a problem.
 fn speed_up_for_tests() {
     if let Some(factor) = sekali_node::config::environment("SEKALI_TEST_SPEED") {
         let factor = factor

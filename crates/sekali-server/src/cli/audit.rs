@@ -1,4 +1,4 @@
-//! Names the user of a command for the audit log, and tells them if the command is missing from it.
+//! Identifies the user of a command for the audit log, and prints a note if the command could not be logged.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +8,7 @@ use sekali_model::error::chain;
 use sekali_node::config::environment;
 use sekali_terminal::output;
 
-/// Whether the database role was refused an entry. A command may write many, and says so once.
+/// Whether the database refused an audit entry for lack of a privilege. A command may write many entries, but prints one note.
 static WAS_REFUSED: AtomicBool = AtomicBool::new(false);
 
 /// Returns the user who runs this command, by login name or else by user id.
@@ -21,7 +21,9 @@ pub(super) fn actor() -> Actor {
     Actor::command_line(login, || WAS_REFUSED.store(true, Ordering::Relaxed))
 }
 
-/// Records work that has no single transaction. A failure is only a note: a full disk must not keep `prune` from running.
+/// Writes an audit entry for work that does not run in a single transaction.
+///
+/// A failure only prints a note, because a full disk must not keep `prune` from running.
 pub(super) async fn record(store: &Store, action: &'static str, subject: &str) {
     if let Err(error) = actor().record(store, action, subject).await {
         note_missing(&chain(&error));
@@ -34,7 +36,7 @@ pub(super) fn note_missing(cause: &str) {
     ));
 }
 
-/// Prints a note if an entry was refused.
+/// Prints a note if the database refused an audit entry.
 pub(super) fn note_refusal() {
     if WAS_REFUSED.load(Ordering::Relaxed) {
         note_missing("the database role needs the insert privilege on webhook_audit");

@@ -49,6 +49,7 @@ impl RestoreArgs {
     pub(crate) fn run(self) -> anyhow::Result<u8> {
         let database = sqlite_file(&self.config, "pg_restore or mysql")?;
         let (backup, kept) = sekali_db::restore(&database, &self.from)?;
+
         output::line(&format!(
             "restored {} from {}: {}",
             database.display(),
@@ -58,15 +59,18 @@ impl RestoreArgs {
         if let Some(kept) = kept {
             output::line(&format!("the replaced files are in {}", kept.display()));
         }
+
         if let Some(Migration { from, to }) = backup.migration {
             output::note(&format!(
                 "warning: the backup has schema {from}, and the next command of this version will migrate it to {to}, even `sekali status`. \
                  To roll back, use only the earlier version from now on"
             ));
         }
+
+        // Suggest a time shortly before the backup's newest event: rounded down to the minute, and one minute earlier.
         let since = backup.last_event_at.map_or_else(
             || "TIME".to_owned(),
-            |at| time(at / 60_000 * 60_000 - 60_000),
+            |time_ms| time(time_ms / 60_000 * 60_000 - 60_000),
         );
         output::lines(&format!(
             "next:\n  sekali token list            # tokens that were revoked since the backup work again\n  \

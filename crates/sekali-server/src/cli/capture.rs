@@ -19,6 +19,7 @@ pub(super) fn parse(text: &[u8]) -> anyhow::Result<CapturedRequest> {
     if let Ok(json) = serde_json::from_slice::<Value>(text) {
         return from_json(&json);
     }
+
     let is_curl = text
         .split(|byte| *byte == b'\n')
         .any(|line| line.starts_with(b"> "));
@@ -69,6 +70,8 @@ fn from_fields(request: &Value, headers: &Value, body: Bytes) -> anyhow::Result<
         headers: HeaderMap::new(),
         body,
     };
+
+    // Headers are an object, a list of `{ "name": …, "value": … }` as in HAR, or a list of `[name, value]`.
     match headers {
         Value::Object(pairs) => {
             for (name, value) in pairs {
@@ -105,18 +108,20 @@ fn from_curl(text: &[u8]) -> anyhow::Result<CapturedRequest> {
 
 /// Parses a raw HTTP request. Does not detect a truncated body.
 fn from_raw(text: &[u8]) -> anyhow::Result<CapturedRequest> {
+    // The headers end at the first empty line, with either kind of line ending.
     let ends = [&b"\r\n\r\n"[..], b"\n\n"];
     let find = |end: &&[u8]| {
         let at = text.windows(end.len()).position(|part| part == *end)?;
         Some((at, at + end.len()))
     };
-    let (end, start) = ends
+    let (head_end, body_start) = ends
         .iter()
         .filter_map(find)
         .min()
         .unwrap_or((text.len(), text.len()));
-    let lines = String::from_utf8_lossy(&text[..end]).into_owned();
-    parse_head(lines.lines(), Bytes::copy_from_slice(&text[start..]))
+
+    let lines = String::from_utf8_lossy(&text[..head_end]).into_owned();
+    parse_head(lines.lines(), Bytes::copy_from_slice(&text[body_start..]))
 }
 
 fn parse_head<'l>(
@@ -129,6 +134,7 @@ fn parse_head<'l>(
     let Some(url) = url else {
         bail!("the first line must be a request line, such as POST /hooks/stripe HTTP/1.1");
     };
+
     let mut captured = CapturedRequest {
         method: method
             .parse()
@@ -137,6 +143,7 @@ fn parse_head<'l>(
         headers: HeaderMap::new(),
         body,
     };
+
     for line in lines.filter(|line| !line.is_empty()) {
         let (name, value) = line
             .split_once(':')

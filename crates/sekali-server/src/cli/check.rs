@@ -84,6 +84,8 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         .providers(&sources)
         .try_for_each(|provider| provider.check())?;
     check_server(&config, report).await?;
+
+    // `check` must change nothing, so a temporary database takes the place of a SQLite file that does not exist yet.
     let database = config.database()?;
     let scratch =
         tempfile::tempdir().context("could not create a folder for the temporary database")?;
@@ -98,24 +100,28 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
         run::open_store_unmigrated(&config).await?
     };
     report.warn(store.warnings().to_vec());
+
     let retired = check_retired(&store, &sources, &destinations, &config.retired).await;
     // Ignore other errors: a database that still needs migrating cannot run this query.
     if let Err(error @ Error::Config { .. }) = retired {
         return Err(config.placed(error).into());
     }
-    // The setup SQL has already run in the temporary database.
+
+    // A temporary database has already run the setup SQL when it was migrated.
     let setup = config.setup()?.filter(|_| !is_new);
     let warnings = check_effects(&config, &store, &sources, setup, report).await?;
     report.warn(warnings);
-    // A database that still needs migrating cannot run every search.
-    let found = search_database(WarningCommand::Check, &store, &sources).await;
+
+    // Failed searches are ignored, because a database that still needs migrating cannot run them all.
+    let searches = search_database(WarningCommand::Check, &store, &sources).await;
     report.warn(
-        found
+        searches
             .into_iter()
             .flatten()
             .map(|found| found.warning)
             .collect(),
     );
+
     for source in sources.iter() {
         describe_source(source, report);
         if config.public_url()?.is_none() && source.public_url.is_none() && source.signs_url() {
@@ -132,6 +138,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
             "destination {id}: configured (connection not tested)"
         ));
     }
+
     report.warn(config.warnings(&sources, WarningCommand::Check));
     if let Some(max_packet) = store.max_packet() {
         report.warn(config.oversized_bodies(&sources, max_packet));
@@ -141,6 +148,7 @@ async fn validate(args: &CheckArgs, report: &mut CheckReport) -> anyhow::Result<
     if config.lock.is_some() {
         report.line("lock in Redis: configured; a Redis outage never fails a delivery");
     }
+
     if let Some(edition) = args.edition {
         report.edition(edition, &config.edition_changes(edition, &sources));
     }
@@ -175,7 +183,12 @@ impl CheckReport {
             .iter()
             .map(|warning| {
                 let accepted = self.check.accepts(warning);
-                json!({ "code": warning.code, "message": warning.message, "effect": warning.effect, "accepted": accepted })
+                json!({
+                    "code": warning.code,
+                    "message": warning.message,
+                    "effect": warning.effect,
+                    "accepted": accepted,
+                })
             })
             .collect();
         let error = error.map(|error| format!("{error:#}"));
@@ -215,6 +228,7 @@ impl CheckReport {
         }
     }
 
+    /// Enforces `--strict`: fails if the file has a guess, or a warning of a strict kind that `check.accept` does not list.
     fn require_accepted(&self, strict: StrictLevel, edition: Edition) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.shown
@@ -222,6 +236,7 @@ impl CheckReport {
                 .all(|warning| warning.code != WarningCode::Guess),
             "--strict allows no guesses; check each line that begins with `{GUESS_MARK}`, and then delete it"
         );
+
         let codes: BTreeSet<String> = self
             .shown
             .iter()
@@ -238,7 +253,7 @@ impl CheckReport {
     }
 }
 
-/// Checks whatever else would keep `serve` from starting.
+/// Checks the remaining settings that would keep `serve` from starting, and notes addresses that are in use.
 async fn check_server(config: &Config, report: &mut CheckReport) -> anyhow::Result<()> {
     telemetry::log_filter(&config.log)?;
     // Validates only the settings. An unreachable Redis is not an error.
@@ -252,9 +267,11 @@ async fn check_server(config: &Config, report: &mut CheckReport) -> anyhow::Resu
         .as_ref()
         .map(|trace| trace.headers(config))
         .transpose()?;
+
     config.receiver(None)?;
     config.pull_tokens()?;
     config.tls()?;
+
     for address in run::Listeners::in_use(config).await? {
         report.line(&format!(
             "{address} is in use; unless this receiver is already running there, `serve` will not start"
@@ -275,6 +292,7 @@ async fn check_effects(
         let checks = sources.iter().flat_map(|source| source.checks());
         CheckAll::new(store.database(), setup, checks.collect())
     };
+
     let has_setup = setup.is_some();
     let all = checks(setup.map(|sql| Setup { sql }));
     let mut tries_setup = all.tries_setup();
@@ -285,11 +303,14 @@ async fn check_effects(
         tries_setup = false;
         checked = store.write(checks(None).with_codes()).await;
     }
+
+    // If the check failed while a table is locked, the lock is the more useful thing to report.
     if let Err(error @ Error::Store { .. }) = &checked
         && let Ok(Some(lock)) = find_table_lock(store, sources).await
     {
         anyhow::bail!("{lock}, so check again later: {}", chain(error));
     }
+
     let warnings = match checked.map_err(|error| config.placed(error)) {
         Err(
             error @ Error::Store {
@@ -305,6 +326,8 @@ async fn check_effects(
         }
         checked => checked?,
     };
+
+    // The check returns one list of warnings for each effect, in the order of the effects. Label each with its effect and source.
     let named = sources
         .iter()
         .flat_map(|source| {

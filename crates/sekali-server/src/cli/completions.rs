@@ -28,7 +28,8 @@ impl CompletionsArgs {
             command =
                 with_possible_values(command, "destination", &destinations.collect::<Vec<_>>());
         }
-        // The generator panics if a write fails.
+
+        // Generate into a buffer, because the generator panics if a write fails.
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut command, "sekali", &mut script);
         output::write(|out| out.write_all(&script));

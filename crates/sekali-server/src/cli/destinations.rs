@@ -75,13 +75,13 @@ struct DestinationLine {
     oldest_at: Option<i64>,
     paused_at: Option<i64>,
     reason: Option<String>,
-    /// Since when it has taken no message. The relay then pauses it by itself, between single tries.
+    /// Since when the destination has accepted no message. The relay then pauses delivery, except for single tries.
     unavailable_since: Option<i64>,
-    /// Why it has taken none, if that is known.
+    /// Why the destination accepts no message, if that is known.
     cause: Option<String>,
 }
 
-/// What operators and the config file have set.
+/// A destination's state as operators and the config file have set it, regardless of whether it is reachable.
 #[derive(Clone, Copy, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum DestinationSwitches {
@@ -107,18 +107,23 @@ impl ListDestinationsArgs {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
         let health = Health::read_all(&store, &config.health()).await?;
-        let (depth, paused) = (&health.facts.depth.destinations, &health.facts.paused);
+        let depths = &health.facts.depth.destinations;
+        let pauses = &health.facts.paused;
+
+        // A destination that is not in the config file is listed too, if it still has messages or is paused.
         let ids: BTreeSet<&str> = config
             .destination
             .iter()
             .map(|destination| destination.id.as_str())
-            .chain(depth.keys().map(String::as_str))
-            .chain(paused.iter().map(|row| row.id.as_str()))
+            .chain(depths.keys().map(String::as_str))
+            .chain(pauses.iter().map(|row| row.id.as_str()))
             .collect();
+
         let rows: Vec<DestinationLine> = ids
             .into_iter()
             .map(|id| {
-                let (depth, paused) = (depth.get(id), paused.iter().find(|row| row.id == id));
+                let depth = depths.get(id);
+                let paused = pauses.iter().find(|row| row.id == id);
                 DestinationLine {
                     id: id.to_owned(),
                     state: match paused {
@@ -136,18 +141,22 @@ impl ListDestinationsArgs {
                 }
             })
             .collect();
+
         if self.json {
             output::json(&rows)?;
             return Ok(DONE);
         }
+
         let now_ms = Clock::System.now_ms();
         let cells = rows.iter().map(|row| {
-            let age = row.oldest_at.map(|at| (now_ms - at).max(0) / 1000);
+            let age_secs = row
+                .oldest_at
+                .map(|oldest_ms| (now_ms - oldest_ms).max(0) / 1000);
             vec![
                 row.id.clone(),
                 row.state_text().to_owned(),
                 row.pending.to_string(),
-                or_dash(age.map(|seconds| format!("{seconds} s"))),
+                or_dash(age_secs.map(|seconds| format!("{seconds} s"))),
                 row.dead_letters.to_string(),
                 or_dash(row.paused_at.map(time)),
                 or_dash(row.reason.as_ref().or(row.cause.as_ref())),
@@ -177,8 +186,10 @@ fn is_configured(config: &Config, id: &str) -> bool {
 }
 
 fn not_configured(id: &str) -> Error {
-    let (what, name) = ("destination", id.to_owned());
-    Error::NotFound { what, name }
+    Error::NotFound {
+        what: "destination",
+        name: id.to_owned(),
+    }
 }
 
 #[derive(Debug, Args)]
@@ -199,6 +210,7 @@ impl PauseArgs {
         if !is_configured(&config, &self.id) {
             return Err(not_configured(&self.id).into());
         }
+
         let store = run::open_store(&config).await?;
         let actor = audit::actor().with_reason(self.because);
         actions::pause_destination(&store, &actor, &self.id).await?;
@@ -244,6 +256,7 @@ impl TestDestinationArgs {
             .iter()
             .find(|known| *known.id == self.id)
             .ok_or_else(|| not_configured(&self.id))?;
+
         let delivery = TestDelivery::send(destination).await?;
         output::line(&delivery.sentence(&self.id));
         if let Some(handlers) = delivery
@@ -251,13 +264,16 @@ impl TestDestinationArgs {
             .as_ref()
             .and_then(|report| report.handlers.as_ref())
         {
-            let names = BTreeSet::from_iter(handlers.iter().map(|one| &*one.name));
-            let names = (!names.is_empty()).then(|| Vec::from_iter(names).join(", "));
-            output::line(&format!(
-                "its handlers: {}",
-                names.as_deref().unwrap_or("none")
-            ));
+            let names = BTreeSet::from_iter(handlers.iter().map(|handler| &*handler.name));
+            let names = if names.is_empty() {
+                "none".to_owned()
+            } else {
+                Vec::from_iter(names).join(", ")
+            };
+            output::line(&format!("its handlers: {names}"));
         }
+
+        // The test itself needs no database, so a database that is down only causes a note.
         match tokio::time::timeout(AUDIT_TIMEOUT, run::open_store(&config)).await {
             Ok(Ok(store)) => {
                 audit::record(&store, "destination.test", &self.id).await;
@@ -292,14 +308,17 @@ pub(crate) struct DismissDestinationArgs {
 impl DismissDestinationArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
-        let applications = config.applications().into_iter().map(|one| one.id);
-        let applications: Vec<_> = applications
+        let applications: Vec<_> = config
+            .applications()
+            .into_iter()
+            .map(|application| application.id)
             .filter(|id| id.destination == self.id)
             .collect();
         if applications.is_empty() {
             let (what, name) = ("destination with handlers", self.id);
             return Err(Error::NotFound { what, name }.into());
         }
+
         let store = run::open_store(&config).await?;
         let subject = format!("{} of {}", self.names.join(", "), self.id);
         let change = DismissHandlers {

@@ -1,7 +1,8 @@
 //! `sekali doctor`: checks the receiver's environment and suggests a fix for each problem.
 //!
 //! While `check` validates the configuration, `doctor` probes what it refers to. It tests the database's clock and a
-//! write, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the public URL.
+//! write, free disk space, connections to destinations and Redis, the handlers of applications, and whether Sekali answers at the
+//! public URL.
 
 use std::convert::identity;
 use std::sync::Arc;
@@ -107,6 +108,7 @@ pub(crate) async fn doctor(config: &ConfigArgs, is_json: bool) -> anyhow::Result
             output::line(&format!("         {remedy}"));
         }
     };
+
     let result = run_checks(config, report).await;
     if is_json {
         let error = result.as_ref().err().map(|error| format!("{error:#}"));
@@ -136,7 +138,7 @@ async fn run_checks(
     let mut tests = TestResults::run(&config, &sources).await;
     match run::open_store(&config).await {
         Ok(store) => {
-            // The verdict below then has the handlers of today.
+            // Record the handlers first, so that the verdict below is based on what the applications have just listed.
             tests
                 .record_listings(&store)
                 .await
@@ -209,7 +211,9 @@ fn check_signature(source: &Source) -> DoctorFinding {
             remedy,
         );
     };
-    let (body, now_ms) = (Bytes::from_static(b"{}"), Clock::System.now_ms());
+
+    let body = Bytes::from_static(b"{}");
+    let now_ms = Clock::System.now_ms();
     let request = sekali_verify::Outgoing::post("https://localhost/", HeaderMap::new(), body);
     let Ok(signed) = verifier.sign_request(request, now_ms) else {
         // Only the sender has the signing key, or the scheme signs fields that this body lacks.
@@ -217,6 +221,7 @@ fn check_signature(source: &Source) -> DoctorFinding {
             "source {id}: keys are configured, but only a real request from the sender can test them"
         ));
     };
+
     match source.verify(&signed.request(), now_ms, &NoDocuments) {
         Ok(_) => passed(format!(
             "source {id} accepts a request signed with its secret"
@@ -272,6 +277,7 @@ async fn check_database(
             remedy,
         )];
     }
+
     let mut findings = vec![passed(format!(
         "the database {} accepts writes",
         store.database()
@@ -298,7 +304,7 @@ async fn check_database(
     match Health::read_all(store, &config.health()).await {
         Ok(health) => {
             if health.has(ProblemKind::StoreUnavailable, ALERTS) {
-                // The one small write of this command proves nothing then.
+                // One small write does not disprove this problem, so drop the finding "accepts writes".
                 findings.remove(0);
             }
             findings.extend(verdict_findings(&health, tests));
@@ -320,7 +326,8 @@ async fn check_database(
         Ok(warnings) => findings.extend(warnings.into_iter().map(database_finding)),
         Err(error) => findings.push(warned(
             format!("could not read the database's settings: {}", chain(&error)),
-            "allow the database role to read them, or compare them with docs/reference/databases.md yourself",
+            "allow the database role to read them, or compare them with \
+                 docs/reference/databases.md yourself",
         )),
     }
     findings
@@ -332,16 +339,15 @@ fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> 
         problems, notes, ..
     } = health.verdict();
     let running = health.facts.nodes.running().count();
-    let mut findings = Vec::from_iter(
-        (running > 0).then(|| passed(format!("{} running", counted(running, "node")))),
-    );
-    findings.extend(
-        health
-            .facts
-            .stalls
-            .is_empty()
-            .then(|| passed("no source is stalled".to_owned())),
-    );
+
+    let mut findings = Vec::new();
+    if running > 0 {
+        findings.push(passed(format!("{} running", counted(running, "node"))));
+    }
+    if health.facts.stalls.is_empty() {
+        findings.push(passed("no source is stalled".to_owned()));
+    }
+
     for problem in problems {
         let is_error = match problem.level {
             health::DoctorLevel::OwnCheck => continue,
@@ -350,6 +356,7 @@ fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> 
             health::DoctorLevel::Error => true,
         };
         let problem = tests.update(problem);
+
         let text = match problem.error {
             None => problem.text,
             Some(items) if problem.kind.spec().error_lists_items => {
@@ -360,6 +367,7 @@ fn verdict_findings(health: &Health, tests: &TestResults) -> Vec<DoctorFinding> 
         let finding = if is_error { failed } else { warned };
         findings.push(finding(text, &problem.detail.unwrap_or_default()));
     }
+
     findings.extend(
         notes
             .into_iter()
@@ -464,25 +472,32 @@ async fn check_public_url(source: &Source, url: &str) -> DoctorFinding {
         Ok(target) => target,
         Err(error) => return failed(format!("{url}: {error:#}"), REMEDY),
     };
+
+    // The probe must not be stored as an event. A signed source rejects it for its missing signature.
     let mut headers = HeaderMap::new();
     if !source.is_signed() {
-        // This source would store the probe as an event. But it refuses a compressed body without reading it.
+        // An unsigned source would store the probe, but it refuses a compressed body without reading it.
         headers.insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
     }
+
     let requests = std::iter::once(Ok(SignedRequest {
         headers,
         body: Bytes::from_static(b"{}"),
         path: None,
         kind: "asked",
     }));
+
     let rate = SendRate {
         concurrency: 1,
         per_second: None,
     };
-    let (bar, mut replies) = (progress(Some(0)), Vec::<SendReply>::new());
+    let bar = progress(Some(0));
+    let mut replies = Vec::<SendReply>::new();
     let probe = send(&target, requests, identity, rate, &bar, &mut replies);
     // Any failure leaves `replies` empty.
     let _ = tokio::time::timeout(PROBE_TIMEOUT, probe).await;
+
+    // Only Sekali's replies name an outcome. Those of another server have "-".
     match replies.pop() {
         Some(reply) if reply.status.is_some() && reply.outcome != "-" => {
             passed(format!("source {} is reachable at {url}", source.id))

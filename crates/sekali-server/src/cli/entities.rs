@@ -184,10 +184,12 @@ impl ListEntitiesArgs {
         };
         let limit = list.limit;
         let entities = store.read(list).await?;
+
         if self.json {
             output::json(&entities)?;
             return Ok(DONE);
         }
+
         let row = |entity: &EntityRow| {
             vec![
                 entity.entity_type.clone(),
@@ -209,6 +211,7 @@ impl ListEntitiesArgs {
             "",
         ];
         output::table(&head, entities.iter().map(row).collect());
+
         if let Some(last) = entities.last()
             && entities.len() == limit
         {
@@ -222,7 +225,7 @@ impl ListEntitiesArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ShowEntityArgs {
     #[command(flatten)]
-    one: EntityArgs,
+    entity: EntityArgs,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -230,18 +233,22 @@ pub(crate) struct ShowEntityArgs {
 
 impl ShowEntityArgs {
     async fn run(self) -> anyhow::Result<u8> {
-        let config = self.one.config.load_for_source(Some(&self.one.source))?;
+        let config = self
+            .entity
+            .config
+            .load_for_source(Some(&self.entity.source))?;
         let store = run::open_store(&config).await?;
-        let key = self.one.key(&store).await?;
+        let key = self.entity.key(&store).await?;
         let shown = store.read(ShowEntity { entity: key }).await;
         let mut entity = match shown {
             Err(Error::NotFound { .. }) => {
-                let types = self.one.types(&store).await?;
-                return Err(not_found(self.one.id(), &types));
+                let types = self.entity.types(&store).await?;
+                return Err(not_found(self.entity.id(), &types));
             }
             shown => shown?,
         };
         redact_rows(&mut entity.events, &store, config.private()).await?;
+
         if self.json {
             output::json(&entity)?
         } else {
@@ -266,6 +273,7 @@ pub(super) fn print_entity(entity: &EntityHistory) {
             or_dash(occurred_at.map(time_ns))
         ),
     };
+
     output::line(&format!(
         "  position    {position}{}",
         if entity.deleted { ", deleted" } else { "" }
@@ -280,6 +288,7 @@ pub(super) fn print_entity(entity: &EntityHistory) {
             gap.from, gap.to
         ));
     }
+
     let rows = entity.events.iter().map(|event| {
         vec![
             or_dash(event.source_version),
@@ -323,10 +332,12 @@ impl GapsArgs {
             limit: self.limit.clamp(1, 10_000),
         };
         let gaps = store.read(list).await?;
+
         if self.json {
             output::json(&gaps)?;
             return Ok(DONE);
         }
+
         let row = |gap: &WaitingEntity| {
             vec![
                 gap.source.clone(),
@@ -355,7 +366,7 @@ impl GapsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct ResetArgs {
     #[command(flatten)]
-    one: EntityArgs,
+    entity: EntityArgs,
     /// Confirm the reset
     #[arg(long)]
     yes: bool,
@@ -368,9 +379,16 @@ impl ResetArgs {
                 "after a reset, the next event is applied regardless of its version; repeat the command with --yes"
             );
         }
-        let store =
-            run::open_store(&self.one.config.load_for_source(Some(&self.one.source))?).await?;
-        let entity = self.one.key(&store).await?;
+
+        let store = run::open_store(
+            &self
+                .entity
+                .config
+                .load_for_source(Some(&self.entity.source))?,
+        )
+        .await?;
+        let entity = self.entity.key(&store).await?;
+
         let mut subject = format!(
             "{} {} of {}",
             entity.entity_type, entity.entity_id, entity.source
@@ -378,6 +396,7 @@ impl ResetArgs {
         if !entity.scope.is_empty() {
             subject = format!("{subject}, tenant {}", entity.scope);
         }
+
         audit::actor()
             .commit(
                 &store,
@@ -388,7 +407,7 @@ impl ResetArgs {
             .await?;
         output::line(&format!(
             "{} was reset; its next event will be applied regardless of its version",
-            self.one.id()
+            self.entity.id()
         ));
         Ok(DONE)
     }

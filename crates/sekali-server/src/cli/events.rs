@@ -91,9 +91,11 @@ impl ListEventsArgs {
             .config
             .load_for_source(self.filter.common.source.as_deref())?;
         let store = run::open_store(&config).await?;
+
         let list = self.filter.page(self.before, self.limit)?;
         let mut page = store.read(list).await?;
         redact_rows(&mut page.events, &store, config.private()).await?;
+
         if self.json {
             output::json(&page.events)?;
         } else {
@@ -115,6 +117,7 @@ impl ListEventsArgs {
             );
             output::note(&status_summary(&store.read(CountStatuses).await?));
         }
+
         if config.has_forwards() && self.filter.results.kinds.contains(&ResultKind::Failed) {
             output::note(&format!(
                 "a forward's refusals are listed only among the newest {REFUSALS_AMONG} events; `--reason message_refused` finds older ones"

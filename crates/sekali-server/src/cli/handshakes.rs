@@ -39,6 +39,7 @@ impl HandshakesArgs {
             output::json(&all)?;
             return Ok(DONE);
         }
+
         let row = |row: &HandshakeRow| {
             vec![
                 time(row.at_ms),
@@ -60,6 +61,7 @@ impl HandshakesArgs {
             "secret",
         ];
         output::table(&head, rows.iter().map(row).collect());
+
         let mut secrets: Vec<_> = rows.iter().filter_map(|row| row.secret.as_ref()).collect();
         secrets.dedup();
         if self.reveal && secrets.len() > 1 {

@@ -46,18 +46,18 @@ pub(super) fn grouped(cli: Command) -> Command {
     let literal = *cli.get_styles().get_literal();
     let names = cli.get_subcommands().map(Command::get_name);
     let width = names.map(str::len).max().unwrap_or_default();
+
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
     for (heading, names) in GROUPS {
         let _ = writeln!(template, "{header}{heading}:{header:#}");
         for command in names.iter().filter_map(|name| cli.find_subcommand(name)) {
-            let (name, about) = (
-                command.get_name(),
-                command.get_about().cloned().unwrap_or_default(),
-            );
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
             let _ = writeln!(template, "  {literal}{name:width$}{literal:#}  {about}");
         }
         template.push('\n');
     }
+
     let _ = write!(template, "{header}Options:{header:#}\n{{options}}");
     cli.help_template(template)
 }

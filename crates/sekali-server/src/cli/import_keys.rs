@@ -1,4 +1,4 @@
-//! `sekali import-keys`: takes over the ids and answers from an earlier handler's table.
+//! `sekali import-keys`: imports the event ids and stored answers from an earlier handler's table.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +58,7 @@ pub(crate) struct ImportKeysArgs {
     json: bool,
 }
 
-/// What became of the rows.
+/// The counts of what happened to the rows.
 #[derive(Default, Serialize)]
 struct KeyImportSummary {
     rows: usize,
@@ -98,6 +98,7 @@ impl ImportKeysArgs {
         } else {
             Some(run::open_store(&config).await?)
         };
+
         let (sender, rows) = mpsc::channel(BATCH_LEN * 2);
         let (read, summary) = tokio::join!(
             query_foreign(database.clone(), self.sql(&database), sender),
@@ -131,9 +132,12 @@ impl ImportKeysArgs {
         store: Option<&Store>,
         mut rows: mpsc::Receiver<TextRow>,
     ) -> anyhow::Result<KeyImportSummary> {
-        let (mut summary, mut batch) = (KeyImportSummary::default(), Vec::new());
+        let mut summary = KeyImportSummary::default();
+        let mut batch = Vec::new();
         let spinner = ProgressBar::new_spinner();
-        let (maps_tenant, types) = (maps_tenant(source), types::KnownTypes::of(source));
+        let maps_tenant = maps_tenant(source);
+        let types = types::KnownTypes::of(source);
+
         while rows.recv_many(&mut batch, BATCH_LEN).await > 0 {
             let mut keys = Vec::new();
             for row in batch.drain(..) {
@@ -143,14 +147,16 @@ impl ImportKeysArgs {
                     summary.lacks_outcome = !row.has_outcome_column();
                 }
                 summary.rows += 1;
+
                 summary.lacks_tenants =
                     maps_tenant && self.tenant.is_none() && !row.has_tenant_column();
-                // A preset's tenant is optional, and most installations have none.
+                // Fail only if the source sets `map.scope` itself. A preset's tenant is optional, and most installations have none.
                 ensure!(
                     !summary.lacks_tenants || source.map.scope.is_none(),
                     "source {} has tenants (map.scope), but the rows name none; select a column as tenant, or add --tenant",
                     source.id
                 );
+
                 match row.read(&self.completed, self.tenant.as_deref(), &types) {
                     Ok(Completion::Done(key)) if !maps_tenant && !key.scope.is_empty() => {
                         bail!(
@@ -163,9 +169,11 @@ impl ImportKeysArgs {
                     Err(cause) => *summary.unusable.entry(cause).or_default() += 1,
                 }
             }
+
             summary.completed += keys.len();
             summary.has_answers |= keys.iter().any(|key| key.answer.is_some());
             if let Some(store) = store.filter(|_| !keys.is_empty()) {
+                // Only the first batch writes an audit entry.
                 let is_first = summary.completed == keys.len();
                 let import = ImportKeys::new(&source.id, keys);
                 summary.imported += if is_first {
@@ -202,6 +210,7 @@ impl ImportKeysArgs {
                 "{rows} rows: {imported} imported, {stored} already stored, {unfinished} skipped as failed or unfinished"
             ));
         }
+
         for (verb, names) in [
             ("used", &summary.used_columns),
             ("ignored", &summary.ignored_columns),
@@ -213,6 +222,7 @@ impl ImportKeysArgs {
                 ));
             }
         }
+
         if summary.lacks_outcome {
             output::note(
                 "there is no status column, so every row counts as completed; if some failed, leave them out with --query",
@@ -226,6 +236,7 @@ impl ImportKeysArgs {
         if summary.has_answers && source.mode != Mode::Sync {
             output::note("warning: duplicates only get their stored answers with mode = \"sync\"");
         }
+
         for (cause, count) in unusable.iter().take(20) {
             output::note(&format!("{count} × {cause}"));
         }

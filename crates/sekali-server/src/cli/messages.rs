@@ -104,6 +104,7 @@ impl ListMessagesArgs {
     async fn run(self) -> anyhow::Result<u8> {
         let config = self.chosen.config.load()?;
         let store = run::open_store(&config).await?;
+
         let mut messages = Vec::new();
         for destination in self.chosen.destinations(&config)? {
             let list = ListMessages {
@@ -114,16 +115,19 @@ impl ListMessagesArgs {
             };
             messages.extend(store.read(list).await?);
         }
+
         let errors = messages
             .iter_mut()
             .map(|row| (row.event_seq, &mut row.message))
             .collect();
         redact_errors(errors, &store, config.private()).await?;
+
         if self.json {
             output::json(&messages)?;
             return Ok(DONE);
         }
         print_messages(&messages);
+
         let depth = store.read(ReadDepth).await?.destinations;
         let waiting: i64 = depth
             .iter()
@@ -220,6 +224,7 @@ impl ChangeMessagesArgs {
             MessageAction::Redrive => ("messages.redrive", "requeued"),
             MessageAction::Discard => ("messages.discard", "discarded"),
         };
+
         let mut count = 0;
         if self.all {
             for destination in self.chosen.destinations(&config)? {
@@ -228,12 +233,13 @@ impl ChangeMessagesArgs {
         } else {
             let mut seqs = Vec::new();
             for text in &self.numbers {
-                // A derived id has no number in it.
+                // A derived message id does not contain the message's number, so look the id up before parsing it.
                 let found = store.read(FindMessages(text.clone())).await?;
                 let same = found.iter().rfind(|message| message.id == *text);
                 seqs.push(same.map_or_else(|| parse_number(text), |message| Ok(message.seq))?);
             }
             self.chosen.expect_destination(&store, &seqs).await?;
+
             count = if self.dry_run {
                 seqs.len()
             } else {
@@ -245,6 +251,7 @@ impl ChangeMessagesArgs {
                     .await?
             };
         }
+
         if self.json {
             output::json(&json!({ "count": count, "dry_run": self.dry_run }))?;
             return Ok(DONE);

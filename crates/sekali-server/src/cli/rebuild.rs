@@ -90,20 +90,24 @@ impl RebuildArgs {
             !self.ask || (stdin().is_terminal() && stderr().is_terminal()),
             "--ask needs a terminal, so nothing was changed; in a script, use --dry-run to see the changes, or --max-changes to limit them"
         );
+
         let config = self.config.load()?;
-        // The engine reports a damaged record only in the log.
+        // Start the log, because the engine reports a damaged record only there.
         let _log = start_logs(&LogConfig {
             level: Some("error".to_owned()),
             ..LogConfig::default()
         })?;
         let until = self.until;
-        let (store, sources) = (run::open_store(&config).await?, config.sources()?);
+        let store = run::open_store(&config).await?;
+        let sources = config.sources()?;
+
         if self.dry_run || self.ask || self.max_changes.is_some() {
             self.preview(&store, &sources).await?;
         }
         if self.dry_run {
             return Ok(DONE);
         }
+
         let into = self.into.as_ref().unwrap_or(&self.table);
         let mut rebuild = Rebuild::of(&store, &sources, &self.table, into, self.scope()).await?;
         if self.events_only {
@@ -112,6 +116,7 @@ impl RebuildArgs {
         if let Some(until) = until {
             rebuild = rebuild.until(until);
         }
+
         if self.swap {
             let left = self.check_swap(&store, into).await?;
             if left.is_empty() && matches!(store.database(), Database::MySql(_)) {
@@ -120,6 +125,7 @@ impl RebuildArgs {
                 );
             }
         }
+
         let rebuilt = self.fill(&store, &rebuild, into).await?;
         let what = if self.order_only { "order" } else { "rows" };
         self.say(&format!(
@@ -132,6 +138,7 @@ impl RebuildArgs {
             ));
         }
         self.report_gaps(&rebuild, rebuilt)?;
+
         if self.swap {
             self.swap(&store, &sources, &rebuild, rebuilt).await?;
         } else if self.into.is_some() && until.is_none() {
@@ -157,7 +164,7 @@ impl RebuildArgs {
         }
     }
 
-    /// Prints a line for people. With `--json`, standard output has only the summary.
+    /// Prints a line of text. With `--json` it goes to standard error, so that standard output has only the summary.
     fn say(&self, text: &str) {
         if self.json {
             output::note(text);
@@ -182,6 +189,7 @@ impl RebuildArgs {
         if let Some(until) = self.until {
             rebuild = rebuild.until(until);
         }
+
         let rebuilt = with_progress(&rebuild).await?;
         let report = rebuild.report();
         let mut summary = RebuildSummary::new(self, &rebuild, rebuilt).of_preview();
@@ -198,6 +206,7 @@ impl RebuildArgs {
         } else {
             summary.lines().iter().for_each(|line| self.say(line));
         }
+
         if let Some(max) = self.max_changes {
             let total = report.total();
             ensure!(
@@ -211,7 +220,7 @@ impl RebuildArgs {
         Ok(())
     }
 
-    /// Asks whether to go on, and fails unless the answer is yes.
+    /// Asks whether to continue, and fails unless the answer is yes.
     async fn confirm(&self, report: &RebuildReport) -> anyhow::Result<()> {
         for row in &report.refused.examples {
             output::note(&format!("would be refused and skipped: {row}"));
@@ -226,7 +235,7 @@ impl RebuildArgs {
         Ok(())
     }
 
-    /// Says which rows could not be computed. That stops a swap without `--force`.
+    /// Prints which rows could not be computed. Incomplete rows stop a swap without `--force`.
     fn report_gaps(&self, rebuild: &Rebuild, rebuilt: Rebuilt) -> anyhow::Result<()> {
         for effect in rebuild.effects_of_unknown_rows() {
             output::note(&format!(
@@ -264,6 +273,7 @@ impl RebuildArgs {
             format!("{} into {into}", self.table)
         };
         audit::record(store, "table.rebuild", &subject).await;
+
         let mut all = with_progress(rebuild).await?;
         self.print(&RebuildSummary::new(self, rebuild, all))?;
         warn_of_contradictions(&rebuild.report());
@@ -274,10 +284,13 @@ impl RebuildArgs {
                 self.table
             ));
         }
+
         if into == self.table || self.until.is_some() {
             // An in-place rebuild locks the entities, so it misses no changes.
             return Ok(all);
         }
+
+        // Catch up with the entities that changed while the second table was being filled.
         let opaque_events = rebuild.opaque_events();
         for _ in 1..MAX_PASSES {
             let next = rebuild.pass(Some(all.began_ms), |_| {}).await?;
@@ -286,6 +299,7 @@ impl RebuildArgs {
                 break;
             }
         }
+
         ensure!(
             !self.swap || self.events_only || rebuild.opaque_events() == opaque_events,
             "statements or handlers wrote to {} meanwhile, and {into} lacks that; repeat the command with worker.count = 0, or rebuild in place",
@@ -294,7 +308,7 @@ impl RebuildArgs {
         Ok(all)
     }
 
-    /// Names what would stay with the old table. That stops a swap without `--leave-behind`.
+    /// Returns the views, triggers and the like that would stay with the old table. Any of them stops a swap without `--leave-behind`.
     async fn check_swap(&self, store: &Store, fresh: &str) -> anyhow::Result<Vec<String>> {
         let table = &self.table;
         let check = CheckSwap {
@@ -318,7 +332,8 @@ impl RebuildArgs {
         filled: &Rebuild,
         rebuilt: Rebuilt,
     ) -> anyhow::Result<()> {
-        let (table, fresh) = (&self.table, self.into.clone().unwrap_or_default());
+        let table = &self.table;
+        let fresh = self.into.clone().unwrap_or_default();
         let old = format!("{table}_old");
         let [before, after] = [
             store.read(ReadTable::new(table)).await?,
@@ -336,7 +351,8 @@ impl RebuildArgs {
                 key.parent
             ));
         }
-        // Filling the table may have taken hours.
+
+        // Check again, because filling the table may have taken hours.
         let left = self.check_swap(store, &fresh).await?;
         store
             .write(SwapTables {
@@ -345,8 +361,9 @@ impl RebuildArgs {
                 old: old.clone(),
             })
             .await?;
-        // MySQL commits a rename at once, so the entry cannot share its transaction.
+        // MySQL commits a rename at once, so the audit entry cannot share its transaction.
         audit::record(store, "table.swap", &format!("{table} with {fresh}")).await;
+
         output::note(&format!(
             "the tables are swapped; if this command is interrupted now, run `sekali rebuild {table}` to catch up"
         ));
@@ -356,6 +373,8 @@ impl RebuildArgs {
                 left.join(", ")
             ));
         }
+
+        // A last pass picks up the entities that changed between the previous pass and the swap.
         let swapped = Rebuild::new(store, sources, table, table)
             .await?
             .after(filled);

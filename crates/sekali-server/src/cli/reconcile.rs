@@ -64,6 +64,7 @@ impl ReconcileArgs {
             self.since < self.until.unwrap_or(i64::MAX).min(Clock::System.now_ms()),
             "--since must be in the past, and before --until"
         );
+
         let config = self.config.load_for_source(Some(&self.source))?;
         let reconciler = config
             .provider(&config.sources()?, &self.source)?
@@ -91,6 +92,7 @@ impl ReconcileArgs {
         let report = reconciler.run(&store, &self.options(), &show).await;
         drop(spinner);
         let report = report?;
+
         for warning in report.gap.iter().chain(&report.other_version) {
             output::note(&format!("warning: {warning}"));
         }
@@ -135,6 +137,7 @@ impl ReconcileArgs {
             ..
         } = report;
         let second = |at_ms: i64| time(at_ms / 1000 * 1000);
+
         if !missing.is_empty() {
             let row = |event: &MissingEvent| {
                 vec![
@@ -153,6 +156,7 @@ impl ReconcileArgs {
         for (state, meaning) in missing.iter().map(state).collect::<BTreeSet<_>>() {
             output::note(&format!("{state}: {meaning}"));
         }
+
         if !self.all_effects
             && missing
                 .iter()
@@ -167,6 +171,7 @@ impl ReconcileArgs {
                 "{problem}, so events were taken from its log instead"
             ));
         }
+
         output::line(&format!(
             "{} from {} to {}",
             report.source,

@@ -61,6 +61,7 @@ impl ListArgs {
             before,
             json,
         } = self;
+
         let store = run::open_store(&config.load_for_source(source.as_deref())?).await?;
         let kept = store
             .read(ListRejected {
@@ -75,10 +76,12 @@ impl ListArgs {
                 limit,
             })
             .await?;
+
         if json {
             output::json(&json!({ "refused": refused, "next": next, "kept": kept }))?;
             return Ok(DONE);
         }
+
         let row = |row: RefusedRow| {
             vec![
                 time(row.received_at),
@@ -95,6 +98,7 @@ impl ListArgs {
         if let Some(next) = next {
             output::note(&format!("there may be more: --before {next}"));
         }
+
         if !kept.is_empty() {
             output::line("");
             print_kept(&kept);
@@ -139,7 +143,8 @@ impl AdmitArgs {
         let (store, sources) = (run::open_store(&config).await?, config.sources()?);
         let public_url = config.public_url()?.map(|url| url.to_string());
         let actor = audit::actor().with_reason(self.because);
-        // Events without a time are ordered by their arrival.
+
+        // Admit the requests in the order in which they arrived, because events without a time are ordered by their arrival.
         self.ids.sort_unstable();
         self.ids.dedup();
         for id in self.ids {

@@ -39,7 +39,7 @@ pub(crate) struct ReloadArgs {
     json: bool,
 }
 
-/// What became of the request on one node.
+/// One node's answer to the request.
 #[derive(Serialize)]
 struct ReloadAnswer {
     node: String,
@@ -52,6 +52,7 @@ impl ReloadArgs {
     pub(crate) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
+
         let nodes = store
             .read(ReadNodes)
             .await
@@ -63,6 +64,7 @@ impl ReloadArgs {
                 store.database()
             );
         }
+
         let request = audit::actor()
             .commit(
                 &store,
@@ -76,6 +78,7 @@ impl ReloadArgs {
             .iter()
             .map(|node| answer(node, request, &config.shared_digest()))
             .collect();
+
         if self.json {
             output::json(&answers)?;
         } else {
@@ -89,6 +92,7 @@ impl ReloadArgs {
                     .for_each(|detail| output::line(&format!("  {detail}")));
             }
         }
+
         if answers.iter().any(|answer| answer.loaded) {
             print_warnings(&config, &store).await;
         }
@@ -102,7 +106,7 @@ impl ReloadArgs {
         })
     }
 
-    /// Returns the asked nodes once all have answered, or at the timeout. A node that turns out to have ended is left out.
+    /// Returns the asked nodes once all have answered, or at the timeout. A node that has stopped or crashed is left out.
     async fn wait(
         &self,
         store: &Store,
@@ -116,12 +120,14 @@ impl ReloadArgs {
                 self.until_fits && matches!(config.lag, Some(ConfigLag::Waiting { .. }));
             config.answered >= request && !is_waiting
         };
+
         loop {
             let mut nodes = store.read(ReadNodes).await?.all;
             nodes.retain(|node| asked.contains(&node.report.id));
             let ended: Vec<Node> = nodes
                 .extract_if(.., |node| node.state != NodeState::Running)
                 .collect();
+
             if nodes.iter().all(has_answered) || began.elapsed() >= self.timeout.0 {
                 for node in ended {
                     output::note(&format!(
@@ -136,7 +142,9 @@ impl ReloadArgs {
     }
 }
 
-/// Prints the warnings that a changed file can cause, such as a lost order. The reload has happened, so nothing here fails it.
+/// Prints the warnings that a changed file can cause, such as a lost order.
+///
+/// Errors are ignored, because the reload has already happened.
 async fn print_warnings(config: &Config, store: &Store) {
     let Ok(sources) = config.sources_without_secrets() else {
         return;

@@ -1,4 +1,4 @@
-//! `sekali sources`: lists the event types of sources, and dismisses problems of what their senders send.
+//! `sekali sources`: lists the event types of sources, and dismisses problems with what their senders send.
 
 use clap::{Args, Subcommand};
 use sekali_db::error::Error;
@@ -59,23 +59,25 @@ impl TypesArgs {
                 .into());
             }
         }
-        let accounts = read_event_types(&run::open_store(&config).await?, &ids).await?;
+
+        let statistics = read_event_types(&run::open_store(&config).await?, &ids).await?;
         if self.json {
-            output::json(&accounts)?;
+            output::json(&statistics)?;
             return Ok(DONE);
         }
-        let rows = accounts.iter().flat_map(|account| {
-            account
+
+        let rows = statistics.iter().flat_map(|stats| {
+            stats
                 .types
                 .iter()
-                .map(|of_type| row(&account.source, of_type))
+                .map(|of_type| row(&stats.source, of_type))
         });
         output::table(
             &["source", "type", "received", "last", "results", "last done"],
             rows.collect(),
         );
-        for account in &accounts {
-            output::note(&format!("{}: {}", account.source, account.coverage()));
+        for stats in &statistics {
+            output::note(&format!("{}: {}", stats.source, stats.coverage()));
         }
         Ok(DONE)
     }
@@ -85,7 +87,7 @@ fn row(source: &str, of_type: &EventTypeRow) -> Vec<String> {
     let results: Vec<_> = of_type
         .results
         .iter()
-        .map(|one| format!("{} {}", one.count, one.result))
+        .map(|tally| format!("{} {}", tally.count, tally.result))
         .collect();
     vec![
         source.to_owned(),

@@ -26,6 +26,8 @@ impl StatusArgs {
                 "note: events of the wrong environment are not reported: {error}"
             ));
         }
+
+        // If the database is down, that is a verdict too, and not a failure of this command.
         let read = async {
             anyhow::Ok(Health::read_all(&run::open_store(&config).await?, &config.health()).await?)
         };
@@ -36,6 +38,7 @@ impl StatusArgs {
             }
             Err(error) => return Err(error),
         };
+
         if self.json {
             output::json(&verdict)?;
         } else {

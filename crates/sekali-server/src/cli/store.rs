@@ -38,12 +38,14 @@ impl MigrateArgs {
             None if self.second_set => OtherTables::Ignore,
             None => OtherTables::Refuse,
         };
+
         let store = run::migrate_store_with(&config, settings).await?;
         for warning in store.warnings() {
             if !self.finish || warning.code != WarningCode::UnfinishedUpgrade {
                 output::note(&format!("warning: {warning}"));
             }
         }
+
         output::line(&format!("database {}: schema up to date", store.database()));
         if self.move_from.is_some() {
             output::line(&format!(
@@ -78,6 +80,7 @@ impl PruneArgs {
     pub(crate) async fn run(&self) -> anyhow::Result<u8> {
         let config = self.config.load()?;
         let store = run::open_store(&config).await?;
+
         audit::record(&store, "store.prune", "data past its retention period").await;
         let pruned = run::prune_all(&store, &config, Cursor::default()).await?.0;
         if pruned.keys > 0 && !store.write(sekali_repair::prune::MayRecordPruning).await? {
@@ -86,10 +89,12 @@ impl PruneArgs {
                  raise retention.keys; run this release's grants",
             );
         }
+
         if self.json {
             output::json(&pruned)?;
             return Ok(DONE);
         }
+
         let rows = [
             ("payloads", pruned.payloads),
             ("variants", pruned.variants),

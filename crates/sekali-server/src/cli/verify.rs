@@ -68,6 +68,7 @@ pub(crate) struct VerifyArgs {
 struct VerificationSetup {
     schemes: Vec<Scheme>,
     secrets: Vec<Secret>,
+    /// The secrets of the other sources, by source id.
     others: Vec<(String, Secret)>,
     settings: Settings,
     window: Window,
@@ -90,6 +91,7 @@ impl VerifyArgs {
         if self.list {
             return self.list_rejected().await;
         }
+
         let mut at_ms = self.at.map(jiff::Timestamp::as_millisecond);
         let (mut captured, source) = match &self.file {
             Some(file) => (capture::parse(&read(file)?)?, self.source.clone()),
@@ -103,11 +105,13 @@ impl VerifyArgs {
         if let Some(file) = &self.body {
             captured.body = read(file)?.into();
         }
+
         let setup = match (&self.preset, source) {
             (Some(preset), _) => self.preset_setup(preset)?,
             (None, Some(source)) => source_setup(&self.config.load()?, &source)?,
             (None, None) => bail!("pass --source or --preset"),
         };
+
         let diagnosis = self.diagnose(&captured, &setup, at_ms)?;
         self.print(&diagnosis)?;
         Ok(if diagnosis.code == "verified" {
@@ -125,6 +129,7 @@ impl VerifyArgs {
     ) -> anyhow::Result<Diagnosis> {
         let key = self.key.as_deref().map(read).transpose()?;
         let url = self.url(captured, setup);
+
         let request = Request {
             method: &captured.method,
             url: &url,
@@ -132,22 +137,24 @@ impl VerifyArgs {
             headers: &captured.headers,
             body: &captured.body,
         };
-        let suspect = Suspect {
+        let input = Suspect {
             schemes: &setup.schemes,
             secrets: &setup.secrets,
             others: &setup.others,
             settings: &setup.settings,
             window: setup.window,
         };
+
         let now_ms = at_ms.unwrap_or_else(|| Clock::System.now_ms());
         Ok(diagnose(
-            &suspect,
+            &input,
             &request,
             now_ms,
             &KeyFile(key.map(Bytes::from)),
         ))
     }
 
+    /// Returns the URL that the sender called, which some schemes sign.
     fn url(&self, captured: &CapturedRequest, setup: &VerificationSetup) -> String {
         if let Some(url) = self.url.as_ref().or(setup.public_url.as_ref()) {
             return url.clone();
@@ -263,6 +270,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
     let verifier = source.verifier().with_context(|| {
         format!("source {id} is not signed, so there is no signature to verify")
     })?;
+
     let others = sources
         .iter()
         .filter(|other| *other.id != *id)
@@ -273,6 +281,7 @@ fn source_setup(config: &Config, id: &str) -> anyhow::Result<VerificationSetup> 
                 .flat_map(sekali_verify::Verifier::secrets)
                 .map(|secret| (other.id.to_string(), secret))
         });
+
     Ok(VerificationSetup {
         schemes: verifier.schemes(),
         secrets: verifier.secrets(),

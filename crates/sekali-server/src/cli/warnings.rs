@@ -1,5 +1,6 @@
-//! Runs the searches for warnings that only read the database. The declarations of the warnings decide which ones a
-//! command runs, and what it shows.
+//! Searches the database for warnings, without writing to it.
+//!
+//! The declarations of the warnings in `sekali_model::warning` decide which searches a command runs, and which warnings it shows.
 
 use sekali_db::Store;
 use sekali_db::error::{Error, Result};
@@ -9,7 +10,7 @@ use sekali_repair::rebuild::{UnknownRows, sample_unknown_rows};
 use sekali_status::health::LostOrder;
 use sekali_status::reports::{event_warnings, row_order_warnings};
 
-/// The next step of a warning whose message already says what to do.
+/// The advice for a warning whose message already says what to do.
 pub(super) const SEE_REFERENCE: &str = "see docs/reference/warnings.md";
 
 /// A warning, with the next step that `doctor` prints below it.
@@ -24,7 +25,7 @@ pub(super) struct FailedSearch {
     pub(super) advice: &'static str,
 }
 
-/// Returns the warnings that a command shows, and the searches that failed. One that fails does not stop the others.
+/// Returns the warnings that a command shows, and the searches that failed. A failed search does not stop the others.
 pub(super) async fn search_database(
     command: WarningCommand,
     store: &Store,
@@ -36,7 +37,7 @@ pub(super) async fn search_database(
         Ok(found) => {
             let shown = found
                 .into_iter()
-                .filter(|one| command.shows(one.warning.code));
+                .filter(|found| command.shows(found.warning.code));
             all.extend(shown.map(Ok));
         }
         Err(error) => all.push(Err(FailedSearch { error, advice })),

@@ -1,4 +1,5 @@
-//! Checks what asks a provider against the database, and estimates its requests. The provider is not called.
+//! Checks a source's use of its provider's API (fetch, import and reconcile) against the database, and estimates the number of
+//! requests a month. The provider is not called.
 
 use std::time::Duration;
 
@@ -18,7 +19,9 @@ use super::CheckReport;
 
 const MONTH: Duration = Duration::from_hours(30 * 24);
 
-/// A database that still needs migrating cannot answer all of this, so most of its errors are ignored.
+/// Checks one source, and adds the results to the report.
+///
+/// Most database errors are ignored, because a database that still needs migrating cannot answer every query.
 pub(super) async fn check(
     provider: &ProviderSource<'_>,
     store: &Store,
@@ -49,6 +52,7 @@ pub(super) async fn check(
             "imports fail, because the role may not use webhook_import_marks and webhook_unhandled; see docs/run/database-roles.md",
         );
     }
+
     let has_other_effects =
         source.effects.len() > source.importing_effects().count() || source.forward().is_some();
     if provider.start().is_none() && has_other_effects {
@@ -92,6 +96,7 @@ pub(super) async fn check(
             }
             ProviderSchedule::Endpoint(..) => continue,
         };
+
         let monthly = requests * MONTH.as_secs() / every.as_secs().max(1);
         report.line(&format!(
             "source {}: with {} for each run, {what} takes {monthly} requests a month",
@@ -102,7 +107,8 @@ pub(super) async fn check(
     Ok(())
 }
 
-/// Fails if a listed handler that runs for each event would get fetched objects, and its effect does not allow that.
+/// Fails if a handler that runs for each event handles a type whose objects are fetched, but the effect that feeds the handler
+/// does not accept fetched objects.
 async fn check_handlers(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<()> {
     let source = provider.source;
     let Some(FetchRules::Thin(_)) = source.fetch() else {
@@ -115,7 +121,9 @@ async fn check_handlers(provider: &ProviderSource<'_>, store: &Store) -> anyhow:
                     .effects
                     .iter()
                     .any(|effect| effect.destination() == Some(&to) && effect.may_match(types))
-                && source.accepting_fetched(types).all(|own| own != to)
+                && source
+                    .accepting_fetched(types)
+                    .all(|destination| destination != to)
         };
         if handler.kind != HandlerKind::Latest && handler.types.iter().any(is_withheld) {
             bail!(

@@ -1,7 +1,7 @@
-//! Tests each destination and application, and gives each of them one finding, which agrees with the verdict.
+//! Tests each destination and application. Each gets one finding, which does not contradict the verdict of `sekali status`.
 //!
 //! An application gets the signed request of `destinations test`, for a source without handlers. Any other destination
-//! would act on a message, so it only gets a connection.
+//! would act on a message, so the test only opens a connection to it.
 
 use std::net::ToSocketAddrs as _;
 
@@ -22,22 +22,27 @@ pub(super) struct TestResults(Vec<DestinationTest>);
 /// The test of one destination or forward.
 struct DestinationTest {
     id: ApplicationId,
-    /// The address of a destination that has one, or why no connection to it could be opened.
+    /// The address that was reached, or why the connection failed. `None` if the destination has no address.
     connection: Option<Result<String, DoctorFinding>>,
     /// The reply of an application that could be reached.
     reply: Option<anyhow::Result<AppReply>>,
-    /// The verdict's problem, if its events or messages fail.
+    /// The problem in the verdict that says that this destination's events or messages fail.
     problem: Option<HealthProblem>,
 }
 
 impl TestResults {
     /// Runs the tests together, so that the timeouts do not add up.
     pub(super) async fn run(config: &Config, sources: &Sources) -> Self {
-        let destinations = config.destination.iter();
-        let destinations =
-            destinations.map(|to| (ApplicationId::of_destination(&to.id), to.address(config)));
-        let forwards = config.applications().into_iter().map(|one| (one.id, None));
-        let forwards = forwards.filter(|(id, _)| id.forward_of.is_some());
+        let destinations = config
+            .destination
+            .iter()
+            .map(|to| (ApplicationId::of_destination(&to.id), to.address(config)));
+        let forwards = config
+            .applications()
+            .into_iter()
+            .map(|application| (application.id, None))
+            .filter(|(id, _)| id.forward_of.is_some());
+
         let all = destinations.chain(forwards);
         Self(
             join_all(all.map(|(id, address)| DestinationTest::run(id, address, config, sources)))
@@ -61,15 +66,15 @@ impl TestResults {
         findings
     }
 
-    /// Notes which of them have a problem in the verdict, since a test that passes does not refute that.
+    /// Attaches the verdict's problems to the tests of their destinations. A test that passes does not disprove such a problem.
     pub(super) fn compare_with(&mut self, health: &Health) {
         for test in &mut self.0 {
             let mut problems = health.problems.iter();
-            test.problem = problems.find(|one| test.is_about(one)).cloned();
+            test.problem = problems.find(|problem| test.is_about(problem)).cloned();
         }
     }
 
-    /// Rewrites a problem whose cause a test has not met, so that its advice is not to mend what works.
+    /// Rewrites a problem if a test shows that its cause is gone. The advice would otherwise be to fix something that works.
     pub(super) fn update(&self, problem: HealthProblem) -> HealthProblem {
         let test = self.0.iter().find(|test| test.is_about(&problem));
         let Some((test, cause)) = test.zip(problem.cause.as_ref()) else {
@@ -78,6 +83,7 @@ impl TestResults {
         let Some(accepted) = test.accepted_despite(cause) else {
             return problem;
         };
+
         let next = match &test.id.forward_of {
             _ if problem.count == 0 => "this ends when it takes the next message".to_owned(),
             Some(source) => {
@@ -120,7 +126,11 @@ impl DestinationTest {
             Some(address) => Some(connect(&id, &address).await.map(|()| address)),
             None => None,
         };
-        let application = config.applications().into_iter().find(|one| one.id == id);
+
+        let application = config
+            .applications()
+            .into_iter()
+            .find(|application| application.id == id);
         let client = application
             .filter(|_| !matches!(connection, Some(Err(_))))
             .map(|application| config.app_client(application, sources));
@@ -141,7 +151,7 @@ impl DestinationTest {
         matches!(&self.reply, Some(Ok(reply)) if reply.failure().is_none())
     }
 
-    /// Returns whether a problem says that its events or messages fail.
+    /// Returns whether `problem` says that this destination's events or messages fail.
     fn is_about(&self, problem: &HealthProblem) -> bool {
         use ProblemKind::{DestinationUnavailable, EventFailing, MessageFailing};
         match &self.id.forward_of {
@@ -153,44 +163,56 @@ impl DestinationTest {
         }
     }
 
-    /// Returns what the destination has just accepted, if the cause would have prevented that.
+    /// Returns what the destination has just accepted ("a test" or "a connection"), if `cause` would have prevented that.
     fn accepted_despite(&self, cause: &FailureCause) -> Option<&'static str> {
         if self.has_passed() {
             return cause.fails_tests().then_some("a test");
         }
+
         let has_connected = matches!(self.connection, Some(Ok(_)));
-        (has_connected
-            && matches!(
-                cause,
-                FailureCause::ConnectionRefused | FailureCause::UnknownHost
-            ))
-        .then_some("a connection")
+        let prevents_connections = matches!(
+            cause,
+            FailureCause::ConnectionRefused | FailureCause::UnknownHost
+        );
+        if has_connected && prevents_connections {
+            Some("a connection")
+        } else {
+            None
+        }
     }
 
-    /// Only a failed connection is an error. People run `doctor` before they deploy the application's side.
+    /// Turns the test into a finding, unless the verdict has already said all that is known.
+    ///
+    /// Only a failed connection is an error, because people run `doctor` before they deploy the application's handlers.
     fn finding(self) -> Option<DoctorFinding> {
         let is_failing = self.problem.is_some();
-        let cause = self.problem.as_ref().and_then(|one| one.cause.as_ref());
+        let cause = self
+            .problem
+            .as_ref()
+            .and_then(|problem| problem.cause.as_ref());
         if self.has_passed() && cause.is_some_and(FailureCause::fails_tests) {
-            // The updated problem has said so.
+            // The verdict's problem, as rewritten by `TestResults::update`, already says that the test passed.
             return None;
         }
+
         let id = self.id;
-        let place = match self.connection {
+        let at_address = match self.connection {
             Some(Ok(address)) => Some(format!(" at {address}")),
             Some(Err(finding)) => return Some(finding),
             None => None,
         };
+
         let reply = match self.reply {
             Some(Ok(reply)) => reply,
             Some(Err(error)) => {
                 let text = format!("{id} could not be tested: {error:#}");
                 return Some(warned(text, "correct its url or secret"));
             }
-            // An open port says less than the verdict.
+            // The verdict says that messages fail. "Reachable" would seem to contradict it.
             None if is_failing => return None,
-            None => return Some(passed(format!("{id} is reachable{}", place?))),
+            None => return Some(passed(format!("{id} is reachable{}", at_address?))),
         };
+
         let Some(failure) = reply.failure() else {
             return Some(if is_failing {
                 warned(
@@ -200,12 +222,13 @@ impl DestinationTest {
                     "a test cannot show the cause above; once that is removed, `sekali events redrive --result retrying` retries at once",
                 )
             } else {
-                let place = place.unwrap_or_default();
+                let at_address = at_address.unwrap_or_default();
                 passed(format!(
-                    "{id} is reachable{place}, and its handlers accept a test"
+                    "{id} is reachable{at_address}, and its handlers accept a test"
                 ))
             });
         };
+
         let error = &failure.message;
         Some(match FailureCause::of(failure.reason, error) {
             Some(cause) => warned(
@@ -226,12 +249,14 @@ async fn connect(id: &ApplicationId, address: &str) -> Result<(), DoctorFinding>
         let remedy = format!("{}; its messages stay queued until then", cause.advice());
         failed(format!("{id} at {address}: {cause}{problem}"), &remedy)
     };
+
     let host = address.to_owned();
     let found =
         tokio::task::spawn_blocking(move || host.to_socket_addrs().map(Vec::from_iter)).await;
     let Ok(Ok(addresses)) = found else {
         return Err(fail(FailureCause::UnknownHost, String::new()));
     };
+
     let connected =
         tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(&*addresses)).await;
     match connected.unwrap_or_else(|elapsed| Err(elapsed.into())) {

@@ -1,4 +1,4 @@
-//! Asks providers about their endpoints. Nothing here is an error, since starting a server does not depend on it.
+//! Asks each provider how its webhook endpoint is set up. No finding is an error, because the server can start regardless.
 
 use sekali_db::Store;
 use sekali_node::config::ProviderSource;
@@ -18,11 +18,13 @@ async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec
     let Some(check) = provider.endpoint_check()? else {
         return Ok(Vec::new());
     };
+
     let id = &provider.source.id;
     let found = check.run(store).await?;
     if let Some(note) = found.note {
         return Ok(vec![passed(format!("note: {note}"))]);
     }
+
     let mut findings = Vec::from_iter(found.causes.keys().map(|cause| {
         let (text, remedy) = cause.split_once("; ").unwrap_or((cause, ""));
         warned(format!("source {id}: {text}"), remedy)
@@ -32,7 +34,8 @@ async fn ask(provider: &ProviderSource<'_>, store: &Store) -> anyhow::Result<Vec
             "source {id}: the provider has its endpoint, enabled and with every type that is used"
         )));
     }
-    // A role that may only read still gets its answer.
+
+    // Ignore a failure to record the result, so that a read-only database role still gets its findings.
     let _ = check.record(store, found).await;
     Ok(findings)
 }

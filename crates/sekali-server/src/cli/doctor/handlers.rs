@@ -1,4 +1,4 @@
-//! Lists the handlers of each application. Nothing here is an error, since `doctor` may run before the application does.
+//! Lists the handlers of each application. No finding is an error, because `doctor` may run before the application does.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,13 @@ use sekali_status::handlers::{HandlerLine, HandlerOverview, HandlerState};
 
 use super::{DoctorFinding, passed, warned};
 
-/// Lists an application's handlers, and the types that have none. `has_answered` says whether it has just passed its test.
+/// Lists an application's handlers, and the event types that have no handler.
+///
+/// `has_answered` says whether the application has just passed its test.
 pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<DoctorFinding> {
     let id = &overview.id;
     let mut findings = Vec::new();
+
     if overview.listed_at.is_none() && has_answered {
         findings.push(passed(format!(
             "{id} has not listed its handlers, so only those that its answers named are known; a library of 0.1.2 never lists them"
@@ -21,6 +24,7 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
             "import the module that registers them",
         ));
     }
+
     for line in &overview.handlers {
         let text = format!("{id}: {}", describe(line));
         findings.push(match line.state {
@@ -33,6 +37,8 @@ pub(super) fn findings(overview: &HandlerOverview, has_answered: bool) -> Vec<Do
             ),
         });
     }
+
+    // A type without a handler is a warning only if a handler names a similar type. The other types share one line for each source.
     let mut by_source = BTreeMap::<&str, Vec<&str>>::new();
     for unmatched in &overview.unmatched {
         let (source, event_type) = (&unmatched.source, &unmatched.event_type);
@@ -68,6 +74,7 @@ fn describe(line: &HandlerLine) -> String {
         || "has never run".to_owned(),
         |at| format!("last ran at {}", time(at)),
     );
+
     let text = format!(
         "handler {name} ({kind}{} of {source}) {last_run}",
         types.join(", ")

@@ -1,4 +1,4 @@
-//! What `entities search` and `entities erase` say about customers.
+//! The output about customers that `entities search` and `entities erase` share.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,10 @@ use serde_json::{Value, json};
 use super::lists::{MAX_LISTED, listed};
 use super::shell_quote;
 
-/// Returns the sources, to read customers from bodies. A mistake in one must not keep a person from being found or erased.
+/// Returns the sources, which are needed to read customers from bodies.
+///
+/// If a source is invalid, prints a note and returns none. A mistake in the config file must not keep a person from being found
+/// or erased.
 pub(in crate::cli) fn sources_if_valid(config: &Config) -> anyhow::Result<Sources> {
     config.sources_without_secrets().or_else(|error| {
         output::note(&format!(
@@ -66,7 +69,7 @@ impl CustomerEvents {
     }
 }
 
-/// Events that name no customer but refer to what is erased, by the command that erases them.
+/// Events that name no customer but refer to the erased ids, grouped by the command that erases them.
 #[derive(Default)]
 pub(super) struct LinkedEvents(BTreeMap<String, Vec<i64>>);
 
@@ -84,14 +87,15 @@ impl LinkedEvents {
     }
 
     pub(super) fn json(&self) -> Value {
-        let one = |(command, seqs)| json!({ "events": seqs, "command": command });
-        self.0.iter().map(one).collect()
+        let entry = |(command, seqs)| json!({ "events": seqs, "command": command });
+        self.0.iter().map(entry).collect()
     }
 
     pub(super) fn print(&self) {
         if self.0.is_empty() {
             return;
         }
+
         output::line(
             "events that name no customer remain, although they refer to these ids; if they are the same person's, erase them too:",
         );
@@ -117,7 +121,7 @@ pub(super) fn erase_entity_command(entity: &EntityKey) -> String {
     words.join(" ")
 }
 
-/// Writes an option. Without `=`, a value that starts with a dash would be taken for another option.
+/// Formats a command-line option. Without `=`, a value that starts with a dash would be parsed as another option.
 fn option(name: &str, value: &str) -> String {
     let separator = if value.starts_with('-') { '=' } else { ' ' };
     format!("--{name}{separator}{}", shell_quote(value))
@@ -128,6 +132,7 @@ pub(super) fn print_customers(title: &str, customers: &[CustomerEvents]) {
     if customers.is_empty() {
         return;
     }
+
     output::line(&format!("{title}:"));
     for CustomerEvents {
         customer,

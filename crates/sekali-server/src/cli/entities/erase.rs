@@ -76,6 +76,8 @@ impl EraseEntityArgs {
         // A source that is no longer configured can still hold a person's events.
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
+
+        // Select what to erase. Events with damaged bodies cannot be searched, so they are reported unless the plan includes them.
         let found = match &self.matching {
             Some(text) => search(&config, &store, text).await?,
             None => TextHolder::default(),
@@ -92,11 +94,13 @@ impl EraseEntityArgs {
                 Vec::from_iter(found.damaged.clone()),
             ),
         };
+
         let plan = erasure::plan(&store, &sources, &selection).await?;
-        let (taken, spared): (Vec<_>, Vec<_>) = matches(&found)
+        let (planned, spared): (Vec<_>, Vec<_>) = matches(&found)
             .into_iter()
-            .partition(|one| one.is_in(&plan));
+            .partition(|search_match| search_match.is_in(&plan));
         damaged.retain(|seq| !plan.has_event(*seq));
+
         let is_empty =
             plan.entities.is_empty() && plan.events.is_empty() && plan.kept_requests.is_empty();
         if is_empty && spared.is_empty() {
@@ -117,14 +121,17 @@ impl EraseEntityArgs {
             fail_if_damaged(&damaged)?;
             bail!("nothing is stored for this tenant or text; it may have been erased already");
         }
+
+        // Find what will remain of the person. This has to be read before anything is erased.
         let remains = match (&customer, &self.tenant) {
             (Some(_), _) => RemainingData::of_customer(&store, &sources, &plan).await?,
             (None, Some(_)) => RemainingData::default(),
             (None, None) => RemainingData::of_entities(&store, &sources, &plan).await?,
         };
+
         let print_json = |mut json: Value| {
             if self.matching.is_some() {
-                json["matches"] = taken.iter().map(SearchMatch::json).collect();
+                json["matches"] = planned.iter().map(SearchMatch::json).collect();
                 json["damaged"] = json!(damaged);
                 json["not_erased"] = spared.iter().map(SearchMatch::json).collect();
             }
@@ -137,9 +144,11 @@ impl EraseEntityArgs {
             remains.add_to(&mut json);
             output::json(&json)
         };
+
+        // Show the plan. With --json there is only one document, so the plan is printed only if no result will follow.
         if !self.json {
             self.print_plan(&plan);
-            print_matches("matched", &taken);
+            print_matches("matched", &planned);
             print_matches(
                 "not erased without --partial, since the text is only part of a longer address or id",
                 &spared,
@@ -155,12 +164,14 @@ impl EraseEntityArgs {
         } else if is_empty || !self.yes {
             print_json(plan_json(&plan))?;
         }
+
         if is_empty {
             bail!("nothing was erased; give the whole address or id, or add --partial");
         }
         if !self.yes {
             bail!("nothing was erased; erasing cannot be undone, so repeat the command with --yes");
         }
+
         let erased = self.erase(&store, &sources, &selection).await?;
         if self.json {
             print_json(json!(erased))?;
@@ -206,7 +217,8 @@ impl EraseEntityArgs {
         Ok(erased?)
     }
 
-    /// Marks a customer whose events were pruned, or erased in another way. Late ones still have to stay out.
+    /// Writes the erasure mark of a customer who has no events, because they were pruned or erased in another way.
+    /// The customer's late events must still be erased on arrival.
     async fn mark_only(
         &self,
         store: &Store,
@@ -233,9 +245,11 @@ impl EraseEntityArgs {
                 MatchMode::Whole
             };
             return Ok(ErasureSelection::of_search(text, found, matching));
-        } else if let Some(tenant) = &self.tenant {
+        }
+        if let Some(tenant) = &self.tenant {
             return Ok(ErasureSelection::of_tenant(source, tenant.clone()));
         }
+
         let mut entities = store
             .read(FindEntities {
                 source: source.clone(),
@@ -248,6 +262,8 @@ impl EraseEntityArgs {
                 .as_ref()
                 .is_none_or(|wanted| *wanted == entity.entity_type)
         });
+
+        // Each id must name exactly one entity.
         for id in &self.ids {
             let types: Vec<String> = entities
                 .iter()
@@ -285,6 +301,7 @@ impl EraseEntityArgs {
                 plan.entities.len() - MAX_LISTED
             ));
         }
+
         output::line(&format!(
             "to remove: {}, {}, {}, {} and {}",
             counted(plan.entities.len(), "entity id"),
@@ -305,20 +322,22 @@ impl EraseEntityArgs {
             ),
             counted(plan.kept_requests.len(), "kept request"),
         ));
+
         let unfinished = unfinished(plan);
         if !unfinished.is_empty() {
-            let fate = if self.force {
+            let consequence = if self.force {
                 "they will never run"
             } else {
                 "they are skipped without --force"
             };
             output::line(&format!(
-                "unfinished events: {}; {fate}",
+                "unfinished events: {}; {consequence}",
                 listed(&unfinished)
             ));
         }
     }
 
+    /// Prints the result of an erasure, and returns the exit code.
     fn report(&self, erased: &ErasureResult) -> u8 {
         if !self.json {
             output::line(&format!(
@@ -328,12 +347,15 @@ impl EraseEntityArgs {
                 counted(erased.kept_requests, "kept request"),
             ));
         }
+
         note_customer_ids_left(&erased.customer_ids_left);
         if erased.skipped.is_empty() {
-            // The other forms have always worked with those grants, and scripts rely on their exit code.
+            // A database role with the grants of an earlier release cannot remove customer ids. That fails only `--customer`:
+            // the other forms of the command work with those grants, and scripts rely on their exit code.
             let keeps_customer = self.customer.is_some() && !erased.customer_ids_left.is_empty();
             return if keeps_customer { FAILED } else { DONE };
         }
+
         let advice = if self.force {
             "repeat the command in a moment"
         } else {
@@ -362,6 +384,7 @@ async fn select_customer(
             customer.source
         ));
     }
+
     output::progress("reading the stored bodies");
     let selected = erasure::select_customer(store, sources, customer).await;
     output::progress("");

@@ -1,4 +1,4 @@
-//! What `entities erase` says about the things that it leaves of a person.
+//! Reports the data of a person that `entities erase` leaves behind.
 
 use sekali_db::Store;
 use sekali_engine::sources::source::Sources;
@@ -14,18 +14,18 @@ use serde_json::Value;
 use super::customers::{CustomerEvents, LinkedEvents, erase_entity_command, print_customers};
 use super::lists::{MAX_LISTED, listed};
 
-/// What a plan leaves of its events' customers. Read it before erasing.
+/// The data that an erasure plan leaves of the customers of its events. It must be read before the plan is executed.
 #[derive(Default)]
 pub(super) struct RemainingData {
     /// The customers that have other events.
     others: Vec<CustomerEvents>,
-    /// The customers that have none, but no mark either.
+    /// The customers that have no other events, but no erasure mark either.
     unmarked: Vec<CustomerEvents>,
     linked: LinkedEvents,
 }
 
 impl RemainingData {
-    /// Reads it for a plan that takes a whole customer.
+    /// Reads what remains after a plan that erases a whole customer.
     pub(super) async fn of_customer(
         store: &Store,
         sources: &Sources,
@@ -37,7 +37,7 @@ impl RemainingData {
         })
     }
 
-    /// Reads it for a plan that takes some entities.
+    /// Reads what remains after a plan that erases some entities.
     pub(super) async fn of_entities(
         store: &Store,
         sources: &Sources,
@@ -72,7 +72,7 @@ impl RemainingData {
     }
 }
 
-/// Names what stays because it is also another person's.
+/// Prints the entities, events and kept requests that stay because they also belong to another person.
 pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     for entity in selection.shared.iter().take(MAX_LISTED) {
         output::line(&format!(
@@ -92,7 +92,7 @@ pub(super) fn print_shared(selection: &ErasureSelection, plan: &ErasurePlan) {
     }
 }
 
-/// Names what may be the customer's, although no event says so any more.
+/// Prints notes about data that may be the customer's, although no stored event links it to the customer.
 pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> anyhow::Result<()> {
     let CustomerKey { source, scope, id } = customer.clone();
     for entity in store
@@ -108,12 +108,14 @@ pub(super) async fn note_what_is_left(store: &Store, customer: &CustomerKey) -> 
             erase_entity_command(&entity)
         ));
     }
+
     if let count @ 1.. = store.read(CountUnreadable(customer.clone())).await? {
         output::note(&format!(
             "note: the customer of {} is unknown, because no id was stored and the body was pruned; only ids and results remain of those",
             counted(count, "older event")
         ));
     }
+
     if let count @ 1.. = store.read(CountForgotten(customer.clone())).await? {
         output::note(&format!(
             "note: {} outlived their pruned events, and may be this customer's; look up such ids in your own tables, and erase them as entities",

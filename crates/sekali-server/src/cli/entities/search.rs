@@ -50,6 +50,7 @@ impl SearchArgs {
         let config = self.config.load_for_source(None)?;
         let store = run::open_store(&config).await?;
         let found = search(&config, &store, &self.text).await?;
+
         let mut events = BTreeMap::<_, Vec<i64>>::new();
         for (seq, customer) in
             customers_of(&store, &sources_if_valid(&config)?, &found.events).await?
@@ -57,6 +58,7 @@ impl SearchArgs {
             events.entry(customer).or_default().push(seq);
         }
         let customers = CustomerEvents::list(&store, events).await?;
+
         if self.json {
             output::json(&found_json(&found, &customers))?;
         } else {
@@ -76,6 +78,7 @@ impl SearchArgs {
             output::line("no event, entity or kept request holds this text");
             return;
         }
+
         if !found.entities.is_empty() {
             let row = |(key, entity): (&EntityKey, &FoundEntity)| {
                 [
@@ -103,12 +106,15 @@ impl SearchArgs {
         if !found.kept_requests.is_empty() {
             output::line(&format!("kept requests: {}", found.kept_requests.len()));
         }
-        let (partial, whole): (Vec<_>, Vec<_>) =
-            matches.into_iter().partition(|one| one.hits.is_partial());
+
+        let (partial, whole): (Vec<_>, Vec<_>) = matches
+            .into_iter()
+            .partition(|search_match| search_match.hits.is_partial());
         print_matches(
             "only part of a longer address or id, so erased only with --partial",
             &partial,
         );
+
         if !whole.is_empty() {
             let what = if partial.is_empty() {
                 "all of this"
@@ -138,6 +144,7 @@ pub(super) struct SearchMatch<'f> {
     hits: &'f SearchHits,
 }
 
+/// The thing that contains the searched text.
 enum Holder<'f> {
     Entity(&'f EntityKey),
     Event(i64),
@@ -228,10 +235,11 @@ pub(super) async fn search(
     store: &Store,
     text: &str,
 ) -> anyhow::Result<TextHolder> {
-    // The text is what must not be stored.
+    // The audit entry does not name the text, which is the very data that is to be erased.
     audit::actor()
         .record(store, "entities.search", "all sources")
         .await?;
+
     let secret_fields = config
         .source
         .iter()

@@ -60,6 +60,7 @@ impl RedriveArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
         let config = self.config.load_for_source(self.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
+
         if self.unusable {
             let filter = EventFilter {
                 status: Some(Status::DeadLetter),
@@ -69,10 +70,14 @@ impl RedriveArgs {
                 .readmit(&config, &store, bulk::unusable(&store, filter).await?)
                 .await?;
             return self.print(count, 0);
-        } else if self.ids.is_empty() {
+        }
+        if self.ids.is_empty() {
             return self.redrive_many(&config, &store).await;
         }
-        let (mut seqs, mut unusable) = (Vec::new(), Vec::new());
+
+        // An event that was unusable on arrival has to be read again under the current configuration. The others are just retried.
+        let mut seqs = Vec::new();
+        let mut unusable = Vec::new();
         for id in &self.ids {
             let history = store
                 .read(ShowEvent {
@@ -86,6 +91,7 @@ impl RedriveArgs {
                 seqs.push(history.event.seq);
             }
         }
+
         let named = seqs.len();
         let count = if self.dry_run || seqs.is_empty() {
             store.read(FindRetryable(seqs)).await?.len()
@@ -98,6 +104,8 @@ impl RedriveArgs {
                 named - count
             ));
         }
+
+        // If other events are retried, a failure to readmit is only a note.
         match self.readmit(&config, &store, unusable).await {
             Ok(readmitted) => self.print(count + readmitted, 0),
             Err(error) if count > 0 => {
@@ -118,8 +126,10 @@ impl RedriveArgs {
         if seqs.is_empty() || self.dry_run {
             return Ok(seqs.len());
         }
-        let (sources, mut queued, mut refusals) =
-            (config.sources_without_secrets()?, 0, Vec::new());
+
+        let sources = config.sources_without_secrets()?;
+        let mut queued = 0;
+        let mut refusals = Vec::new();
         for seq in &seqs {
             match actions::readmit_event(store, &audit::actor(), &sources, *seq).await {
                 Ok(ReadmissionResult::Queued) => queued += 1,
@@ -130,9 +140,12 @@ impl RedriveArgs {
                 Err(error) => return Err(error.into()),
             }
         }
-        let (count, Some(first)) = (refusals.len(), refusals.into_iter().next()) else {
+
+        let count = refusals.len();
+        let Some(first) = refusals.into_iter().next() else {
             return Ok(queued);
         };
+
         if count == seqs.len() {
             return Err(first.into());
         }
@@ -150,12 +163,15 @@ impl RedriveArgs {
         let is_filtered = filter != EventFilter::default() || !results.is_empty();
         let is_unconfirmed = !is_filtered && !self.all && !self.dry_run;
         expect_unfinished(&mut filter, &results).map_err(anyhow::Error::msg)?;
+
+        // Retrying all dead letters needs --all at a terminal. A script gets only a warning.
         let must_stop = is_unconfirmed && stdin().is_terminal() && stdout().is_terminal();
         if is_unconfirmed && !must_stop {
             output::note(
                 "warning: without ids or a filter, all dead letters are retried; add --all to confirm that",
             );
         }
+
         let selection = BulkSelection::Events {
             filter,
             results,
@@ -173,6 +189,7 @@ impl RedriveArgs {
                 .await?
                 .unless_all_refused()?
         };
+
         if must_stop && count > 0 {
             bail!(
                 "this would retry {} of all sources; add --all to do that, or a filter such as --source",
@@ -185,6 +202,7 @@ impl RedriveArgs {
                 counted(refused, "matching event")
             ));
         }
+
         if self.results.kinds.is_empty() {
             note_dead_messages(store).await?;
         } else if config.has_forwards() && !has_reason {
@@ -192,6 +210,7 @@ impl RedriveArgs {
                 "events that a forward's application refused are left out; `--reason message_refused` retries those",
             );
         }
+
         self.print(count, overtaken)
     }
 
@@ -214,7 +233,7 @@ impl RedriveArgs {
     }
 }
 
-/// Points to the filter that also takes failed handlers and messages, if there are any.
+/// If any messages are dead letters, prints a note that `--result failed` also retries failed handlers and messages.
 async fn note_dead_messages(store: &Store) -> anyhow::Result<()> {
     let destinations = store.read(ReadDepth).await?.destinations;
     let count: i64 = destinations.values().map(|depth| depth.dead_letters).sum();
@@ -230,7 +249,7 @@ async fn note_dead_messages(store: &Store) -> anyhow::Result<()> {
 #[derive(Debug, Args)]
 pub(crate) struct AcceptArgs {
     #[command(flatten)]
-    one: EventArgs,
+    event: EventArgs,
     /// Variant number, from `events show`
     #[arg(long, value_name = "NUMBER")]
     variant: i64,
@@ -238,7 +257,7 @@ pub(crate) struct AcceptArgs {
 
 impl AcceptArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let (store, history) = self.one.find().await?;
+        let (store, history) = self.event.find().await?;
         let name = format!("{} of {}", self.variant, history.event.event_id);
         let variant = history
             .variants
@@ -248,7 +267,8 @@ impl AcceptArgs {
                 what: "variant",
                 name,
             })?;
-        let sources = self.one.config.load()?.sources()?;
+
+        let sources = self.event.config.load()?.sources()?;
         let source = sources
             .get(&history.event.source)
             .with_context(|| format!("source {} is not configured", history.event.source))?;
@@ -266,7 +286,7 @@ impl AcceptArgs {
 #[derive(Debug, Args)]
 pub(crate) struct DismissEventsArgs {
     #[command(flatten)]
-    one: EventArgs,
+    event: EventArgs,
     /// The reason, for the event's history and the audit log
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     because: String,
@@ -274,7 +294,7 @@ pub(crate) struct DismissEventsArgs {
 
 impl DismissEventsArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let (store, history) = self.one.find().await?;
+        let (store, history) = self.event.find().await?;
         let actor = audit::actor().with_reason(Some(self.because));
         actions::dismiss_event(&store, &actor, history.event.seq).await?;
         let way_back = match history.event.status_detail {
@@ -292,7 +312,7 @@ impl DismissEventsArgs {
 #[derive(Debug, Args)]
 pub(crate) struct EraseEventsArgs {
     #[command(flatten)]
-    one: EventArgs,
+    event: EventArgs,
     /// Confirm the erasure, which cannot be undone
     #[arg(long)]
     yes: bool,
@@ -303,7 +323,8 @@ impl EraseEventsArgs {
         if !self.yes {
             bail!("erasing cannot be undone; repeat the command with --yes");
         }
-        let (store, history) = self.one.find().await?;
+
+        let (store, history) = self.event.find().await?;
         let event = &history.event;
         let subject = format!("#{} {} of {}", event.seq, event.event_id, event.source);
         let erase = Erase { seq: event.seq };
@@ -314,12 +335,14 @@ impl EraseEventsArgs {
             "erased the content of {}; its id and hashes remain",
             history.event.event_id
         ));
+
         let left = store
             .read(erasure::CustomerIdsLeft(vec![event.seq]))
             .await?;
         crate::cli::entities::note_customer_ids_left(&left);
+
         let sources =
-            crate::cli::entities::sources_if_valid(&self.one.config.load_for_source(None)?)?;
+            crate::cli::entities::sources_if_valid(&self.event.config.load_for_source(None)?)?;
         match if_granted(erasure::hide_if_last(&store, &sources, event).await)? {
             Some(HideResult::HasOtherEvents) => {}
             Some(HideResult::Everywhere) => {

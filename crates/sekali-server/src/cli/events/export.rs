@@ -88,6 +88,7 @@ impl ExportArgs {
             .config
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
+
         let path = self.output.as_deref();
         let mut out: BufWriter<Box<dyn Write + Send>> = BufWriter::new(match path {
             Some(path) => {
@@ -96,6 +97,7 @@ impl ExportArgs {
             }
             None => Box::new(std::io::stdout()),
         });
+
         let redact = config.redactor();
         let mut count = 0;
         let written = self
@@ -107,12 +109,16 @@ impl ExportArgs {
                 if !results.is_empty() && !results.contains(&event.row.result.kind) {
                     return Ok(());
                 }
-                if let (false, Some(body)) = (self.private, &mut event.body) {
+
+                if !self.private
+                    && let Some(body) = &mut event.body
+                {
                     if let Some(error) = &mut event.row.result.error {
                         *error = Private::of(body, config.private()).left_out_of(error);
                     }
                     *body = redact(&event.row.source, body);
                 }
+
                 let line = match self.format {
                     ExportFormat::Sekali => serde_json::to_string(&exported_event(&event)),
                     ExportFormat::Cloudevents => serde_json::to_string(&cloud_event(&event)),
@@ -126,11 +132,13 @@ impl ExportArgs {
                 out.flush()?;
                 Ok(damaged)
             });
+
         let damaged = match written {
             // The reader, such as `head`, closed the pipe.
             Err(error) if path.is_none() && is_broken_pipe(&error) => return Ok(DONE),
             written => written.context("could not write the events")?,
         };
+
         output::note(&format!("{count} events exported"));
         ensure!(
             damaged == 0,

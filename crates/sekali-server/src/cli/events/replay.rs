@@ -72,6 +72,7 @@ impl ReplayArgs {
             .load_for_source(self.chosen.filter.source.as_deref())?;
         let store = run::open_store(&config).await?;
         let actor = audit::actor().with_reason(self.because.clone());
+
         if let Some(id) = &self.event {
             let show = ShowEvent {
                 id: id.clone(),
@@ -89,12 +90,14 @@ impl ReplayArgs {
             ));
             return Ok(DONE);
         }
+
         if let Some((to, handler)) = self.to.as_deref().zip(self.handler.as_deref()) {
             return self.run_handler(&config, &store, &actor, to, handler).await;
         }
         if let Some(to) = &self.to {
             check_destination(&config, to)?;
         }
+
         let seqs = self.chosen.scan(&store).await?.seqs().await?;
         let count = seqs.len();
         if !self.force && self.to.is_none() {
@@ -107,6 +110,7 @@ impl ReplayArgs {
         if count == 0 {
             bail!("no events match the filter");
         }
+
         let replay = StartReplay {
             filter: self.chosen.filter.to_filter()?,
             payload_filter: self.chosen.payload.clone(),
@@ -120,6 +124,7 @@ impl ReplayArgs {
         let id = actor
             .commit(&store, "replay.start", &subject.to_string(), replay)
             .await?;
+
         if self.wait {
             output::note(&format!(
                 "the replay {id} of {count} events has started; it continues if you stop waiting"
@@ -142,7 +147,7 @@ impl ReplayArgs {
     }
 }
 
-/// Says how many of these events a replay skips because they were overtaken.
+/// Prints how many of these events a replay skips because newer events have overtaken them.
 async fn note_overtaken(store: &Store, seqs: &[i64]) -> anyhow::Result<()> {
     let mut overtaken = 0;
     for batch in seqs.chunks(bulk::BATCH_LEN) {
@@ -164,6 +169,7 @@ fn check_destination(config: &Config, to: &str) -> anyhow::Result<()> {
         let (what, name) = ("destination", to.to_owned());
         return Err(Error::NotFound { what, name }.into());
     }
+
     let sources = config.sources()?;
     let mut effects = sources.iter().flat_map(|source| &source.effects);
     if !effects.any(|effect| effect.destination() == Some(to)) {

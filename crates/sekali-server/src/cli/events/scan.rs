@@ -98,8 +98,9 @@ impl EventScan<'_> {
         Ok(seqs)
     }
 
-    /// Calls `visit` with each matching event, including its body. Names the events whose bodies are damaged instead, and
-    /// returns how many those are.
+    /// Calls `visit` with each matching event, including its body.
+    ///
+    /// Skips an event with a damaged body and prints a note about it. Returns the number of those events.
     pub(super) async fn for_each(
         mut self,
         mut visit: impl FnMut(EventWithBody) -> anyhow::Result<()>,

@@ -18,7 +18,7 @@ use crate::cli::{entities, messages};
 #[derive(Debug, Args)]
 pub(crate) struct ShowEventArgs {
     #[command(flatten)]
-    one: EventArgs,
+    event: EventArgs,
     /// Also print the body
     #[arg(long)]
     body: bool,
@@ -29,9 +29,10 @@ pub(crate) struct ShowEventArgs {
 
 impl ShowEventArgs {
     pub(super) async fn run(self) -> anyhow::Result<u8> {
-        let (store, mut history) = self.one.find().await?;
-        let config = self.one.config.load()?;
+        let (store, mut history) = self.event.find().await?;
+        let config = self.event.config.load()?;
         redact_story(&mut history, &store, config.private()).await?;
+
         let redact = config.redactor();
         let body = if self.body {
             history.checked_body()?
@@ -40,6 +41,7 @@ impl ShowEventArgs {
         };
         let redacted = body.map(|body| redact(&history.event.source, body));
         let body = redacted.as_deref().map(String::from_utf8_lossy);
+
         if self.json {
             let mut value = serde_json::to_value(&history)?;
             if self.body
@@ -50,6 +52,7 @@ impl ShowEventArgs {
             output::json(&value)?;
             return Ok(DONE);
         }
+
         print_history(&history);
         if let Some(body) = body {
             output::lines(&format!("\nBody\n{body}"));
@@ -79,7 +82,7 @@ fn print_history(history: &EventHistory) {
     }
 }
 
-/// Says how to run the handlers that were added after the event was handled.
+/// Prints the commands that run the handlers which were added after the event was handled.
 fn print_missed(history: &EventHistory) {
     let missed = history.messages.iter().flat_map(|message| {
         missed_in(message.message.as_deref().unwrap_or_default())
@@ -105,6 +108,7 @@ fn print_details(history: &EventHistory) {
         "Event {} (#{}) of source {}",
         event.event_id, event.seq, event.source
     ));
+
     let message_label = match event.status_detail {
         Some(Detail::Fetched) => "fetched",
         _ => "error",
@@ -138,12 +142,14 @@ fn print_details(history: &EventHistory) {
         (message_label, or_dash(event.error_message.as_deref())),
         ("next try", or_dash(event.next_attempt_at.map(time))),
     ];
+
     for (name, value) in facts
         .into_iter()
         .filter(|(_, value)| !value.trim().is_empty() && value != "-")
     {
         output::line(&format!("  {name:<11} {}", value.trim()));
     }
+
     if let Some(stored) = &history.headers
         && sekali_model::headers::decode(stored).is_none()
     {
@@ -223,6 +229,7 @@ fn print_attempts(history: &EventHistory) {
                 ) + &columns_note(decision)
             })
             .collect();
+
         let who = if attempt.attempt == 0 {
             "operator".to_owned()
         } else {
@@ -237,6 +244,7 @@ fn print_attempts(history: &EventHistory) {
             decisions.join("; "),
         ]
     });
+
     output::table(
         &["started", "attempt", "status", "why", "effects"],
         rows.collect(),

@@ -41,12 +41,15 @@ impl TailArgs {
             .config
             .load_for_source(self.filter.common.source.as_deref())?;
         let store = run::open_store(&config).await?;
+
+        // The events before the last `--lines` count as already shown, so they are printed only if they change.
         let mut seen = BTreeMap::new();
         let mut first = self.newest(&store, &config).await?;
         let old = first.len().saturating_sub(usize::from(self.lines));
         for event in first.drain(..old) {
             seen.insert(event.seq, (event.status, event.result.kind));
         }
+
         let mut events = first;
         loop {
             for event in events {
@@ -58,6 +61,7 @@ impl TailArgs {
             if output::is_closed() {
                 return Ok(DONE);
             }
+
             while seen.len() > 2 * POLL_LIMIT as usize {
                 seen.pop_first();
             }
@@ -66,6 +70,8 @@ impl TailArgs {
                 () = output::reader_gone() => return Ok(DONE),
             }
             events = self.newest(&store, &config).await?;
+
+            // A full page of unseen events means that others have probably passed between two polls.
             let is_flood = events.len() as i64 == POLL_LIMIT
                 && !seen.is_empty()
                 && events.iter().all(|event| !seen.contains_key(&event.seq));

@@ -11,7 +11,7 @@ use sekali_terminal::exit_code::{DONE, FAILED};
 use sekali_terminal::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The time without progress after which the command says so. In a log, also the time between progress lines.
+/// How long to wait without progress before printing a note. Without a terminal, also the time between progress lines.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// How many of the newest replays are searched for the one that was just started.
 const RECENT_REPLAYS: i64 = 200;
@@ -28,6 +28,7 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
             .await?;
         let replay = replays.iter().find(|replay| replay.id == id);
         let outcome = store.read(ReadReplayOutcome::new(id)).await?;
+
         match replay.map(|replay| replay.status) {
             Some(ReplayStatus::Cancelled) => {
                 progress.finish(&outcome.to_string());
@@ -45,6 +46,7 @@ pub(super) async fn for_replay(store: &Store, id: &str, total: usize) -> anyhow:
             )),
             _ => progress.show(&format!("{total} events: {outcome}")),
         }
+
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
@@ -77,6 +79,8 @@ pub(super) async fn for_event(store: &Store, seq: i64) -> anyhow::Result<u8> {
 
 struct WaitProgress {
     spinner: ProgressBar,
+
+    /// When the progress last changed, or the lack of progress was last explained.
     moved_at: Instant,
     logged_at: Instant,
     /// The last explanation of the current standstill.
@@ -108,7 +112,7 @@ impl WaitProgress {
         }
     }
 
-    /// Says once why there is no progress.
+    /// Prints why there is no progress, unless that explanation has just been printed.
     fn explain(&mut self, text: &str) {
         self.moved_at = Instant::now();
         if self.explanation != text {

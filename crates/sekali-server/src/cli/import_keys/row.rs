@@ -1,7 +1,7 @@
 //! Reads one row of an earlier handler's table.
 //!
-//! A wrongly imported key loses an event, and a wrongly skipped one doubles it. An unknown status is therefore
-//! reported, and never guessed.
+//! If a key is imported by mistake, its event is lost, because the retry counts as a duplicate. If a key is skipped by mistake,
+//! its event is applied twice. An unknown status is therefore reported, and never guessed.
 
 use anyhow::ensure;
 use sekali_db::TextRow;
@@ -56,19 +56,20 @@ pub(super) enum Completion {
 /// A row that has an id column.
 pub(super) struct HandlerRow {
     values: TextRow,
-    /// Whether `status` is a payment's. Such a row commits with the handler's work, so a payment that FAILED is a
-    /// completed event.
+    /// Whether `status` is the status of a payment, not of the handler's work. Such a row commits together with that work, so
+    /// a payment that FAILED is a completed event.
     has_payment_status: bool,
 }
 
 impl HandlerRow {
     pub(super) fn new(values: TextRow, table: Option<&str>) -> anyhow::Result<Self> {
         let table = table.and_then(|name| name.rsplit('.').next());
-        // Its `idempotency_key` belongs to an API request, not to the event.
+        // The `idempotency_key` of this table belongs to an API request, not to the event.
         ensure!(
             table != Some("djstripe_event"),
             "use --query \"select id as event_id from djstripe_event\""
         );
+
         let has_payment_status =
             table == Some("processed_webhooks") && values.contains_key("order_id");
         let row = Self {
@@ -82,7 +83,7 @@ impl HandlerRow {
         Ok(row)
     }
 
-    /// Splits the names of its columns into those that are read and the others.
+    /// Returns the names of the columns that are used, and of those that are ignored.
     pub(super) fn columns(&self) -> (Vec<String>, Vec<String>) {
         let first = |names: &[&'static str]| {
             names
@@ -101,7 +102,7 @@ impl HandlerRow {
             .partition(|name| chosen.contains(&&**name) || FLAGS.contains(&&**name))
     }
 
-    /// Returns whether any column says how the handler fared.
+    /// Returns whether any column says whether the handler succeeded.
     pub(super) fn has_outcome_column(&self) -> bool {
         [STATUS, FLAGS, CODE]
             .iter()
@@ -112,7 +113,7 @@ impl HandlerRow {
         self.column(TENANT).is_some()
     }
 
-    /// Reads the key. `completed` replaces the usual statuses if it is not empty.
+    /// Reads the row's key, if the handler completed its event. `completed` replaces the usual statuses if it is not empty.
     pub(super) fn read(
         &self,
         completed: &[String],
@@ -122,9 +123,10 @@ impl HandlerRow {
         if !self.is_completed(completed)? {
             return Ok(Completion::Unfinished);
         }
+
         let mut key = ImportedKey::default();
         key.answer = self.answer()?;
-        // These answers refused the request or asked for a retry.
+        // With these statuses, the handler refused the request or asked for a retry, so it has not completed the event.
         if key
             .answer
             .as_ref()
@@ -132,6 +134,7 @@ impl HandlerRow {
         {
             return Ok(Completion::Unfinished);
         }
+
         key.event_id = self
             .text(ID)?
             .filter(|id| !id.trim().is_empty())
@@ -164,6 +167,7 @@ impl HandlerRow {
         {
             return Ok(false);
         }
+
         if self.column(STATUS).is_none() {
             return Ok(true);
         }

@@ -1,7 +1,7 @@
 //! Translates other spellings of event types, such as `ORDERS_PAID` for `orders/paid`.
 //!
-//! If a preset appends something to some ids, an imported key is only found for an event of the same type. A type in another
-//! spelling would then make every retry a new event.
+//! Some presets append a suffix to the ids of certain events. An imported key is then found only for an event of the same type,
+//! so a type in another spelling would make every retry a new event.
 
 use sekali_engine::sources::source::SourceDefinition;
 use sekali_verify::{Preset, Revision};
@@ -21,6 +21,7 @@ impl KnownTypes {
             .iter()
             .flat_map(|effect| effect.when.clone())
             .collect();
+
         let preset = source
             .preset
             .as_deref()
@@ -35,7 +36,7 @@ impl KnownTypes {
             known.extend(
                 rules
                     .iter()
-                    // Shopify's Events has types such as `Product`, beside which a misspelled `Paid` would look right.
+                    // Shopify's Events has types such as `Product`. If those counted as known, a misspelled `Paid` would look right.
                     .filter(|rule| rule.revision < Revision::Fourth)
                     .flat_map(|rule| &rule.types)
                     .chain(&preset.rank)
@@ -43,6 +44,7 @@ impl KnownTypes {
             );
         }
         known.retain(|name| !letters(name).is_empty());
+
         let is_part_of_key = source.map.event_id.is_none()
             && rules.iter().any(|rule| rule.event_id_suffix.is_some());
         Self {
@@ -51,21 +53,32 @@ impl KnownTypes {
         }
     }
 
-    /// Returns a type as the provider spells it. Fails if that is needed and unknown.
+    /// Returns a type as the provider spells it. Fails if the type is needed to recognise a retry, and its spelling is unknown.
     pub(super) fn translate(&self, name: &str) -> Result<String, String> {
         if self.known.iter().any(|known| known == name) {
             return Ok(name.to_owned());
         }
+
+        // A known type that differs only in case and separators.
         let mut whole = self.known.iter().filter(|known| !known.contains('*'));
         if let Some(known) = whole.find(|known| letters(known) == letters(name)) {
             return Ok(known.clone());
-        } else if !self.is_part_of_key || self.known.iter().any(|known| shape(known) == shape(name))
-        {
+        }
+
+        // Keep the name if its spelling does not matter, or if it is written in the style of a known type.
+        if !self.is_part_of_key || self.known.iter().any(|known| shape(known) == shape(name)) {
             return Ok(name.to_owned());
         }
-        self.known.iter().find_map(|pattern| by_pattern(pattern, name)).ok_or_else(|| {
-            format!("the type {name:?} matches none that this source knows; select it as the provider spells it with --query, or leave event_type out")
-        })
+
+        self.known
+            .iter()
+            .find_map(|pattern| by_pattern(pattern, name))
+            .ok_or_else(|| {
+                format!(
+                    "the type {name:?} matches none that this source knows; \
+                     select it as the provider spells it with --query, or leave event_type out"
+                )
+            })
     }
 }
 
@@ -77,7 +90,7 @@ fn letters(name: &str) -> String {
         .collect()
 }
 
-/// Returns which cases and separators a type has. Underscores occur in every spelling.
+/// Returns which cases and separators a type has. Underscores are ignored, because they occur in every spelling.
 fn shape(name: &str) -> [bool; 5] {
     [
         name.contains(char::is_uppercase),

@@ -16,7 +16,7 @@ pub(super) struct RebuildSummary<'a> {
     incomplete: u64,
     #[serde(flatten)]
     report: RebuildReport,
-    /// Only a dry run looks for them.
+    /// The rows that no list knows. Only a dry run looks for them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) unknown_rows: Option<Vec<UnknownRows>>,
 }
@@ -35,7 +35,7 @@ impl<'a> RebuildSummary<'a> {
         }
     }
 
-    /// Marks it as that of a pass which changed nothing.
+    /// Marks this as the summary of a preview, which changed nothing.
     pub(super) fn of_preview(self) -> Self {
         Self {
             dry_run: true,
@@ -92,7 +92,7 @@ impl<'a> RebuildSummary<'a> {
     }
 }
 
-/// Adds a number of rows and their examples, unless it is zero.
+/// Adds lines with a count of rows and their examples, unless the count is zero.
 fn add<const N: usize>(lines: &mut Vec<String>, title: &str, tally: &RowTally<N>) {
     if tally.count > 0 {
         lines.push(format!("  {title}: {}", tally.count));

@@ -29,12 +29,14 @@ impl ReplayArgs {
         to: &str,
         handler: &str,
     ) -> anyhow::Result<u8> {
-        let (former, sources) = (self.former_names()?, config.sources()?);
+        let former = self.former_names()?;
+        let sources = config.sources()?;
         let clients = self
             .applications(config, to)?
             .into_iter()
             .map(|application| config.app_client(application, &sources))
             .collect::<anyhow::Result<_>>()?;
+
         if store
             .read(PausedDestinations)
             .await?
@@ -47,6 +49,8 @@ impl ReplayArgs {
             );
             return Err(Error::Conflict { problem }.into());
         }
+
+        // Ask the application which events lack the handler. No handler runs yet.
         let mut replay = HandlerReplay::connect(
             store,
             &sources,
@@ -63,13 +67,16 @@ impl ReplayArgs {
         let plan = plan?;
         print_plan(&plan, handler);
         check_gone(&plan, handler)?;
-        let (count, is_whole) = (plan.count(), plan.is_whole());
+
+        let count = plan.count();
+        let is_whole = plan.is_whole();
         if count == 0 || self.dry_run {
             return Ok(if is_whole { DONE } else { FAILED });
         }
         if !self.yes {
             bail!("nothing has run; to run {handler}, repeat the command with --yes");
         }
+
         let mut subject = self.audit_subject()?;
         subject["handler"] = handler.into();
         subject["renamed_from"] = former.renamed_from.into();
@@ -77,6 +84,7 @@ impl ReplayArgs {
         actor
             .record(store, "replay.handler", &subject.to_string())
             .await?;
+
         let progress = |done| output::progress(&format!("sent {done} of {count} events"));
         let tally = replay.run(plan, actor, progress).await;
         output::progress("");
@@ -114,19 +122,24 @@ impl ReplayArgs {
         to: &str,
     ) -> anyhow::Result<Vec<ConfiguredApplication>> {
         let mut applications = config.applications();
-        applications.retain(|one| one.id.destination == to && !one.sources.is_empty());
+        applications.retain(|application| {
+            application.id.destination == to && !application.sources.is_empty()
+        });
+
         if applications.is_empty() {
             check_destination(config, to)?;
             bail!("--handler needs a destination with kind = \"app\", and {to} is of another kind");
         }
+
         if let Some(source) = &self.chosen.filter.source {
-            applications.retain(|one| one.gets(source));
+            applications.retain(|application| application.gets(source));
             if applications.is_empty() {
                 bail!("the source {source} sends no events to {to}");
             }
         }
-        // A forward takes every event of its source, and a destination with its name perhaps only some.
-        applications.sort_by_key(|one| one.id.forward_of.is_none());
+
+        // Put forwards first. A forward gets every event of its source, while a destination of the same name may get only some.
+        applications.sort_by_key(|application| application.id.forward_of.is_none());
         Ok(applications)
     }
 }
@@ -191,7 +204,9 @@ fn explain(why: LeftOut) -> &'static str {
     }
 }
 
-/// Fails if the handler may be one that has run under another name, and would pay everybody again.
+/// Fails if a handler that has run for these events is gone, and the user has not said whether it was renamed or removed.
+///
+/// If `handler` is just its new name, the replay would repeat its work, such as paying everybody again.
 fn check_gone(plan: &ReplayPlan, handler: &str) -> Result<(), Error> {
     let question = |(name, count): (&String, &usize)| {
         let (events, word) = (counted(count, "event"), shell_word(name));
