@@ -77,6 +77,7 @@ impl DemoArgs {
             traffic.event_count(),
             expected()?.len()
         ));
+
         let target = SendTarget::parse(&server.url)?;
         let requests = traffic.requests();
         let bar = progress(Some(requests.len()));
@@ -84,9 +85,11 @@ impl DemoArgs {
             concurrency: 8,
             per_second: None,
         };
-        let (requests, mut replies) = (requests.into_iter().map(Ok), Vec::new());
+        let requests = requests.into_iter().map(Ok);
+        let mut replies = Vec::new();
         send(&target, requests, identity, rate, &bar, &mut replies).await?;
         bar.finish_and_clear();
+
         wait_until_applied(&server.store).await?;
         let passed = report(&server.store, &replies).await?;
         if self.keep {
@@ -94,9 +97,12 @@ impl DemoArgs {
             output::check()?;
             run::shutdown_signal()?.await;
         }
+
         let _ = server.stop.send(());
         drop(server.store);
         server.task.await.context("the server's task failed")??;
+
+        // Remove only a temporary folder, and only after a success.
         if !self.keep && self.folder.is_none() && passed {
             let _ = std::fs::remove_dir_all(&folder);
         }
@@ -125,6 +131,7 @@ impl DemoArgs {
 
 /// Writes the example's files into the folder and starts the server that they describe.
 async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
+    // Let the system choose free ports, and write them into the example's config file.
     let listen = async || {
         tokio::net::TcpListener::bind("127.0.0.1:0")
             .await
@@ -138,11 +145,13 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
         admin: Some(admin),
         internal: Some(internal),
     };
+
     let server = format!("listen = \"{address}\"\ninternal_listen = \"{internal_address}\"");
     let text = CONFIG
         .replace("listen = \"127.0.0.1:8686\"", &server)
         .replace("env:RESEARCH_WEBHOOK_SECRET", "file:secret");
     let text = format!("{text}\n[admin]\nlisten = \"{console}\"\n");
+
     let path = folder.join("sekali.toml");
     for (name, text) in [
         ("sekali.toml", text.as_str()),
@@ -152,6 +161,7 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
         std::fs::write(folder.join(name), text)
             .with_context(|| format!("could not write {name}"))?;
     }
+
     let config = Config::load(Some(&path))?;
     let (stop, stopped) = oneshot::channel();
     let store = run::migrate_store(&config, true).await?;
@@ -161,8 +171,8 @@ async fn start(folder: &Path, secret: &str) -> anyhow::Result<DemoServer> {
             // A dropped sender also means stop.
             let _ = stopped.await;
         };
-        let orders = run::Signals { stop, reload: None };
-        run::run(config, Role::All, served, listeners, orders).await
+        let signals = run::Signals { stop, reload: None };
+        run::run(config, Role::All, served, listeners, signals).await
     });
     Ok(DemoServer {
         store,

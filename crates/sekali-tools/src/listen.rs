@@ -94,10 +94,9 @@ struct ListenSession {
 impl ListenArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(mut self) -> anyhow::Result<u8> {
-        (self.from, self.to) = (
-            resolve_url("URL", &self.from)?,
-            resolve_url("--to", &self.to)?,
-        );
+        self.from = resolve_url("URL", &self.from)?;
+        self.to = resolve_url("--to", &self.to)?;
+
         let secret =
             resolve_secret(&self.secret).map_err(|problem| anyhow!("--secret: {problem}"))?;
         let bearer = [b"Bearer ", secret.as_slice()].concat();
@@ -106,6 +105,7 @@ impl ListenArgs {
             _ => None,
         };
         let filter = self.payload.as_deref().map(Filter::parse).transpose();
+
         let listener = ListenSession {
             secret: HeaderValue::from_bytes(&bearer)
                 .context("--secret contains characters that are not allowed in a header")?,
@@ -122,6 +122,8 @@ impl ListenSession {
     /// Forwards events until the process is stopped or the server rejects a lease request.
     async fn listen(&self) -> anyhow::Result<u8> {
         let lease_request = format!(r#"{{"hold": "{HOLD}", "wait": "30s", "raw": true}}"#);
+
+        // Each change of the connection is reported once. `None` means that nothing has been reported yet.
         let mut was_connected = None;
         loop {
             let answer = match self.call_server("lease", lease_request.clone()).await {
@@ -144,10 +146,12 @@ impl ListenSession {
                     body_excerpt(&answer)
                 );
             }
+
             if was_connected != Some(true) {
                 output::note(&format!("listening; events go to {}", self.options.to));
             }
             was_connected = Some(true);
+
             let fetched: LeaseResponse =
                 serde_json::from_slice(&answer.body).with_context(|| {
                     format!("{} is not the URL of a pull destination", self.options.from)
@@ -164,6 +168,7 @@ impl ListenSession {
             .decode(&message.body_base64)
             .context("the server sent a body that cannot be read")?
             .into();
+
         let delivered = if self.matches_filters(message, &body) {
             match self.deliver(message, &body).await {
                 Ok(delivered) => Some(delivered),
@@ -176,9 +181,11 @@ impl ListenSession {
         } else {
             None
         };
+
         let lease = serde_json::json!({ "lease": message.lease });
         // If the lease has expired, the server sends the event again.
         let _ = self.call_server("ack", lease.to_string()).await;
+
         let Some((answer, took)) = delivered else {
             return Ok(());
         };
@@ -226,6 +233,7 @@ impl ListenSession {
                 }
                 Err(_) => {}
             }
+
             is_reported = true;
             let extend = serde_json::json!({ "lease": message.lease, "hold": HOLD });
             // If the lease has expired, deliver anyway. The application then gets the event twice.
@@ -249,6 +257,7 @@ impl ListenSession {
                 headers.insert(name, value);
             }
         }
+
         let request = Outgoing::post(&self.options.to, headers, body.clone());
         let request = match &self.signer {
             Some(signer) => signer.sign_request(request, Clock::System.now_ms())?,

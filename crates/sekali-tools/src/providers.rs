@@ -38,6 +38,7 @@ impl ProvidersArgs {
             }
             None => Preset::all().collect(),
         };
+
         if self.json {
             let all: Vec<Value> = presets.into_iter().map(to_json).collect();
             output::json(&Value::from(all))?;
@@ -94,20 +95,23 @@ fn to_json(preset: &Preset) -> Value {
         .iter()
         .map(|(name, rule)| {
             let rule = json!({
-                "about": rule.about, "optional": rule.optional || rule.default.is_some(), "secret": rule.secret,
+                "about": rule.about,
+                "optional": rule.optional || rule.default.is_some(),
+                "secret": rule.secret,
                 "default": rule.default,
             });
             (name.clone(), rule)
         })
         .collect();
-    let scenario = |one: &scenarios::Scenario| {
+    let scenario = |scenario: &scenarios::Scenario| {
         json!({
-            "name": one.name,
-            "about": one.about,
-            "objects": one.tests,
-            "shaped_after": one.shaped_after,
+            "name": scenario.name,
+            "about": scenario.about,
+            "objects": scenario.tests,
+            "shaped_after": scenario.shaped_after,
         })
     };
+
     json!({
         "preset": preset.name,
         "title": preset.title,
@@ -185,6 +189,7 @@ fn tie_breakers(preset: &Preset) -> String {
         }
         None => {}
     }
+
     rules.push(
         if preset.clock.is_coarse() {
             "arrival"
@@ -196,7 +201,7 @@ fn tie_breakers(preset: &Preset) -> String {
     rules.join(", then ")
 }
 
-/// Says where events name their customer. It is empty if they name none.
+/// Describes where events name their customer. Returns an empty text if they name none.
 fn customer(preset: &Preset) -> String {
     let customers = &preset.rules().customers;
     let mut parts = Vec::new();
@@ -278,16 +283,18 @@ fn tables(preset: &Preset) -> Vec<ProviderLine> {
         objects if objects.is_empty() => "signature and envelope, but no table".to_owned(),
         objects => format!("signature and envelope, and the tables of {objects}"),
     };
+
     let payloads = preset.payloads();
     let with_members = payloads
         .objects
         .iter()
         .filter(|(_, object)| !object.members.is_empty());
-    let complete: Vec<String> = ((!payloads.types.is_empty())
-        .then(|| "event types".to_owned())
-        .into_iter())
-    .chain(with_members.map(|(name, _)| format!("fields of {name}")))
-    .collect();
+    let mut complete = Vec::new();
+    if !payloads.types.is_empty() {
+        complete.push("event types".to_owned());
+    }
+    complete.extend(with_members.map(|(name, _)| format!("fields of {name}")));
+
     let mut lines = vec![
         ("checked".to_owned(), checked),
         ("complete lists".to_owned(), complete.join(", ")),
@@ -330,6 +337,7 @@ fn section(preset: &Preset) -> String {
     text
 }
 
+/// A label and its value, which make one item of a provider's page.
 type ProviderLine = (String, String);
 
 fn verification(preset: &Preset) -> Vec<ProviderLine> {
@@ -371,6 +379,7 @@ fn mapping(preset: &Preset) -> [ProviderLine; 15] {
         .iter()
         .map(|pattern| format!("`{}`", pattern.as_str()));
     let volatile = preset.volatile.iter().map(|path| format!("`{path}`"));
+
     [
         (
             "event id".to_owned(),
@@ -496,6 +505,7 @@ fn reading(api: &ObjectApi) -> Vec<ProviderLine> {
         Some(FetchRules::Confirm(_)) => "holds each notification until the API confirms it",
         None => "",
     };
+
     let lines = [
         ("import lists", names(true)),
         ("import asks by id", names(false)),

@@ -1,4 +1,7 @@
 //! The events that `test`, `storm` and `send` work with: those in the user's files, or those of a preset's scenario.
+//!
+//! A scenario also marks its final events. A result can be the same in every order and still be wrong, so `test` compares the rows
+//! with those events too.
 
 use std::path::{Path, PathBuf};
 
@@ -44,11 +47,11 @@ pub(crate) struct SampleArgs {
 /// One request of a provider, before it is signed.
 #[derive(Clone, Debug)]
 pub(crate) struct Sample {
-    /// Where it was read, for messages.
+    /// Where the sample was read, such as a file and a line. Messages to the user name it.
     pub(crate) place: String,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
-    /// Only a scenario knows it.
+    /// What the event says about the end of its scenario. Events from files have none.
     pub(crate) ending: Option<scenarios::FinalState>,
 }
 
@@ -82,6 +85,7 @@ impl SampleArgs {
             "there are no events; name files, or a --scenario. {}",
             scenarios::offer(preset)
         );
+
         for sample in &mut samples {
             sample
                 .headers
@@ -97,7 +101,7 @@ impl SampleArgs {
         Ok(samples)
     }
 
-    /// Loads the events of a source, and describes each. Fails if the source cannot read one.
+    /// Loads the samples for a source, each with the events that the source reads from it. Fails if the source cannot read a sample.
     pub(crate) fn load_for(
         &self,
         files: &[PathBuf],
@@ -113,7 +117,9 @@ impl SampleArgs {
         Ok(loaded)
     }
 
-    /// Returns whether the events still tell the scenario's story. Further events, or other types or times, may end it otherwise.
+    /// Returns whether the loaded events have the types, versions and times of the unedited scenario.
+    ///
+    /// If the user has added events or edited those fields, the story may end differently, so its endings no longer apply.
     fn is_whole_story(&self, loaded: &[(Sample, Vec<NewEvent>)], source: &Source) -> bool {
         let outline = |all: &[(Sample, Vec<NewEvent>)]| -> Vec<_> {
             let events = all.iter().flat_map(|(_, events)| events);
@@ -148,6 +154,7 @@ pub(crate) fn with_events(
 }
 
 impl Sample {
+    /// Adds the content type and the id header, unless the sample has them.
     fn complete(&mut self, ids: &IdLocation) -> anyhow::Result<()> {
         let kind = media_type(&mut self.body);
         let entry = self.headers.entry(header::CONTENT_TYPE);
@@ -164,7 +171,7 @@ impl Sample {
         Ok(())
     }
 
-    /// Reads its events as admission does after it has verified them.
+    /// Reads the sample's events, as admission does after it has verified a request.
     pub(crate) fn events(&self, source: &Source) -> anyhow::Result<Vec<NewEvent>> {
         let arrival = Arrival {
             headers: &self.headers,
@@ -172,6 +179,7 @@ impl Sample {
             now_ms: DISTANT_MS,
         };
         let events = identify_sample(source, &Verified::unsigned(self.body.clone()), arrival);
+
         let is_unreadable = |event: &NewEvent| {
             matches!(
                 event.initial_state,
@@ -236,7 +244,8 @@ pub(crate) fn describe(sample: &Sample, events: &[NewEvent], source: &Source) ->
 
 /// Reads a file with one event, or with one on each line.
 fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
-    let (mut input, mut samples) = (EventInput::open(path)?, Vec::new());
+    let mut input = EventInput::open(path)?;
+    let mut samples = Vec::new();
     while let Some(body) = input.next(Ok)? {
         let body = body.slice_ref(body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body));
         let place = input.place();
@@ -245,7 +254,8 @@ fn read(path: &Path) -> anyhow::Result<Vec<Sample>> {
             let all = body.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
             (1..).zip(all).filter(|(_, line)| !line.is_empty())
         };
-        // A pipe has no extension that says so.
+
+        // Detect one event per line by the content, because a pipe has no extension such as `.jsonl`.
         if lines().count() > 1
             && lines()
                 .take(2)
@@ -267,17 +277,23 @@ struct SampleEnvelope {
     headers: std::collections::BTreeMap<String, String>,
     body: Option<Box<serde_json::value::RawValue>>,
     body_base64: Option<String>,
-    /// Only an exported event has it.
+    /// Only an exported event has this field.
     payload_hash: Option<serde::de::IgnoredAny>,
 }
 
-/// Takes the headers and the body out of an envelope. Anything else is a body.
+/// Takes the headers and the body out of a [`SampleEnvelope`]. Any other text is the body itself.
 pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     const KEYS: [&str; 5] = ["method", "url", "headers", "body", "body_base64"];
     let has_only_known_keys = || {
-        matches!(Json::parse(&text), Ok(Json::Object(members))
-            if members.iter().all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key))))
+        let Ok(Json::Object(members)) = Json::parse(&text) else {
+            return false;
+        };
+        members
+            .iter()
+            .all(|(key, _)| key.as_str().is_some_and(|key| KEYS.contains(&key)))
     };
+
+    // An event's own body may have a field `headers` too, so that alone does not make it an envelope.
     let envelope = serde_json::from_slice::<SampleEnvelope>(&text).ok();
     let Some(envelope) =
         envelope.filter(|found| found.payload_hash.is_some() || has_only_known_keys())
@@ -289,6 +305,7 @@ pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
             ending: None,
         });
     };
+
     let body = match (envelope.body, envelope.body_base64) {
         (Some(json), _) => serde_json::from_str::<String>(json.get())
             .unwrap_or_else(|_| json.get().to_owned())
@@ -299,6 +316,7 @@ pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
             .into(),
         (None, None) => bail!("{place} has headers, but no body"),
     };
+
     let headers = HeaderMap::try_from(&std::collections::HashMap::<_, _>::from_iter(
         envelope.headers,
     ))
@@ -311,7 +329,9 @@ pub(crate) fn unwrap(place: String, text: Bytes) -> anyhow::Result<Sample> {
     })
 }
 
-/// Returns the media type of a body. A form loses its last newline, which an editor adds and which would become part of a value.
+/// Returns the media type of a body.
+///
+/// Also trims the end of a form. An editor adds a newline there, which would become part of the last value.
 pub(crate) fn media_type(body: &mut Bytes) -> HeaderValue {
     HeaderValue::from_static(if is_form(body.trim_ascii_end()) {
         *body = body.slice_ref(body.trim_ascii_end());

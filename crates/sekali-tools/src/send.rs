@@ -101,7 +101,7 @@ pub fn parse_setting(text: &str) -> Result<(String, String), String> {
 }
 
 /// Unsigned requests in sending order, read lazily.
-type UnsignedRequests = Box<dyn Iterator<Item = anyhow::Result<Request>> + std::marker::Send>;
+type UnsignedRequests = Box<dyn Iterator<Item = anyhow::Result<Request>> + Send>;
 
 struct RequestSigner {
     verifier: Verifier,
@@ -118,22 +118,26 @@ impl SendArgs {
     pub async fn run(self) -> anyhow::Result<u8> {
         let (target, signer) = self.signer()?;
         let (requests, len) = self.requests(&signer)?;
-        let mut doubts = warnings::SendWarnings::new(signer.source.clone());
+        let mut warnings = warnings::SendWarnings::new(signer.source.clone());
         let requests: UnsignedRequests = Box::new(requests.inspect(move |request| {
             if let Ok(request) = request {
-                doubts.check(&request.headers, &request.body);
+                warnings.check(&request.headers, &request.body);
             }
         }));
         if self.print {
             return print_requests(&signer, requests);
         }
+
+        // Sign the first request in advance, so that a scheme that cannot sign is an error before anything is sent.
         let mut requests = requests.peekable();
         if let Some(Ok(first)) = requests.peek() {
             signer
                 .verifier
                 .sign_request(first.clone(), Clock::System.now_ms())?;
         }
-        let (signer, path) = (Arc::new(signer), target.path().to_owned());
+
+        let signer = Arc::new(signer);
+        let path = target.path().to_owned();
         let sign = move |request: Request| sign_now(&signer, &path, &request);
         let bar = progress(len);
         let started = Instant::now();
@@ -144,6 +148,7 @@ impl SendArgs {
         let mut stats = SendStats::default();
         let sent = send(&target, requests, sign, rate, &bar, &mut stats).await;
         bar.finish_and_clear();
+
         // Print the statistics even after an invalid line, so the user knows what was sent before it.
         let count = stats.count();
         if count > 0 {
@@ -154,6 +159,7 @@ impl SendArgs {
             )?;
         }
         sent?;
+
         let all_accepted = stats
             .answers
             .keys()
@@ -161,6 +167,7 @@ impl SendArgs {
         Ok(if all_accepted { DONE } else { FAILED })
     }
 
+    /// Returns where to send and how to sign: as the source in `--source` says, or else as `--url` and the related options say.
     fn signer(&self) -> anyhow::Result<(SendTarget, RequestSigner)> {
         let Some(id) = &self.source else {
             let url = resolve_url("--url", self.url.as_deref().unwrap_or_default())?;
@@ -183,6 +190,7 @@ impl SendArgs {
                     (IdLocation::generic()?, verifier)
                 }
             };
+
             let roots = self.ca_file.as_deref().map(|path| {
                 files::read(path).with_context(|| format!("could not read {}", path.display()))
             });
@@ -203,6 +211,7 @@ impl SendArgs {
                 },
             ));
         };
+
         let config = self.config.load()?;
         let sources = config.sources()?;
         let name = id.clone();
@@ -213,6 +222,7 @@ impl SendArgs {
         let verifier = source
             .verifier()
             .with_context(|| format!("source {id} is not signed; send with any HTTP client"))?;
+
         let scheme = if config.tls.is_some() {
             "https"
         } else {
@@ -220,6 +230,7 @@ impl SendArgs {
         };
         let address = format!("{scheme}://{}/hooks/{}", config.listen()?, source.path);
         let target = SendTarget::parse(&address)?;
+
         let signer = RequestSigner {
             verifier: verifier.clone(),
             ids: IdLocation::from_sources(source.mapping.all_id_places()),
@@ -242,6 +253,7 @@ impl SendArgs {
         if self.samples.scenario.is_some() || !self.samples.set.is_empty() {
             return self.edited_requests(signer, &ids, copies);
         }
+
         let (url, extra_headers) = (signer.url.clone(), self.samples.headers.clone());
         let prepare = move |mut body: Bytes| {
             let mut headers = HeaderMap::new();
@@ -254,12 +266,15 @@ impl SendArgs {
             }
             anyhow::Ok(Request::post(&url, headers, body))
         };
+
         let mut input = EventInput::open(&self.file)?;
         if let Some(seed) = self.shuffle {
             let requests = input.shuffled(seed, copies, prepare)?;
             let len = requests.len();
             return Ok((Box::new(requests), Some(len)));
         }
+
+        // Without --shuffle, events are read as they are sent, and the copies of each follow it at once.
         let len = input.check(&prepare)?.map(|len| len.saturating_mul(copies));
         let mut repeats = None::<iter::RepeatN<Request>>;
         let requests = iter::from_fn(move || {
@@ -303,13 +318,20 @@ impl SendArgs {
         let answers = stats.answers.iter();
         if self.json {
             let answers: Vec<_> = answers
-                .map(|((status, outcome), count)| serde_json::json!({ "status": status, "outcome": outcome, "count": count }))
+                .map(|((status, outcome), count)| {
+                    serde_json::json!({
+                        "status": status,
+                        "outcome": outcome,
+                        "count": count,
+                    })
+                })
                 .collect();
             return output::json(&serde_json::json!({
                 "sent": count, "per_second": per_second, "answers": answers,
                 "median_ms": median, "p99_ms": p99, "longest_ms": longest,
             }));
         }
+
         let rows = answers.map(|((status, outcome), count)| {
             vec![
                 status.map_or_else(|| "no answer".to_owned(), |status| status.to_string()),
@@ -321,6 +343,7 @@ impl SendArgs {
         output::line(&format!(
             "\n{count} sent, {per_second:.0} per second; latency {median:.1} ms (median), {p99:.1} ms (p99), {longest:.1} ms (max)"
         ));
+
         if stats
             .answers
             .iter()

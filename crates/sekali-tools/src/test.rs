@@ -1,8 +1,20 @@
 //! `sekali test`: applies events to a test database in many orders and with duplicates, and compares the rows.
 //!
-//! `runner` applies one order, `rows` makes the results of two runs comparable, `search` finds and shortens the orders
-//! that end differently, and `explain` words the report. `ending` compares the rows with a scenario's ending, and `unused` lists
-//! what never happened. Nothing is sent anywhere, and nothing is committed.
+//! The command runs the real admission and worker, but without background tasks and without waiting. The engine's `Stepper` applies
+//! what is due, and the command moves the clock. The store is a [`Sandbox`], in which a transaction is a savepoint or runs on a copy
+//! of the database. So nothing is committed, and each order starts with a rollback. Nothing is sent anywhere either.
+//!
+//! Rows can be equal in every order and still be wrong, so a scenario marks its final events. The command applies each of them once
+//! more, through a copy of the source whose effects nothing can stop. If that changes a value, the row did not show the ending.
+//!
+//! The modules:
+//!
+//! - `runner` applies one order. `init` uses it too, through `preview`.
+//! - `rows` makes the results of two runs comparable.
+//! - `search` finds the orders that end differently, and shortens them.
+//! - `ending` compares the rows with a scenario's ending.
+//! - `unused` lists the settings that no event has used.
+//! - `explain` formats the report.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -80,7 +92,8 @@ pub struct TestArgs {
 impl TestArgs {
     /// Runs the command, and returns its exit code.
     pub async fn run(self) -> anyhow::Result<u8> {
-        let (began, mut report) = (Instant::now(), TrialReport::default());
+        let began = Instant::now();
+        let mut report = TrialReport::default();
         let ended = self.prepare_and_test(&mut report).await;
         self.report.finish("test", &report, ended, began.elapsed())
     }
@@ -89,10 +102,13 @@ impl TestArgs {
         let subject = TestSubject::read(self)?;
         let expected = self.expect.as_deref().filter(|_| !self.update);
         let expected = expected.map(expect::read).transpose()?;
+
         let database = parse_database("--database", &self.database)?;
         let schema = subject.config.store.schema.as_deref();
         let sandbox = Sandbox::open(database, schema, Clock::manual(0)).await;
         let sandbox = sandbox.context("could not open the test database")?;
+
+        // Close the sandbox even if the test fails or is interrupted.
         let ended = unless_interrupted(self.test(&subject, &sandbox, expected, report)).await;
         let closed = sandbox.close().await;
         match (ended, closed) {
@@ -115,8 +131,10 @@ impl TestArgs {
             None if len <= orders::MAX_EXHAUSTIVE => orders::all(&Vec::from_iter(0..len)),
             count => orders::sample(len, self.seed, count.map_or(SHUFFLES, usize::from)),
         };
+
         let runner = Runner::start(subject, sandbox, &self.ignore).await?;
         let found = OrderSearch::run(runner, &orders).await?;
+
         explain::report(subject, &found, report);
         report.cases.extend(ending::passed(subject, &found));
         unused::report(subject, &found, report);
@@ -129,7 +147,9 @@ impl TestArgs {
                 .into_iter()
                 .map(|guess| TrialCase::new("guess", CaseResult::Fault, guess.message)),
         );
-        // They join the report last, because they must not keep `--update` from writing the file that accepts them.
+
+        // Wrong endings join the report last. `--update` writes nothing if the report has a fault, but the user needs that file to
+        // accept a wrong ending. If the rows match the file, these faults become notes.
         let mut wrong_endings = ending::faults(subject, &found);
         if let Some(path) = &self.expect {
             let case = match expected {
@@ -137,9 +157,10 @@ impl TestArgs {
                 None => expect::update(path, &found, report)?,
             };
             if case.result == CaseResult::Ok && !self.update {
-                let meant = wrong_endings.drain(..);
+                let accepted = wrong_endings.drain(..);
                 report.notes.extend(
-                    meant.map(|fault| format!("{}, as {} expects", fault.verdict, path.display())),
+                    accepted
+                        .map(|fault| format!("{}, as {} expects", fault.verdict, path.display())),
                 );
             }
             report.cases.push(case);
@@ -149,7 +170,7 @@ impl TestArgs {
     }
 }
 
-/// Reads a file that an option names. Windows editors begin one with a byte order mark.
+/// Reads the file that an option names. Strips the byte order mark that Windows editors write.
 fn read_text(option: &str, path: &Path) -> anyhow::Result<String> {
     let text = files::read_to_string(path)
         .with_context(|| format!("{option}: could not read {}", path.display()))?;

@@ -36,7 +36,7 @@ impl SendTarget {
         &self.path
     }
 
-    /// Reads a URL. With `https`, the usual root certificates are trusted.
+    /// Parses a URL. With `https`, the usual root certificates are trusted.
     pub fn parse(url: &str) -> anyhow::Result<Self> {
         Self::with_roots(url, None)
     }
@@ -69,7 +69,7 @@ impl SendTarget {
         })
     }
 
-    /// Words an error for the report of `send` or `doctor`.
+    /// Formats an error for the report of `send` or `doctor`.
     fn explain(&self, error: FetchError) -> anyhow::Error {
         let server = &self.authority;
         match error {
@@ -134,6 +134,7 @@ pub async fn send<T: Send + 'static>(
     let concurrency = rate.concurrency.max(1);
     let (sender, queue) = mpsc::channel(concurrency);
     let reader = tokio::task::spawn_blocking(move || feed(requests, rate.per_second, &sender));
+
     let queue = Arc::new(Mutex::new(queue));
     let collected = Arc::new(Mutex::new(std::mem::take(replies)));
     let mut tasks = tokio::task::JoinSet::new();
@@ -154,6 +155,7 @@ pub async fn send<T: Send + 'static>(
             }
         });
     }
+
     while let Some(task) = tasks.join_next().await {
         task.context("a connection's task failed")?;
     }
@@ -218,6 +220,8 @@ async fn exchange(
         .path_and_query(request.path.as_deref().unwrap_or(&target.path))
         .build()?;
     let mut message = Request::post(uri).body(Full::new(request.body.clone()))?;
+
+    // JSON is the default content type. The request's own headers replace it.
     message.headers_mut().insert(
         http::header::CONTENT_TYPE,
         HeaderValue::from_static("application/json"),
@@ -228,6 +232,7 @@ async fn exchange(
     for (name, value) in &request.headers {
         message.headers_mut().append(name, value.clone());
     }
+
     let explain = |error| target.explain(error);
     let response = transport.send(message).await.map_err(explain)?;
     let status = response.status().as_u16();

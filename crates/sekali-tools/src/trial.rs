@@ -1,4 +1,7 @@
-//! The report of `test` and `storm`, as text, JSON and JUnit XML, and their exit codes.
+//! What `test` and `storm` share: their report, as text, JSON and JUnit XML, and their exit codes.
+//!
+//! `orders` generates the orders in which events are delivered. `noise` masks the values that differ between any two runs, such as
+//! `now()`.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -37,26 +40,26 @@ pub(crate) struct ReportArgs {
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct TrialReport {
     pub(crate) cases: Vec<TrialCase>,
-    /// What is worth knowing, but is no fault.
+    /// Facts that are worth knowing, but are not faults.
     pub(crate) notes: Vec<String>,
-    /// What is wrong unless the user means it.
+    /// Findings that are mistakes unless the user intends them.
     pub(crate) prominent_notes: Vec<String>,
-    /// The lines that show the result. The JSON has it among the facts.
+    /// The lines that show the resulting rows. The JSON has the result in `facts` instead.
     #[serde(skip)]
     pub(crate) result: Vec<String>,
-    /// What was run, as the last line says it.
+    /// What was run, for the report's last line.
     pub(crate) summary: String,
     /// Further members of the JSON.
     #[serde(flatten)]
     pub(crate) facts: Map<String, Value>,
 }
 
-/// One question that a run asked.
+/// One check of a run, with its result.
 #[derive(Debug, Serialize)]
 pub(crate) struct TrialCase {
     pub(crate) name: String,
     pub(crate) result: CaseResult,
-    /// The answer in one line.
+    /// The result in one line.
     pub(crate) verdict: String,
     /// The evidence for a fault, line by line.
     pub(crate) details: Vec<String>,
@@ -130,12 +133,14 @@ impl TrialReport {
             case.explanation()
                 .for_each(|text| output::line(&format!("      {text}")));
         }
+
         self.notes
             .iter()
             .for_each(|note| output::line(&format!("note: {note}")));
         for note in &self.prominent_notes {
             output::line(&format!("NOTE  {note}"));
         }
+
         let result = match self.count(CaseResult::Fault) {
             _ if !is_complete => return,
             0 => "passed".to_owned(),
@@ -154,7 +159,7 @@ impl TrialReport {
 }
 
 impl ReportArgs {
-    /// Writes the report, also that of a run that ended in an error, and returns the exit code.
+    /// Writes the report, even if the run ended in an error, and returns the exit code.
     pub(crate) fn finish(
         &self,
         command: &str,
@@ -164,6 +169,7 @@ impl ReportArgs {
     ) -> anyhow::Result<u8> {
         let error = ended.as_ref().err().map(|error| format!("{error:#}"));
         let has_passed = ended.is_ok() && report.count(CaseResult::Fault) == 0;
+
         if self.json {
             let mut json = serde_json::to_value(report)?;
             json["ok"] = has_passed.into();
@@ -173,6 +179,7 @@ impl ReportArgs {
         } else {
             report.print(ended.is_ok(), took);
         }
+
         let written = self.junit.iter().try_for_each(|path| {
             std::fs::write(path, junit::write(command, report, error.as_deref(), took))
                 .with_context(|| format!("could not write {}", path.display()))
@@ -229,7 +236,7 @@ impl Drop for TrialProgress {
     }
 }
 
-/// Spells a value of a row, on one line.
+/// Formats a value of a row, on one line.
 pub(crate) fn spelled(value: Option<&str>) -> String {
     match value {
         None => "NULL".to_owned(),
@@ -238,7 +245,7 @@ pub(crate) fn spelled(value: Option<&str>) -> String {
     }
 }
 
-/// Spells two values that differ. Long ones are cut to the part around their first difference.
+/// Formats two values that differ. Long ones are cut to the part around their first difference.
 pub(crate) fn spelled_apart(values: [Option<&str>; 2]) -> [String; 2] {
     const SHOWN: usize = 80;
     let [one, other] = values.map(Option::unwrap_or_default);

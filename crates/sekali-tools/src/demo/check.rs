@@ -14,6 +14,7 @@ use crate::traffic::SendReply;
 /// Prints what was sent, answered and stored. Returns whether the documents match the expected ones.
 pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Result<bool> {
     print_table(replies);
+
     let statuses = store
         .read(ReadTextRows(
             "select processing_status, count(*) from webhook_inbox group by 1 order by 1",
@@ -27,6 +28,7 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
         "\nEvents in the inbox, each stored once: {}.",
         inbox.join(", ")
     ));
+
     let variants = store
         .read(ReadTextRows(
             "select count(*), 'kept' from webhook_variants",
@@ -36,6 +38,7 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
         "Bodies kept as evidence: {}.",
         variants.first().map_or("0", |row| &row[0])
     ));
+
     let found = store.read(ReadTextRows(DOCUMENTS)).await?;
     let problems = compare(&expected()?, &found);
     let accepted = replies
@@ -45,6 +48,7 @@ pub(super) async fn report(store: &Store, replies: &[SendReply]) -> anyhow::Resu
     for problem in problems.iter().take(10) {
         output::line(&format!("error: {problem}"));
     }
+
     let passed = problems.is_empty() && accepted == EVENTS.lines().count();
     output::line(&if passed {
         format!(

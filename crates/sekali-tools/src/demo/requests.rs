@@ -126,6 +126,7 @@ impl DemoTraffic {
         rng.shuffle(&mut order);
         // A tenth of the events are late: they are sent after all other new events.
         let (late, early) = order.split_at(order.len() / 10);
+
         let mut first = Vec::new();
         for index in early {
             let event = &self.events[*index];
@@ -135,6 +136,7 @@ impl DemoTraffic {
                 first.push(self.signed("concurrent duplicate", event, now_ms));
             }
         }
+
         let mut invalid = Vec::new();
         for _ in 0..40 {
             let event = &self.events[rng.usize(..self.events.len())];
@@ -145,10 +147,12 @@ impl DemoTraffic {
         for request in invalid {
             first.insert(rng.usize(..first.len()), request);
         }
+
         let late: Vec<_> = late
             .iter()
             .map(|index| self.signed("late event", &self.events[*index], now_ms))
             .collect();
+
         let mut again = Vec::new();
         for _ in 0..150 {
             again.push(self.redelivery(&order, rng, now_ms));
@@ -160,6 +164,7 @@ impl DemoTraffic {
             self.with_variants.clone_from(&event.id);
         }
         rng.shuffle(&mut again);
+
         self.requests = first.into_iter().chain(late).chain(again).collect();
         Ok(())
     }

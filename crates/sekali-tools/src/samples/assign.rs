@@ -14,7 +14,7 @@ use sekali_verify::{Json, Pointer};
 
 use super::{Sample, edit};
 
-/// A shorter id, such as 1, may equal a quantity by chance.
+/// The length from which a value is treated as an id. A shorter one, such as 1, may equal a quantity by chance.
 const SHORTEST_ID: usize = 5;
 
 /// One `--set`.
@@ -23,7 +23,7 @@ pub(crate) struct Assignment {
     written: String,
     target: AssignedField,
     value: String,
-    /// Whether it was written with `:=`, so that the value is JSON. Otherwise it takes the type of the value that it replaces.
+    /// Whether the argument has `:=`, which makes its value JSON. Otherwise the value gets the type of the value that it replaces.
     is_json: bool,
 }
 
@@ -72,7 +72,7 @@ impl fmt::Display for Assignment {
 }
 
 impl Assignment {
-    /// Edits the events. Fails if it fits none of them.
+    /// Edits the events. Fails if the assignment applies to none of them.
     pub(super) fn apply(&self, samples: &mut [Sample]) -> anyhow::Result<()> {
         match &self.target {
             AssignedField::Header(name) => {
@@ -94,7 +94,10 @@ impl Assignment {
     }
 
     fn set(&self, samples: &mut [Sample], path: &Pointer) -> anyhow::Result<()> {
-        let (mut old, mut ids, mut has_value) = (BTreeSet::new(), BTreeSet::new(), false);
+        // Find the values that the events have at the path, and keep those that are ids.
+        let mut old = BTreeSet::new();
+        let mut ids = BTreeSet::new();
+        let mut has_value = false;
         for json in samples.iter().flat_map(|sample| Json::parse(&sample.body)) {
             let value = at(&json, path).filter(|value| **value != Json::Null);
             has_value |= value.is_some();
@@ -104,6 +107,8 @@ impl Assignment {
             ids.extend(named.filter_map(|(_, id)| edit::text(id).map(str::to_owned)));
         }
         old.retain(|value| value.len() >= SHORTEST_ID && ids.contains(value));
+
+        // An id is replaced wherever it occurs. Any other value is replaced only at the path, and a missing one is added.
         let has_changed = match &Vec::from_iter(old)[..] {
             [] if has_value => edit_all(samples, |json| {
                 let old = at(json, path).filter(|value| **value != Json::Null)?;
@@ -128,6 +133,7 @@ impl Assignment {
                 self.value
             ),
         };
+
         ensure!(
             has_changed,
             "no event has {path}, or an object to which it can be added"
@@ -164,8 +170,11 @@ impl Assignment {
             .iter_mut()
             .flat_map(|sample| sample.headers.values_mut())
         {
-            if let (true, Ok(new)) = (*value == old, self.value.parse()) {
-                (*value, has_changed) = (new, true);
+            if *value == old
+                && let Ok(new) = self.value.parse()
+            {
+                *value = new;
+                has_changed = true;
             }
         }
         has_changed
@@ -184,12 +193,13 @@ fn at<'j, 'a>(document: &'j Json<'a>, path: &Pointer) -> Option<&'j Json<'a>> {
     document.get(path).ok().flatten()
 }
 
-/// Replaces each body for which `edit` returns another. Returns whether there was one.
+/// Replaces each body for which `edit` returns a new one. Returns whether any body was replaced.
 fn edit_all(samples: &mut [Sample], edit: impl Fn(&Json<'_>) -> Option<String>) -> bool {
     let mut has_changed = false;
     for sample in samples {
         if let Some(body) = Json::parse(&sample.body).ok().as_ref().and_then(&edit) {
-            (sample.body, has_changed) = (body.into(), true);
+            sample.body = body.into();
+            has_changed = true;
         }
     }
     has_changed
@@ -243,8 +253,8 @@ mod tests {
                 "{assignment}"
             );
         }
-        for unfit in ["/a/b=1", "data.id=1", "/n:=text", "/n"] {
-            assert!(set(unfit, &events).is_err(), "{unfit}");
+        for invalid in ["/a/b=1", "data.id=1", "/n:=text", "/n"] {
+            assert!(set(invalid, &events).is_err(), "{invalid}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use sekali_verify::Json;
 
-/// Writes a document in which `replace` may give any value another JSON text. Returns `None` if it replaced nothing.
+/// Serializes a document, and lets `replace` substitute a JSON text for any value. Returns `None` if nothing was replaced.
 pub(crate) fn rewrite(
     document: &Json<'_>,
     mut replace: impl FnMut(&Json<'_>) -> Option<String>,
@@ -16,14 +16,14 @@ pub(crate) fn rewrite(
     has_changed.then_some(text)
 }
 
-/// Writes a document in which one of its values is replaced.
+/// Serializes a document with `new` in place of `old`, which must be a reference into that document.
 pub(crate) fn replace(document: &Json<'_>, old: &Json<'_>, new: &str) -> Option<String> {
     rewrite(document, |value| {
         is_same(value, old).then(|| new.to_owned())
     })
 }
 
-/// Returns whether two references lead to one place in a document.
+/// Returns whether two references point to the same place in a document, and not just to equal values.
 pub(crate) fn is_same(one: &Json<'_>, other: &Json<'_>) -> bool {
     std::ptr::addr_eq(one, other)
 }
@@ -87,7 +87,7 @@ pub(crate) fn text<'j>(value: &'j Json<'_>) -> Option<&'j str> {
     }
 }
 
-/// Spells a text as JSON of the type that `old` has. It becomes a string if it is no value of that type.
+/// Formats a text as JSON of the same type as `old`. A text that is not valid for that type becomes a string.
 pub(crate) fn like(old: &Json<'_>, text: &str) -> String {
     match (old, Json::parse(text.as_bytes())) {
         (Json::String(_) | Json::Null, _) | (_, Err(_)) => quoted(text),
@@ -98,7 +98,7 @@ pub(crate) fn like(old: &Json<'_>, text: &str) -> String {
     }
 }
 
-/// Spells a text as a JSON string.
+/// Formats a text as a JSON string.
 pub(crate) fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -18,7 +18,7 @@ pub struct EventInput {
     reader: BufReader<File>,
     name: String,
     has_lines: bool,
-    /// Whether it is a regular file, which has an end and can be read twice.
+    /// Whether the input is a regular file, which has an end and can be read twice.
     is_file: bool,
     /// The number of the line that was read last.
     line: usize,
@@ -53,7 +53,7 @@ impl EventInput {
         Ok(input)
     }
 
-    /// Reads a value from each line, whatever the file is called.
+    /// Makes the input hold one value per line, regardless of the file's extension.
     pub fn by_lines(self) -> Self {
         Self {
             has_lines: true,
@@ -61,7 +61,7 @@ impl EventInput {
         }
     }
 
-    /// Names the file, and the line that was read last if it has several events.
+    /// Returns the file's name. For a file with one event per line, adds the number of the line that was read last.
     pub fn place(&self) -> String {
         if self.has_lines {
             format!("{}:{}", self.name, self.line)
@@ -115,12 +115,14 @@ impl EventInput {
         let mut spool = SpooledTempFile::new(usize::MAX);
         // A container may have no temporary folder. The bodies then stay in memory.
         let _ = spool.roll();
+
         let (mut spans, mut offset) = (Vec::new(), 0);
         while let Some(body) = self.next(|body| prepare(body.clone()).map(|_| body))? {
             spool.write_all(&body).context(FAILED)?;
             spans.extend(std::iter::repeat_n((offset, body.len()), copies));
             offset += body.len() as u64;
         }
+
         fastrand::Rng::with_seed(seed).shuffle(&mut spans);
         Ok(spans.into_iter().map(move |(offset, len)| {
             let mut body = vec![0; len];
@@ -136,6 +138,7 @@ impl EventInput {
         } else {
             MAX_EVENT_BYTES
         };
+
         while self.has_lines || self.line == 0 {
             self.line += 1;
             let mut body = Vec::new();
@@ -145,8 +148,12 @@ impl EventInput {
             } else {
                 reader.read_to_end(&mut body)?
             };
+
+            // Indented JSON continues until its brackets are closed.
             if self.has_lines && opens_indented(&body) {
-                let (first, mut nesting, mut start) = (self.line, BracketCounter::default(), 0);
+                let first = self.line;
+                let mut nesting = BracketCounter::default();
+                let mut start = 0;
                 while nesting.is_open_after(&body[start..]) && reader.limit() > 0 {
                     start = body.len();
                     ensure!(
@@ -156,11 +163,13 @@ impl EventInput {
                     self.line += 1;
                 }
             }
+
             ensure!(
                 reader.limit() > 0,
                 "an event does not end within {} MiB",
                 limit >> 20
             );
+
             if !self.has_lines {
                 return Ok(Some(body.into()));
             }
@@ -177,7 +186,9 @@ impl EventInput {
     }
 }
 
-/// Returns whether a line starts a JSON value that goes on in the next. A line that was merely cut short ends in another way.
+/// Returns whether a line starts a JSON value that continues on the next line.
+///
+/// Such a line ends with a bracket or a comma. A line that was merely cut short usually ends with something else.
 fn opens_indented(line: &[u8]) -> bool {
     let line = line.trim_ascii();
     matches!(

@@ -1,4 +1,4 @@
-//! Derives the scenarios that every payment provider has from one event and the values that it has in each state.
+//! Generates the scenarios that all payment providers share, from one template event and its values in each payment state.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -9,7 +9,7 @@ use super::scenarios::{FinalState, Scenario, ScenarioEvent};
 /// The `[payments]` of a scenario file.
 ///
 /// In `body` and `headers`, `$EVENT` is the event's number and `$ATTEMPT` that of its payment attempt. Each state gives the other
-/// variables their values, and may have a `body` of its own. A state of which the provider sends no event is left out.
+/// variables their values, and may have its own `body`. A state for which the provider sends no event is left out.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct PaymentScenario {
@@ -44,6 +44,7 @@ impl PaymentScenario {
         } else {
             ("an order is paid twice", last)
         };
+
         let mut all = vec![
             self.scenario(
                 "two-attempts",
@@ -61,6 +62,7 @@ impl PaymentScenario {
                 &[(1, paid, last), (2, paid, second), (2, refunded, None)],
             ),
         ];
+
         all.extend(refunded.map(|_| {
             self.scenario(
                 "refund",
@@ -83,12 +85,12 @@ impl PaymentScenario {
             .zip(steps)
             .map(|(number, (attempt, state, ending))| {
                 let fill = |text: &String| {
-                    let own = state.iter().fold(text.clone(), |text, (name, value)| {
+                    let filled = state.iter().fold(text.clone(), |text, (name, value)| {
                         text.replace(&format!("${name}"), value)
                     });
                     let rest = OPTIONAL
                         .iter()
-                        .fold(own, |text, name| text.replace(name, ""));
+                        .fold(filled, |text, name| text.replace(name, ""));
                     rest.replace("$EVENT", &number.to_string())
                         .replace("$ATTEMPT", &attempt.to_string())
                 };
@@ -103,6 +105,7 @@ impl PaymentScenario {
                     body: fill(state.get("body").unwrap_or(&self.body)),
                 }
             });
+
         Scenario {
             name: name.to_owned(),
             about: about.to_owned(),

@@ -1,4 +1,4 @@
-//! The scenarios of the presets: short stories, each told by the events that its provider would send.
+//! The scenarios of the presets. Each is a short story, in the form of the events that the provider would send.
 //!
 //! To add one, edit the preset's file in `scenarios`. A file has `[objects]`, each a body as JSON, and `[[scenario]]` tables. An event
 //! is the object that `like` names, with the members of its own `body` merged in. Use the fields of the preset's file in
@@ -94,7 +94,7 @@ struct ScenarioFile {
 pub(crate) struct Scenario {
     pub(crate) name: String,
     pub(crate) about: String,
-    /// The objects for whose tables `init` suggests it.
+    /// The objects that this scenario tests. `init` suggests it for a table that holds one of them.
     #[serde(default)]
     pub(crate) tests: Vec<String>,
     /// The public sample or SDK type that its events were compared with. The objects in `tests` then count as checked.
@@ -105,7 +105,7 @@ pub(crate) struct Scenario {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ScenarioEvent {
-    /// As written, the name of an object. Once the file is read, its JSON.
+    /// The object that the body is based on. In the file, this is the object's name. [`of`] replaces it with the object's JSON.
     pub(super) like: Option<String>,
     #[serde(default)]
     pub(super) headers: HashMap<String, String>,
@@ -117,11 +117,11 @@ pub(super) struct ScenarioEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum FinalState {
-    /// It holds the final state of its entity.
+    /// The event holds the final state of its entity.
     Final,
-    /// It deletes its entity for good.
+    /// The event deletes its entity for good.
     Gone,
-    /// It is a payment that the next event refunds. An effect that ignores the refund may take it for final.
+    /// The event is a payment that the next event refunds. An effect that ignores the refund may treat the payment as final.
     Refunded,
 }
 
@@ -170,7 +170,7 @@ pub(super) fn find(preset: Option<&Preset>, name: &str) -> anyhow::Result<Scenar
         .with_context(|| format!("there is no scenario {name}. {}", offer(preset)))
 }
 
-/// Says which scenarios there are.
+/// Returns a sentence that lists the preset's scenarios, or else the presets that have some.
 pub(super) fn offer(preset: Option<&Preset>) -> String {
     match preset.map(|preset| (preset, of(preset))) {
         Some((preset, all)) if !all.is_empty() => {
@@ -197,7 +197,7 @@ impl Scenario {
                     merge(&mut body, Json::parse(event.body.as_bytes())?);
                     body.to_string()
                 }
-                // It may be a form.
+                // A body that is not JSON, such as a form, is used as it is.
                 None => Json::parse(event.body.as_bytes())
                     .map_or_else(|_| event.body.clone(), |json| json.to_string()),
             };
@@ -258,7 +258,7 @@ mod tests {
                     else {
                         continue;
                     };
-                    let fits = |body: &Json<'_>| {
+                    let matches_description = |body: &Json<'_>| {
                         let value = |field: &str| {
                             let path = format!("{}{field}", described.at);
                             body.get(&path.parse().unwrap()).unwrap()
@@ -274,7 +274,7 @@ mod tests {
                     let mut bodies = samples
                         .iter()
                         .map(|sample| first_event(preset, &sample.body));
-                    if !bodies.any(|body| fits(&body)) {
+                    if !bodies.any(|body| matches_description(&body)) {
                         wrong.push(format!("{name} {}: {object}", scenario.name));
                     }
                 }

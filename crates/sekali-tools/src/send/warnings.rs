@@ -1,4 +1,4 @@
-//! Warns of bodies that the receiver will accept without running anything.
+//! Warns about bodies that the receiver will accept without running any effect.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use sekali_engine::sources::source::Source;
 use sekali_terminal::output;
 use serde::de::IgnoredAny;
 
-/// Gives each kind of warning once.
+/// Checks the bodies that are sent, and prints each kind of warning once.
 pub(super) struct SendWarnings {
     /// The receiving source, if it is known.
     source: Option<Arc<Source>>,
@@ -36,6 +36,7 @@ impl SendWarnings {
                 offset + 1
             ));
         }
+
         let media_type = headers
             .get(http::header::CONTENT_TYPE)
             .and_then(|value| value.to_str().ok());
@@ -49,16 +50,21 @@ impl SendWarnings {
                 "warning: a body is neither JSON nor a form ({error}), and is sent as it is; a file with one event in each line must end in .jsonl"
             ));
         }
-        if let Some(source) = self.source.as_ref().filter(|_| !self.has_excluded)
-            && let Some(own) = source.excludes(headers, body)
+
+        if !self.has_excluded
+            && let Some(source) = &self.source
+            && let Some(environment) = source.excludes(headers, body)
         {
             self.has_excluded = true;
-            output::note(&format!("warning: {}", source.explain_exclusion(own)));
+            output::note(&format!(
+                "warning: {}",
+                source.explain_exclusion(environment)
+            ));
         }
     }
 }
 
-/// Finds the first byte that text in UTF-8 would not have. UTF-16 without a byte order mark shows only by its NULs.
+/// Returns the offset of the first byte that UTF-8 text would not have. That includes NUL, the only sign of UTF-16 without a BOM.
 fn first_foreign_byte(body: &[u8]) -> Option<usize> {
     match str::from_utf8(body) {
         Ok(text) => text.find('\0'),

@@ -15,7 +15,7 @@ pub(super) struct RowDifference {
     pub(super) row: String,
     /// `None` if a whole row is missing on one side.
     pub(super) column: Option<String>,
-    /// The value on each side. For a whole row, the side that has it has `row`.
+    /// The value on each side. If a whole row is missing on one side, the other side has all the values of that row.
     pub(super) values: [Option<String>; 2],
 }
 
@@ -27,7 +27,7 @@ impl RowDifference {
         (self.table.clone(), self.column.clone())
     }
 
-    /// Describes it in one line. `sides` says when each value holds, such as `after A`.
+    /// Describes the difference in one line. `sides` has a label for each side, such as `after A`.
     pub(super) fn describe(&self, sides: [&str; 2]) -> String {
         let Self { table, row, .. } = self;
         let row = if row.is_empty() {
@@ -60,6 +60,8 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
             values,
         };
         let whole = |row: &TestRow| Some(name(row, &[], None));
+
+        // Pair each row of the left side with one of the right side. The rows that remain exist on one side only.
         for row in left {
             let Some(other) = counterpart(row, &right, keys).map(|index| right.remove(index))
             else {
@@ -73,6 +75,7 @@ pub(super) fn compare(normalizer: &Normalizer, sides: [&TableContents; 2]) -> Ve
                 }
             }
         }
+
         differences.extend(
             right
                 .into_iter()

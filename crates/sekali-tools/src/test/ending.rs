@@ -1,10 +1,10 @@
 //! Compares the rows with the ending of a scenario's story.
 //!
-//! The engine itself says what a final event gives a column. After the story, that event is applied once more, by copies of the
-//! effects that no order, state or condition stops. If the row shows the ending, nothing changes.
+//! The engine itself computes what a final event writes to a column. After the story, that event is applied once more, by copies of
+//! the effects that no order, state or condition stops. If the row already shows the ending, nothing changes.
 //!
-//! An order is paid, and then its second attempt expires. An effect without `states` leaves `expire`. The payment is the final event
-//! and changes that to `settlement`, so the row was wrong.
+//! Example: an order is paid, and then its second payment attempt expires. An effect without `states` leaves the status `expire`.
+//! The payment is the final event, and applying it again changes the status to `settlement`. So the row was wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,15 +27,17 @@ pub(super) struct WrongEnding {
     /// The indexes of the effects that write them.
     effects: Vec<usize>,
     differences: Vec<RowDifference>,
-    /// Whether the story leaves one row in their table. With more, an event's row may not be that of its entity.
+    /// Whether the story leaves exactly one row in the table. With more rows, the row that an event writes may not be its entity's.
     is_certain: bool,
 }
 
+/// Applies each final event again after the given order, and returns the columns that this changes although it should not.
 pub(super) async fn find_wrong(
     runner: &Runner<'_>,
     given: &OrderResult,
 ) -> anyhow::Result<Vec<WrongEnding>> {
     let subject = runner.subject;
+
     let mut changes = BTreeMap::new();
     for (index, event) in subject.events.iter().enumerate() {
         let effects = mirroring(subject, event);
@@ -49,6 +51,7 @@ pub(super) async fn find_wrong(
             );
         }
     }
+
     let is_refunded = |event: usize| subject.events[event].ending == Some(FinalState::Refunded);
     let has_one_row = |table: &str| {
         given
@@ -56,7 +59,7 @@ pub(super) async fn find_wrong(
             .get(table)
             .is_some_and(|left| left.rows.len() == 1)
     };
-    // The final events of several entities may write one column. It is right if it shows any of them.
+    // The final events of several entities may write the same column. The column is right if it shows any of them.
     let shows_any = |difference: &RowDifference| {
         let writes = |event: usize| !writers(subject, event, difference).is_empty();
         changes.iter().any(|(event, changed)| {
@@ -66,13 +69,14 @@ pub(super) async fn find_wrong(
             is_unchanged && writes(*event) && !(is_refunded(*event) && writes(event + 1))
         })
     };
+
     let mut wrong = Vec::new();
     for (event, changed) in changes.iter().filter(|(event, _)| !is_refunded(**event)) {
         let mut differences = changed.clone();
-        differences.retain(|one| {
-            is_decided(subject, given, one)
-                && is_due(subject, given, *event, one)
-                && !(has_one_row(&one.table) && shows_any(one))
+        differences.retain(|difference| {
+            is_decided(subject, given, difference)
+                && is_due(subject, given, *event, difference)
+                && !(has_one_row(&difference.table) && shows_any(difference))
         });
         for of_table in differences.chunk_by(|one, other| one.table == other.table) {
             wrong.push(WrongEnding {
@@ -86,21 +90,24 @@ pub(super) async fn find_wrong(
     Ok(wrong)
 }
 
-/// Returns whether a final event should have the last word on a column, and a second run of it can tell.
+/// Returns whether a column should show the final event at `index`, and whether applying that event again can test this.
 fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowDifference) -> bool {
     let last = &subject.events[index];
     let later: Vec<&TestEvent> = (index + 1..subject.events.len())
         .filter(|other| !writers(subject, *other, place).is_empty())
         .map(|other| &subject.events[other])
         .collect();
-    // A payment's ending holds for all attempts of its order. Any other ending says nothing about other entities.
-    let is_rival = |other: &&TestEvent| {
+
+    // The final event must win against later events of its entity, and a payment against all other attempts of its order. An ending
+    // says nothing about the later events of other entities.
+    let must_lose = |other: &&TestEvent| {
         other.event.entity_id == last.event.entity_id
             || (is_payment(subject, last) && is_payment(subject, other))
     };
-    // A statement such as `set previous = status` changes a right row too if it runs again.
+
+    // Running a statement such as `set previous = status` again changes a correct row too, so that proves nothing.
     let has_run_last = |effect: &usize| {
-        let status = given.fates[index]
+        let status = given.deliveries[index]
             .result
             .as_ref()
             .and_then(|result| result.status);
@@ -109,14 +116,16 @@ fn is_due(subject: &TestSubject, given: &OrderResult, index: usize, place: &RowD
             && status == Some(Status::Processed)
             && later.is_empty()
     };
-    let own = writers(subject, index, place);
-    later.iter().all(is_rival) && own.iter().any(|effect| !has_run_last(effect))
+
+    let effects = writers(subject, index, place);
+    later.iter().all(must_lose) && effects.iter().any(|effect| !has_run_last(effect))
 }
 
 /// Lists the effects whose rows should show an event if it is final.
 ///
-/// A condition such as `.status == "active"` on a column `status` leaves a cancelled subscription active, so that effect counts.
-/// A table of settled payments does the same on purpose.
+/// An effect whose condition reads the status that it writes counts too, even if that condition filters the event out.
+/// Example: with `.status == "active"` and a column `status`, a cancelled subscription stays active. Payments are exempt, because a
+/// table of settled payments filters in the same way on purpose.
 fn mirroring(subject: &TestSubject, event: &TestEvent) -> Vec<usize> {
     let effects = subject.source.effects.iter().enumerate();
     let is_meant = |(index, effect): &(usize, &Effect)| {
@@ -158,11 +167,14 @@ fn writers(subject: &TestSubject, event: usize, place: &RowDifference) -> Vec<us
 fn writes_table(subject: &TestSubject, event: &TestEvent, table: &str) -> bool {
     let mut effects = subject.source.effects.iter().enumerate();
     effects.any(|(index, effect)| {
-        event.is_taken_by(index) && effect.written_tables().any(|own| is_same_table(own, table))
+        event.is_taken_by(index)
+            && effect
+                .written_tables()
+                .any(|written| is_same_table(written, table))
     })
 }
 
-/// Returns whether the ending alone decides a value: no sum, clock or guard has a part in it.
+/// Returns whether the final event alone decides a value, so that it does not depend on a sum, a clock or a guard.
 fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDifference) -> bool {
     let table = &difference.table;
     let Some(column) = &difference.column else {
@@ -185,11 +197,11 @@ fn is_decided(subject: &TestSubject, given: &OrderResult, difference: &RowDiffer
     })
 }
 
-/// Returns the case of an ending without faults, if an effect takes one of its events.
+/// Returns the passed case `ending`, if no ending is wrong, no event was lost, and an effect handles a final event.
 pub(super) fn passed(subject: &TestSubject, found: &SearchResult) -> Option<TrialCase> {
     let mut finals = subject.events.iter().filter(|event| event.ending.is_some());
     let is_compared =
-        found.troubles.is_empty() && finals.any(|event| !mirroring(subject, event).is_empty());
+        found.losses.is_empty() && finals.any(|event| !mirroring(subject, event).is_empty());
     (is_compared && found.wrong_endings.is_empty()).then(|| {
         TrialCase::new(
             "ending",
@@ -213,10 +225,11 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
         } else {
             "another event counts as newer; check the effect's when and key, the source's map, and whether it needs states"
         };
+
         let lines = wrong
             .differences
             .iter()
-            .map(|one| one.describe(["after the story", "in its final event"]));
+            .map(|difference| difference.describe(["after the story", "in its final event"]));
         let mut details = shortened(lines.collect());
         let names: Vec<String> = wrong
             .effects
@@ -247,7 +260,8 @@ pub(super) fn faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCa
         .collect()
 }
 
-/// Describes the uncertain differences, and the final events that reach no effect, or not every table of their entity.
+/// Returns notes about the wrong endings that are uncertain, and about final events that reach no effect or miss a table of their
+/// entity.
 pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
     let effects = || subject.source.effects.iter().enumerate();
     let mut notes = Vec::new();
@@ -255,6 +269,7 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
         let last = format!("in the final event {}", subject.events[wrong.event].name);
         notes.push(wrong.differences[0].describe(["after the story", &last]));
     }
+
     for (number, last) in (1..).zip(&subject.events) {
         if !matches!(last.ending, Some(FinalState::Final | FinalState::Gone)) {
             continue;
@@ -263,6 +278,7 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
             event.event.entity_id == last.event.entity_id
                 || event.ending == Some(FinalState::Refunded)
         };
+        // The tables that other events of the entity write, but the final event does not.
         let stale: BTreeSet<&str> = effects()
             .filter(|(_, effect)| effect.is_ordered() && !effect.keeps_log(&subject.source.mapping))
             .filter(|(index, _)| {
@@ -275,7 +291,8 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
             .flat_map(|(_, effect)| effect.written_tables())
             .filter(|table| !writes_table(subject, last, table) && has_rows(found, table))
             .collect();
-        let mut takers = effects()
+
+        let mut handling_effects = effects()
             .filter(|(index, _)| last.is_taken_by(*index))
             .map(|(_, effect)| effect)
             .peekable();
@@ -285,13 +302,13 @@ pub(super) fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> 
             notes.push(format!(
                 "no effect takes the final event {name} into {tables}, where an earlier state stays"
             ));
-        } else if takers.peek().is_none() {
-            // A story also has entities that no table is about. The plain notes list their events.
+        } else if handling_effects.peek().is_none() {
+            // Only the last event is noted, because a story also has entities without a table. The plain notes list their events.
             if number == subject.events.len() && subject.source.forward().is_none() {
                 notes.push(format!("no effect takes the final event {name}"));
             }
         } else if last.ending == Some(FinalState::Gone)
-            && takers.all(|effect| is_blind_to_deletion(subject, effect, last))
+            && handling_effects.all(|effect| is_blind_to_deletion(subject, effect, last))
         {
             notes.push(format!(
                 "the final event {name} deletes its object, but no effect deletes or marks the row"
@@ -309,7 +326,7 @@ fn has_rows(found: &SearchResult, table: &str) -> bool {
         .any(|name| is_same_table(name, table))
 }
 
-/// Returns whether an effect writes a deletion as it writes the other events.
+/// Returns whether an effect writes a deletion just like any other event, so that the row is neither deleted nor marked.
 fn is_blind_to_deletion(subject: &TestSubject, effect: &Effect, deletion: &TestEvent) -> bool {
     let mut types = subject.events.iter().map(|other| &other.event.event_type);
     let tells_apart = |from: String| {

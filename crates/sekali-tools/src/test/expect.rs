@@ -24,6 +24,7 @@ pub(super) fn read(path: &Path) -> anyhow::Result<TableContents> {
     let written: std::collections::BTreeMap<String, Vec<toml::Table>> =
         toml::from_str(&read_text("--expect", path)?)
             .with_context(|| format!("--expect: {name} must have a [[TABLE]] for each row"))?;
+
     let cell = |(column, value): (String, Value)| match value {
         Value::String(text) => Ok((column, text)),
         Value::Integer(number) => Ok((column, number.to_string())),
@@ -43,7 +44,10 @@ pub(super) fn read(path: &Path) -> anyhow::Result<TableContents> {
 }
 
 pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResult) -> TrialCase {
-    let (name, normalizer) = (path.display(), &found.normalizer);
+    let name = path.display();
+    let normalizer = &found.normalizer;
+
+    // The file may have columns that `--ignore` leaves out of the result.
     let mut expected = expected.clone();
     for (table, column) in &normalizer.ignored {
         for row in expected.get_mut(table).into_iter().flatten() {
@@ -54,6 +58,7 @@ pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResul
             .or_default()
             .retain(|row| !row.is_empty());
     }
+
     let differences = diff::compare(normalizer, [&found.rows(true), &expected]);
     if differences.is_empty() {
         return TrialCase::new(
@@ -62,6 +67,7 @@ pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResul
             format!("the rows are those in {name}"),
         );
     }
+
     let describe =
         |difference: &diff::RowDifference| difference.describe(["after the events", "in the file"]);
     TrialCase {
@@ -78,7 +84,7 @@ pub(super) fn compare(path: &Path, expected: &TableContents, found: &SearchResul
     }
 }
 
-/// Writes the file, unless the report has a fault. The rows would then not be worth expecting.
+/// Writes the file, unless the report has a fault. The rows of a faulty run must not become the expected ones.
 pub(super) fn update(
     path: &Path,
     found: &SearchResult,
@@ -92,6 +98,7 @@ pub(super) fn update(
             format!("{name} was not written, because of the faults"),
         ));
     }
+
     let mut text = HEAD.to_owned();
     for (table, rows) in found.rows(true) {
         for row in rows {
@@ -109,7 +116,7 @@ pub(super) fn update(
     ))
 }
 
-/// Writes a file so that a full disk leaves the former one whole.
+/// Writes a file through a temporary one, so that a full disk leaves the old file intact.
 fn replace(path: &Path, text: &str) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     if path.exists() && !path.is_file() {
@@ -135,7 +142,7 @@ fn key(name: &str) -> String {
     }
 }
 
-/// JSON is easier to read in a literal string, which has no escapes.
+/// Formats a TOML string. Prefers a literal string for text with quotes, such as JSON, which is easier to read without escapes.
 fn quoted(text: &str) -> String {
     let is_plain = !text.contains(['\'', '\n']) && escape_json(text) == text;
     if is_plain && text.contains(['"', '\\']) {

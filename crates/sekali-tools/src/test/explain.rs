@@ -1,4 +1,4 @@
-//! Words what a search found: the verdicts, their evidence, and the likely remedies.
+//! Formats the result of a search: the verdicts, their evidence, and the likely remedies.
 
 use std::collections::BTreeSet;
 
@@ -19,13 +19,16 @@ use crate::samples::edit::names_an_id;
 use crate::trial::noise::MaskUnit;
 use crate::trial::{CaseResult, TrialCase, TrialReport, shortened};
 
-/// How many troubled events are explained.
-const MAX_TROUBLES: usize = 10;
+/// The most lost events that the report explains.
+const MAX_LOSSES: usize = 10;
 const NEEDS_IDS: &str = "the source cannot tell a duplicate from a new event; set map.event_id to the provider's id, or to \"hash:body\"";
 
+/// Adds the cases `events`, `duplicates` and `orders` to the report, together with the notes and the resulting rows.
 pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut TrialReport) {
     let (ran, differing) = found.orders;
     let rows = found.rows(false);
+
+    // Adds the faults of a case, or else the verdict that it has passed.
     let mut add = |name: &str, faults: Vec<TrialCase>, verdict: String| {
         let passed = faults
             .is_empty()
@@ -41,6 +44,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
             .map(|pair| explain_pair(subject, found, pair))
             .collect::<Vec<_>>()
     };
+
     let left = rows
         .iter()
         .map(|(table, rows)| format!("{} in {table}", counted(rows.len(), "row")));
@@ -55,23 +59,25 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         faults,
         format!("the result is {}", result.as_deref().unwrap_or("no rows")),
     );
+
     if found.has_effect {
         let mut faults = pairs(true);
-        faults.extend(found.failed_duplicate.iter().map(|fate| TrialCase {
-            details: Vec::from_iter(cause(fate)),
+        faults.extend(found.failed_duplicate.iter().map(|delivery| TrialCase {
+            details: Vec::from_iter(cause(delivery)),
             remedy: Some(NEEDS_IDS.to_owned()),
             ..TrialCase::new(
                 "duplicates",
                 CaseResult::Fault,
                 format!(
                     "a duplicate of {} becomes a dead letter",
-                    name(subject, fate)
+                    name(subject, delivery)
                 ),
             )
         }));
         add("duplicates", faults, "they change nothing".to_owned());
     }
-    // An order may do what the given one does not.
+
+    // Even if the given order changes no row, another order may.
     if found.has_effect || differing > 0 {
         let verdict = match (ran, differing) {
             (1, _) => "one event has one order".to_owned(),
@@ -80,6 +86,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
         };
         add("orders", pairs(false), verdict);
     }
+
     report.notes = notes(subject, found);
     report.result = listing(&rows);
     report.summary = format!(
@@ -106,14 +113,15 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
 }
 
 fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
-    let troubles = found.troubles.iter().take(MAX_TROUBLES);
-    let mut faults: Vec<TrialCase> = troubles
-        .map(|((_, trouble), seen)| explain_trouble(subject, *trouble, seen, found.orders.0))
+    let losses = found.losses.iter().take(MAX_LOSSES);
+    let mut faults: Vec<TrialCase> = losses
+        .map(|((_, loss), seen)| explain_loss(subject, *loss, seen, found.orders.0))
         .collect();
-    if let (more @ 1.., Some(last)) = (found.troubles.len() - faults.len(), faults.last_mut()) {
+    if let (more @ 1.., Some(last)) = (found.losses.len() - faults.len(), faults.last_mut()) {
         last.details
             .push(format!("{more} more events are lost, and are not listed"));
     }
+
     faults.extend(found.given.messages.iter().filter_map(|message| {
         let verdict = format!(
             "the message of {} to {} becomes a dead letter: {}",
@@ -123,6 +131,7 @@ fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
         );
         Some(TrialCase::new("events", CaseResult::Fault, verdict))
     }));
+
     if faults.is_empty() && !found.has_effect {
         let is_all_compared = !found.normalizer.has_masks() && found.normalizer.ignored.is_empty();
         let which = if is_all_compared {
@@ -147,15 +156,19 @@ fn event_faults(subject: &TestSubject, found: &SearchResult) -> Vec<TrialCase> {
     faults
 }
 
-fn explain_trouble(
+fn explain_loss(
     subject: &TestSubject,
-    trouble: LossKind,
+    loss: LossKind,
     seen: &LossOccurrence,
     orders: usize,
 ) -> TrialCase {
-    let LossOccurrence { order, fate, runs } = seen;
-    let (what, remedy) = match (trouble, fate.outcome) {
-        (LossKind::WaitsForEver, _) if fate.has_waited_for_row => (
+    let LossOccurrence {
+        order,
+        delivery,
+        runs,
+    } = seen;
+    let (what, remedy) = match (loss, delivery.outcome) {
+        (LossKind::WaitsForEver, _) if delivery.has_waited_for_row => (
             "waits for ever for a row",
             Some(
                 "if your application creates that row, create it with --before; if an event does, add that event and an effect for it",
@@ -177,7 +190,8 @@ fn explain_trouble(
             ),
         ),
     };
-    let name = name(subject, fate);
+
+    let name = name(subject, delivery);
     let when = if *runs < orders {
         format!(", in {runs} of {orders} orders")
     } else {
@@ -185,11 +199,11 @@ fn explain_trouble(
     };
     let example = (*runs < orders).then(|| format!("as in: {}", spell_order(subject, order)));
     TrialCase {
-        details: cause(fate).into_iter().chain(example).collect(),
+        details: cause(delivery).into_iter().chain(example).collect(),
         remedy: remedy.map(str::to_owned),
         facts: [
             ("event".to_owned(), json!(name)),
-            ("reason".to_owned(), json!(reason(fate))),
+            ("reason".to_owned(), json!(reason(delivery))),
         ]
         .into_iter()
         .collect(),
@@ -197,20 +211,23 @@ fn explain_trouble(
     }
 }
 
-pub(super) fn cause(fate: &DeliveryOutcome) -> Option<String> {
-    let (reason, message) = (reason(fate)?, fate.result.as_ref()?.message.as_deref());
+pub(super) fn cause(delivery: &DeliveryOutcome) -> Option<String> {
+    let (reason, message) = (
+        reason(delivery)?,
+        delivery.result.as_ref()?.message.as_deref(),
+    );
     Some(format!(
         "{reason}: {}",
         message.unwrap_or(reason.sentence())
     ))
 }
 
-fn event<'s>(subject: &'s TestSubject, fate: &DeliveryOutcome) -> &'s NewEvent {
-    &subject.events[fate.event].event
+fn event<'s>(subject: &'s TestSubject, delivery: &DeliveryOutcome) -> &'s NewEvent {
+    &subject.events[delivery.event].event
 }
 
-fn name(subject: &TestSubject, fate: &DeliveryOutcome) -> String {
-    subject.events[fate.event].name.clone()
+fn name(subject: &TestSubject, delivery: &DeliveryOutcome) -> String {
+    subject.events[delivery.event].name.clone()
 }
 
 fn spell_order(subject: &TestSubject, order: &[usize]) -> String {
@@ -245,11 +262,13 @@ fn explain_pair(subject: &TestSubject, found: &SearchResult, pair: &DifferingOrd
             ),
         )
     };
+
     let writers = writers(subject, found, pair, &differences);
     let names: Vec<String> = writers
         .iter()
         .map(|(index, _)| subject.effect_name(*index))
         .collect();
+
     let mut details = Vec::from(["A", "B"].map(str::to_owned));
     for (line, run) in details.iter_mut().zip(&pair.runs) {
         *line += &format!(": {}", spell_order(subject, &run.order));
@@ -268,6 +287,7 @@ fn explain_pair(subject: &TestSubject, found: &SearchResult, pair: &DifferingOrd
     {
         details.push("written by: a trigger, a function or a foreign key".to_owned());
     }
+
     let facts = [
         (
             "orders",
@@ -297,14 +317,17 @@ fn writers<'s>(
     let effects = subject.source.effects.iter().enumerate();
     let matching = effects.filter(|(_, effect)| {
         pair.runs[0]
-            .fates
+            .deliveries
             .iter()
-            .any(|fate| effect.matches(&event(subject, fate).event_type))
+            .any(|delivery| effect.matches(&event(subject, delivery).event_type))
     });
-    let writes = |effect: &Effect, column: bool| {
+    let writes = |effect: &Effect, by_column: bool| {
         let mut all = differences.iter();
-        all.any(|found| effect.may_write(&found.table, found.column.as_deref().filter(|_| column)))
+        all.any(|found| {
+            effect.may_write(&found.table, found.column.as_deref().filter(|_| by_column))
+        })
     };
+
     let is_view = |name: &str| {
         !found
             .normalizer
@@ -312,21 +335,24 @@ fn writers<'s>(
             .keys()
             .any(|table| is_same_table(table, name))
     };
-    let suspicions: [&dyn Fn(&Effect) -> bool; 3] = [
+
+    // Widen the search until it finds an effect: those that write the column, then those that write the table, then a view.
+    let criteria: [&dyn Fn(&Effect) -> bool; 3] = [
         &|effect| writes(effect, true),
         // A row that is deleted and created again loses the columns that no effect writes.
         &|effect| writes(effect, false),
         &|effect| effect.written_tables().any(is_view),
     ];
-    let suspects = suspicions.map(|is_suspect| {
-        Vec::from_iter(matching.clone().filter(|(_, effect)| is_suspect(effect)))
+    let candidates = criteria.map(|is_candidate| {
+        Vec::from_iter(matching.clone().filter(|(_, effect)| is_candidate(effect)))
     });
-    suspects
+    candidates
         .into_iter()
         .find(|all| !all.is_empty())
         .unwrap_or_default()
 }
 
+/// Suggests how to make a pair of orders end with the same rows.
 fn remedy(
     subject: &TestSubject,
     found: &SearchResult,
@@ -337,26 +363,32 @@ fn remedy(
     if pair.has_duplicates {
         return NEEDS_IDS.to_owned();
     }
-    let fates = || pair.runs.iter().flat_map(|run| &run.fates);
-    let is_lost = |fate: &DeliveryOutcome| {
-        found.troubles.keys().any(|(event, _)| *event == fate.event) && !is_finished(fate)
+
+    // If the orders lose different events, that is the cause to fix first.
+    let deliveries = || pair.runs.iter().flat_map(|run| &run.deliveries);
+    let is_lost = |delivery: &DeliveryOutcome| {
+        found
+            .losses
+            .keys()
+            .any(|(event, _)| *event == delivery.event)
+            && !is_finished(delivery)
     };
     let lost = pair.runs.each_ref().map(|run| {
         BTreeSet::from_iter(
-            run.fates
+            run.deliveries
                 .iter()
-                .filter(|fate| is_lost(fate))
-                .map(|fate| fate.event),
+                .filter(|delivery| is_lost(delivery))
+                .map(|delivery| delivery.event),
         )
     });
-    if let Some(fate) = fates().find(|fate| is_lost(fate) && lost[0] != lost[1]) {
-        let name = name(subject, fate);
-        let message = fate
+    if let Some(delivery) = deliveries().find(|delivery| is_lost(delivery) && lost[0] != lost[1]) {
+        let name = name(subject, delivery);
+        let message = delivery
             .result
             .as_ref()
             .and_then(|result| result.message.as_deref());
         return if message.is_some_and(|text| Violation::Unique.is_named_in(text))
-            && !fate.has_waited_for_row
+            && !delivery.has_waited_for_row
         {
             format!(
                 "{name} needs a unique value that another row still has; in edition = 2, an upsert waits for it"
@@ -365,23 +397,28 @@ fn remedy(
             format!("{name} is lost in one of the orders; mend that first")
         };
     }
+
+    // Small numbers in a column such as `customer_id` may just be generated keys that were not recognised.
     let is_number = |value: &Option<String>| {
         value
             .as_ref()
             .is_some_and(|text| text.parse::<u16>().is_ok())
     };
-    let may_be_key = |one: &RowDifference| {
-        one.column.as_deref().is_some_and(names_an_id) && one.values.iter().all(is_number)
+    let may_be_key = |difference: &RowDifference| {
+        difference.column.as_deref().is_some_and(names_an_id)
+            && difference.values.iter().all(is_number)
     };
-    let doubt = if differences.iter().all(may_be_key) {
+    let key_hint = if differences.iter().all(may_be_key) {
         "if the column holds a generated key of another table, declare its foreign key, or leave it out with --ignore. Otherwise, "
     } else {
         ""
     };
+
     let of_effect = |(_, effect): &(usize, &Effect)| {
-        let own = || fates().filter(|fate| effect.matches(&event(subject, fate).event_type));
-        let entities = own()
-            .map(|fate| event(subject, fate))
+        let matching =
+            || deliveries().filter(|delivery| effect.matches(&event(subject, delivery).event_type));
+        let entities = matching()
+            .map(|delivery| event(subject, delivery))
             .map(|event| (&event.entity_type, &event.entity_id));
         let mut columns = differences.iter().filter_map(|found| {
             found
@@ -391,7 +428,7 @@ fn remedy(
         });
         let remedy = effect.remedy(OrderDifference {
             column: columns.next(),
-            has_missed_row: own().any(|fate| reason(fate) == Some(Reason::Unchanged)),
+            has_missed_row: matching().any(|delivery| reason(delivery) == Some(Reason::Unchanged)),
             has_several_entities: BTreeSet::from_iter(entities).len() > 1,
         })?;
         Some(if writers.len() > 1 {
@@ -400,20 +437,21 @@ fn remedy(
             remedy.to_owned()
         })
     };
+
     let mut remedies: Vec<String> = writers.iter().filter_map(of_effect).collect();
     remedies.dedup();
     if remedies.is_empty() {
         remedies.push(of_events(subject, pair, writers.is_empty()).to_owned());
     }
-    format!("{doubt}{}", remedies.join(". Also, "))
+    format!("{key_hint}{}", remedies.join(". Also, "))
 }
 
-/// Suggests a remedy if no effect is to blame.
+/// Suggests a remedy if no effect has one. `is_indirect` says that no effect writes what differs.
 fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -> &'static str {
     let events: Vec<&NewEvent> = pair.runs[0]
-        .fates
+        .deliveries
         .iter()
-        .map(|fate| event(subject, fate))
+        .map(|delivery| event(subject, delivery))
         .collect();
     let are_tied = |(index, one): (usize, &&NewEvent)| {
         let key = |event: &NewEvent| {
@@ -429,6 +467,7 @@ fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -
                 && (one.position.version.is_some() || other.position.rank == one.position.rank)
         })
     };
+
     if is_indirect {
         "a trigger runs only for the events that are applied, and a late event is skipped; if the table is a log, leave it out with --ignore"
     } else if events.iter().any(|event| !event.position.is_placed()) {
@@ -440,12 +479,12 @@ fn of_events(subject: &TestSubject, pair: &DifferingOrders, is_indirect: bool) -
     }
 }
 
-fn reason(fate: &DeliveryOutcome) -> Option<Reason> {
-    fate.result.as_ref()?.reason
+fn reason(delivery: &DeliveryOutcome) -> Option<Reason> {
+    delivery.result.as_ref()?.reason
 }
 
-fn is_finished(fate: &DeliveryOutcome) -> bool {
-    let status = fate.result.as_ref().and_then(|result| result.status);
+fn is_finished(delivery: &DeliveryOutcome) -> bool {
+    let status = delivery.result.as_ref().and_then(|result| result.status);
     status.is_some_and(|status| !status.is_pending() && status != Status::DeadLetter)
 }
 
@@ -454,15 +493,20 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
         (!names.is_empty()).then(|| format!("{what}: {}", shortened(names).join(", ")))
     };
     let with = |is_meant: &dyn Fn(&DeliveryOutcome) -> bool| {
-        let fates = found.given.fates.iter().filter(|fate| is_meant(fate));
-        fates.map(|fate| name(subject, fate)).collect()
+        let deliveries = found
+            .given
+            .deliveries
+            .iter()
+            .filter(|delivery| is_meant(delivery));
+        deliveries.map(|delivery| name(subject, delivery)).collect()
     };
-    let has_status = |fate: &DeliveryOutcome, status| {
-        fate.result
+    let has_status = |delivery: &DeliveryOutcome, status| {
+        delivery
+            .result
             .as_ref()
             .is_some_and(|result| result.status == Some(status))
     };
-    let has_reason = |wanted| with(&|fate| reason(fate) == Some(wanted));
+    let has_reason = |wanted| with(&|delivery| reason(delivery) == Some(wanted));
     let varying = |is_whole: bool| {
         let all = found.normalizer.varying.iter();
         let meant = all.filter(|(column, noise)| {
@@ -473,18 +517,19 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
             .map(|((table, column), _)| format!("{table}.{column}"))
             .collect()
     };
+
     let lists = [
         list(
             "no effect matches",
-            with(&|fate| {
-                has_status(fate, Status::IgnoredUnmatched)
-                    && !subject.events[fate.event].is_kept_out
+            with(&|delivery| {
+                has_status(delivery, Status::IgnoredUnmatched)
+                    && !subject.events[delivery.event].is_kept_out
             }),
         ),
         list("no row was changed by", has_reason(Reason::Unchanged)),
         list(
             "the state machine ignores",
-            with(&|fate| has_status(fate, Status::IgnoredTransition)),
+            with(&|delivery| has_status(delivery, Status::IgnoredTransition)),
         ),
         list(
             "applied only after waiting in vain for earlier versions",
@@ -492,7 +537,7 @@ fn notes(subject: &TestSubject, found: &SearchResult) -> Vec<String> {
         ),
         list(
             "given more than once",
-            with(&|fate| fate.outcome == Outcome::Duplicate),
+            with(&|delivery| delivery.outcome == Outcome::Duplicate),
         ),
         list(
             "values that differ between two runs of the same order are ignored in",

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::rows::{Normalizer, RawTables, TableAndColumn, TableContents, TestRow, values};
 
-/// How many references a name follows. They may form a cycle.
+/// The most references that a row's name follows. The limit is needed because references may form a cycle.
 const MAX_DEPTH: usize = 8;
 
 /// A value that is not NULL.
@@ -42,6 +42,7 @@ pub(super) fn rename(
         _ => None,
     });
     let numbers = number(&rows, &unnamed.collect());
+
     let mut renamed = TableContents::new();
     for (index, row) in rows.iter().enumerate() {
         let text = |cell: &KeyCell<'_>| match *cell {
@@ -60,6 +61,7 @@ pub(super) fn rename(
     renamed
 }
 
+/// Returns the name that replaces a row's generated key, such as `<customers cus_a>` or `<orders #1>`.
 fn name(
     rows: &[KeyedRow<'_>],
     numbers: &HashMap<usize, usize>,
@@ -89,8 +91,11 @@ fn link<'t>(
     before: &RawTables,
 ) -> Vec<KeyedRow<'t>> {
     let mut rows = Vec::new();
+    // The index of the row that has each generated key.
     let mut owners = HashMap::<(TableAndColumn, &str), usize>::new();
     let mut referring = Vec::new();
+
+    // First pass: list the rows, and note the cells that refer to a generated key.
     for (table, found) in tables {
         let columns: Vec<TableAndColumn> = found
             .columns
@@ -103,6 +108,7 @@ fn link<'t>(
         {
             continue;
         }
+
         let is_varying = |column: &TableAndColumn| normalizer.varying.contains_key(column);
         let is_own_key = |column: &TableAndColumn| normalizer.key_of(column) == Some(column);
         let is_stable = |name: &String| {
@@ -117,6 +123,7 @@ fn link<'t>(
         let old_keys: BTreeMap<_, _> = counted
             .map(|column| (column, values(before, column)))
             .collect();
+
         for raw in &found.rows {
             let cells = found.columns.iter().zip(&columns).zip(raw);
             let cells: Vec<_> = cells
@@ -132,6 +139,8 @@ fn link<'t>(
                 cells: BTreeMap::new(),
                 natural_key,
             };
+
+            // A generated key stays text if an event gave it, or if `--before` created the row and it has no other unique key.
             for (name, column, value) in cells {
                 let is_old = old_keys.get(column).is_some_and(|old| old.contains(value));
                 let is_given = normalizer.is_given(column, value);
@@ -154,8 +163,10 @@ fn link<'t>(
             rows.push(row);
         }
     }
+
+    // Second pass: all owners are known, so those cells can become references.
     for (index, name, is_guessed, key) in referring {
-        // A reference to a row that is gone has a value that no other run shares.
+        // A reference to a deleted row has a value that no other run shares, so it gets a placeholder.
         let unowned = || {
             if is_guessed
                 || normalizer.is_given(&key.0, key.1)
@@ -178,7 +189,7 @@ fn link<'t>(
 /// Numbers some of the rows, within each table.
 ///
 /// Rows are sorted into classes by their values, then by the classes of the rows that they refer to and that refer to them, until no
-/// class splits any more. If two rows still share a class, nothing tells them apart, so either may come first.
+/// class splits any more. If two rows still share a class, nothing distinguishes them, so either may come first.
 fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, usize> {
     let mut classes = vec![0; rows.len()];
     let mut sorted = Vec::from_iter(unnamed.iter().copied());
@@ -191,6 +202,8 @@ fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, us
         else {
             break;
         };
+
+        // Break the tie by giving one of the two rows a class of its own.
         let first = tie[0];
         classes = ranks(&Vec::from_iter(
             classes
@@ -199,6 +212,7 @@ fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, us
                 .map(|(index, class)| (*class, index != first)),
         ));
     }
+
     let mut counts = HashMap::<&str, usize>::new();
     let number = |index: usize| {
         (
@@ -212,6 +226,7 @@ fn number(rows: &[KeyedRow<'_>], unnamed: &BTreeSet<usize>) -> HashMap<usize, us
     sorted.into_iter().map(number).collect()
 }
 
+/// Splits the classes until all rows of a class have the same values, and the same classes at both ends of their references.
 fn refine(rows: &[KeyedRow<'_>], classes: &mut Vec<usize>) {
     loop {
         let mut referrers = vec![Vec::new(); rows.len()];

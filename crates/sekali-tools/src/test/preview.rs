@@ -13,7 +13,9 @@ use super::subject::TestSubject;
 use super::{explain, rows};
 use crate::samples::{Sample, with_events};
 
-/// Returns lines that show the resulting rows, and the events that were lost. `config` has one source, and `schema` is for SQLite.
+/// Returns lines that show the resulting rows, and the first event that was lost.
+///
+/// `config` must have one source, and `schema` must be SQL for SQLite.
 pub(crate) async fn preview(
     config: Config,
     schema: String,
@@ -22,6 +24,7 @@ pub(crate) async fn preview(
     let mut subject = TestSubject::new(config, None, |source| with_events(samples, source))?;
     let needed = rows_of_application(&subject);
     subject.setup = Some(schema + &needed.iter().map(insert).collect::<String>());
+
     let folder = tempfile::tempdir()?;
     let sandbox = Sandbox::open(
         Database::Sqlite(folder.path().join("scratch.db")),
@@ -30,27 +33,33 @@ pub(crate) async fn preview(
     )
     .await?;
     let runner = Runner::start(&subject, &sandbox, &[]).await;
-    // The advice around the cause is about a test database of the user's.
+    // Keep only the root cause. The rest of the error is advice about the test database of `sekali test`, which does not apply here.
     let runner = runner.map_err(|error| anyhow::anyhow!("{}", error.root_cause()))?;
     let run = runner.run(&Vec::from_iter(0..subject.events.len())).await?;
+
     let tables = runner
         .normalizer
-        .normalize(&run.after, &run.before, &run.present);
+        .normalize(&run.after, &run.before, &run.period);
     let mut lines = rows::listing(&tables);
     for table in BTreeSet::from_iter(needed.iter().map(|row| &row.table)) {
         lines.push(format!(
             "the trial began with the rows that these events need in {table}"
         ));
     }
-    if let Some(fate) = run.fates.iter().find(|fate| LossKind::of(fate).is_some()) {
-        let cause = explain::cause(fate).unwrap_or_default();
+    if let Some(delivery) = run
+        .deliveries
+        .iter()
+        .find(|delivery| LossKind::of(delivery).is_some())
+    {
+        let cause = explain::cause(delivery).unwrap_or_default();
         lines.push(format!(
             "warning: {} was not applied: {cause}",
-            subject.events[fate.event].name
+            subject.events[delivery.event].name
         ));
     } else if tables.is_empty() {
         lines.push("no row is left".to_owned());
     }
+
     sandbox.close().await?;
     Ok(lines)
 }

@@ -33,14 +33,15 @@ pub(super) type TableAndColumn = (String, String);
 pub(super) struct Normalizer {
     /// The unique keys of each table, the shortest first.
     pub(super) unique: BTreeMap<String, Vec<Vec<String>>>,
-    /// The keys whose values a counter gives.
+    /// The keys that the database generates with a counter.
     pub(super) counted: BTreeSet<TableAndColumn>,
     /// The keys whose values are random, unless an event gives one.
     pub(super) random: BTreeMap<TableAndColumn, Noise>,
     /// The column that each referring column takes its values from.
     pub(super) references: BTreeMap<TableAndColumn, TableAndColumn>,
-    /// The referring columns for which only their name speaks.
+    /// The referring columns that were recognised only by their names, such as `customer_id` without a foreign key.
     pub(super) guessed: BTreeSet<TableAndColumn>,
+    /// The columns whose values differ between runs of the same order, and how to mask them.
     pub(super) varying: BTreeMap<TableAndColumn, Noise>,
     /// The columns that `--ignore` names.
     pub(super) ignored: BTreeSet<TableAndColumn>,
@@ -61,6 +62,8 @@ impl Normalizer {
             let found = columns.find(|known| known.name.eq_ignore_ascii_case(column))?;
             Some((name.clone(), found.name.clone()))
         };
+
+        // The effects show which columns get their values from events, and which from a lookup.
         let mut from_events = BTreeSet::new();
         for GivenColumn {
             table,
@@ -68,30 +71,34 @@ impl Normalizer {
             value,
         } in source.effects.iter().flat_map(Effect::given_columns)
         {
-            let own = resolve(table, column);
+            let target = resolve(table, column);
             match value {
-                ColumnValue::Event => from_events.extend(own),
+                ColumnValue::Event => from_events.extend(target),
                 ColumnValue::LookedUp { table, column } => normalizer
                     .references
-                    .extend(own.zip(resolve(table, column))),
+                    .extend(target.zip(resolve(table, column))),
                 // Two runs will show that it varies.
                 ColumnValue::Random => {}
             }
         }
+
+        // The tables' definitions show the foreign keys, the unique keys, and the counters that no effect overrides.
         for (name, table) in described {
             for key in &table.foreign_keys {
                 let pairs = key.columns.iter();
                 normalizer
                     .references
-                    .extend(pairs.filter_map(|(own, theirs)| {
-                        resolve(name, own).zip(resolve(&key.parent, theirs))
+                    .extend(pairs.filter_map(|(column, parent_column)| {
+                        resolve(name, column).zip(resolve(&key.parent, parent_column))
                     }));
             }
+
             let usable = table.unique.iter().filter(|index| index.is_usable);
             let mut unique: Vec<_> = usable.map(|index| index.columns.clone()).collect();
             unique.iter_mut().for_each(|columns| columns.sort());
             unique.sort_by_key(|columns| (columns.len(), columns.clone()));
             normalizer.unique.insert(name.clone(), unique);
+
             let counted = table
                 .counted_columns(database)
                 .map(|column| (name.clone(), column.to_owned()));
@@ -110,6 +117,8 @@ impl Normalizer {
             let counted: Vec<_> = counted.filter(is_left_to_counter).collect();
             normalizer.counted.extend(counted);
         }
+
+        // Any other integer column may still refer to a counted key by its name.
         for (name, table) in described {
             let numbers = table
                 .columns
@@ -134,13 +143,16 @@ impl Normalizer {
             Some(&column.1).filter(|name| names_an_id(name) && !self.counted.contains(column))?;
         let plain = |text: &str| text.to_ascii_lowercase().replace('_', "");
         let thing = plain(name.get(..name.len() - 2)?);
-        let fits = |table: &str| {
+        let is_named = |table: &str| {
             !thing.is_empty() && sekali_verify::singular(&plain(table)).ends_with(&thing)
         };
-        let keys = self.counted.iter().filter(|key| fits(&key.0));
+
+        let keys = self.counted.iter().filter(|key| is_named(&key.0));
         let key = keys.min_by_key(|key| key.0.len())?;
-        let fits_better = |table: &&str| fits(table) && table.len() <= key.0.len();
-        (!filled.iter().any(fits_better)).then(|| key.clone())
+
+        // The column may instead refer to a table that had rows from the start, whose keys are the same in every run.
+        let is_better_match = |table: &&str| is_named(table) && table.len() <= key.0.len();
+        (!filled.iter().any(is_better_match)).then(|| key.clone())
     }
 
     /// Leaves out a table or a column that `--ignore` names.
@@ -190,7 +202,7 @@ impl Normalizer {
         !self.varying.is_empty() || !self.random.is_empty()
     }
 
-    /// Learns from runs of one order which columns differ anyway, and how.
+    /// Learns from several runs of the same order which columns differ regardless of the order, and how.
     pub(super) fn learn(&mut self, runs: &[(&RawTables, &RunPeriod)]) {
         let first = runs[0].0;
         let columns = first.iter().flat_map(|(name, table)| {
@@ -205,6 +217,8 @@ impl Normalizer {
                 runs.iter()
                     .any(|(other, _)| sorted_values(other, column) != values)
             });
+
+        // A unique column that differs, and that is neither a counter nor a reference, is a random key.
         for column in &differing {
             let is_unique = self
                 .unique
@@ -216,6 +230,8 @@ impl Normalizer {
             }
             self.guessed.remove(column);
         }
+
+        // Any other column that differs refers to a generated key if exactly one key has all its values. Otherwise it just varies.
         for column in differing
             .iter()
             .filter(|column| !self.varying.contains_key(*column))
@@ -232,7 +248,7 @@ impl Normalizer {
                 .chain(self.random.keys())
                 .filter(holds)
                 .collect();
-            // Its own table's counter may keep pace with the other's.
+            // The counter of the column's own table may have the same values by coincidence, so prefer the keys of other tables.
             if keys.len() > 1 {
                 keys.retain(|key| key.0 != column.0);
             }
@@ -242,12 +258,13 @@ impl Normalizer {
                 _ => drop(self.varying.insert(column, Noise::default())),
             }
         }
-        // A column that varies in one order may hold the events' values in another.
+
+        // Learn from the columns that are alike too, because a column that varies in one order may hold the events' values in another.
         for column in differing.iter().chain(&alike) {
             if let Some(noise) = self.varying.get_mut(column).or(self.random.get_mut(column)) {
                 let values = runs
                     .iter()
-                    .map(|(run, present)| (sorted_values(run, column), *present));
+                    .map(|(run, period)| (sorted_values(run, column), *period));
                 noise.learn(&values.collect::<Vec<_>>(), NoiseCause::OnlyChance);
             }
         }
@@ -258,7 +275,7 @@ impl Normalizer {
         &self,
         tables: &RawTables,
         before: &RawTables,
-        present: &RunPeriod,
+        period: &RunPeriod,
     ) -> TableContents {
         let mut masked = Cow::Borrowed(tables);
         for (column, noise) in &self.varying {
@@ -267,7 +284,7 @@ impl Normalizer {
                 table.and_then(|table| Some((position(table, &column.1)?, table)))
             {
                 for value in table.rows.iter_mut().flat_map(|row| &mut row[index]) {
-                    *value = noise.mask(value, present);
+                    *value = noise.mask(value, period);
                 }
             }
         }
@@ -277,7 +294,7 @@ impl Normalizer {
     }
 }
 
-/// Shows rows, each on a line. NULL is left out, and long values are cut.
+/// Formats rows, one on each line. NULL is left out, and long values are cut.
 pub(super) fn listing(tables: &TableContents) -> Vec<String> {
     let line = |row: &TestRow| {
         let cell = |(column, value): (&String, &String)| {

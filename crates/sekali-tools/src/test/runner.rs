@@ -1,4 +1,4 @@
-//! Delivers the events in one order to the real engine, and reads what became of them and of the tables.
+//! Delivers the events in one order to the real engine, and reads their outcomes and the resulting tables.
 //!
 //! The events arrive a millisecond apart. Then the clock leaps ahead until no event waits any more.
 
@@ -27,7 +27,7 @@ const CLOCK_TICK: Duration = Duration::from_secs(1);
 /// How much later the events arrive after each [`Runner::repeat`]. It changes every part of a date and time but the year and month.
 const LATER_MS: i64 = ((24 + 1) * 3600 + 61) * 1000 + 1;
 /// How far the clock leaps after each round in which no waiting event was finished, in seconds. The last one passes any timeout.
-const LEAPS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
+const LEAPS_SECS: [i64; 7] = [1, 4, 16, 300, 7200, 2 * 86_400, 400 * 86_400];
 
 pub(super) struct Runner<'s> {
     pub(super) subject: &'s TestSubject,
@@ -52,13 +52,14 @@ pub(super) struct OrderResult {
     pub(super) before: Arc<RawTables>,
     /// The rows at the end, and the messages as if they were a table.
     pub(super) after: RawTables,
-    pub(super) present: RunPeriod,
+    /// When the run took place. It is needed to mask times such as `now()`.
+    pub(super) period: RunPeriod,
     ended: Instant,
-    pub(super) fates: Vec<DeliveryOutcome>,
+    pub(super) deliveries: Vec<DeliveryOutcome>,
     pub(super) messages: Vec<CapturedMessage>,
 }
 
-/// What became of one delivery of an event.
+/// The outcome of one delivery of an event.
 #[derive(Clone, Debug)]
 pub(super) struct DeliveryOutcome {
     /// The event's index.
@@ -77,9 +78,9 @@ pub(super) struct CapturedMessage {
     pub(super) event: String,
     pub(super) to: String,
     pub(super) topic: Option<String>,
-    /// The output of its transform.
+    /// The output of the effect's transform.
     pub(super) body: Option<String>,
-    /// Why it could not be built.
+    /// Why the message could not be built.
     pub(super) problem: Option<String>,
 }
 
@@ -103,6 +104,7 @@ impl<'s> Runner<'s> {
             arrival_ms: subject.arrival_ms(),
         };
         runner.begin().await?;
+
         let mut described = BTreeMap::new();
         for table in &runner.watched {
             let read = sandbox.store().read(ReadTable::new(&table.name)).await?;
@@ -115,6 +117,7 @@ impl<'s> Runner<'s> {
             &subject.source,
             sandbox.store().database(),
         );
+
         for name in ignore {
             runner.normalizer.ignore(name, &described)?;
         }
@@ -123,8 +126,8 @@ impl<'s> Runner<'s> {
 
     /// Runs each order twice more, and learns what differs from its first run. Returns the new runs.
     ///
-    /// They are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a server, the
-    /// second also gets other keys from the counters.
+    /// The new runs are in a new transaction, in which `now()` has another value, and their events arrive on another day. On a database
+    /// server, the second run also gets other keys from the counters.
     pub(super) async fn repeat(
         &mut self,
         firsts: &[&OrderResult],
@@ -139,7 +142,7 @@ impl<'s> Runner<'s> {
             let again = [self.run(&first.order).await?, self.run(&first.order).await?];
             let runs = [*first, &again[0], &again[1]];
             self.normalizer
-                .learn(&runs.map(|run| (&run.after, &run.present)));
+                .learn(&runs.map(|run| (&run.after, &run.period)));
             all.push(again);
         }
         Ok(all)
@@ -154,6 +157,7 @@ impl<'s> Runner<'s> {
             .collect()
     }
 
+    /// Starts a transaction, runs the setup SQL and `--before`, and marks the state to which each order rewinds.
     async fn begin(&mut self) -> anyhow::Result<()> {
         let (sandbox, subject) = (self.sandbox, self.subject);
         self.began_ms = Clock::System.now_ms();
@@ -162,14 +166,16 @@ impl<'s> Runner<'s> {
             let checked = sandbox.store().write(check).await;
             checked
                 .map_err(|error| subject.config.placed(error))
-                .with_context(|| misfit(sandbox.store().database(), has_set_up))?;
+                .with_context(|| explain_mismatch(sandbox.store().database(), has_set_up))?;
         }
+
         self.untouched = self.filled.read(sandbox).await?;
         if let Some((name, sql)) = &subject.before {
             let ran = sandbox.script(sql).await;
             ran.map_err(|error| before_failed(name, error))?;
             self.filled.check(sandbox, &self.untouched, name).await?;
         }
+
         sandbox.mark().await?;
         self.watched = self.filled.others(sandbox).await?;
         self.before = Arc::new(tables::read(sandbox, &self.watched).await?);
@@ -204,7 +210,7 @@ impl<'s> Runner<'s> {
     }
 
     async fn rewind(&self) -> anyhow::Result<()> {
-        // SQLite never yields, and a signal has to be noticed.
+        // Calls to SQLite never yield, so yield here to let the command notice a signal.
         tokio::task::yield_now().await;
         self.sandbox.rewind().await?;
         let clock = &self.options.clock;
@@ -220,7 +226,9 @@ impl<'s> Runner<'s> {
     ) -> anyhow::Result<OrderResult> {
         let clock = &options.clock;
         let engine = Stepper::new(self.sandbox.store(), options);
-        let (mut fates, mut stored) = (Vec::new(), BTreeMap::new());
+
+        let mut deliveries = Vec::new();
+        let mut stored = BTreeMap::new();
         for index in order {
             clock.advance(1);
             for receipt in engine
@@ -228,9 +236,9 @@ impl<'s> Runner<'s> {
                 .await?
             {
                 if let (Outcome::Accepted, Some(seq)) = (receipt.outcome, receipt.seq) {
-                    stored.insert(seq, fates.len());
+                    stored.insert(seq, deliveries.len());
                 }
-                fates.push(DeliveryOutcome {
+                deliveries.push(DeliveryOutcome {
                     event: *index,
                     outcome: receipt.outcome,
                     result: None,
@@ -238,17 +246,19 @@ impl<'s> Runner<'s> {
                 });
             }
         }
-        self.finish_waits(&engine, &stored, &mut fates).await?;
+
+        self.finish_waits(&engine, &stored, &mut deliveries).await?;
         let mut after = tables::read(self.sandbox, &self.watched).await?;
-        let messages = self.messages(&stored, &fates).await?;
+        let messages = self.messages(&stored, &deliveries).await?;
         after.extend((!messages.is_empty()).then(|| (MESSAGES.to_owned(), as_table(&messages))));
+
         Ok(OrderResult {
             order: order.to_vec(),
             before: self.before.clone(),
             after,
-            present: RunPeriod::since(self.began_ms, Some(self.arrival_ms)),
+            period: RunPeriod::since(self.began_ms, Some(self.arrival_ms)),
             ended: Instant::now(),
-            fates,
+            deliveries,
             messages,
         })
     }
@@ -290,18 +300,22 @@ impl<'s> Runner<'s> {
         }
     }
 
-    /// Lets time pass until no event is pending, or the pending ones have outlasted every timeout. `stored` maps each event's number in the
-    /// inbox to its index in `fates`.
+    /// Advances the clock until no event is pending, or the pending events have outlasted every timeout.
+    ///
+    /// `stored` maps each event's number in the inbox to its index in `deliveries`.
     async fn finish_waits(
         &self,
         engine: &Stepper,
         stored: &BTreeMap<i64, usize>,
-        fates: &mut [DeliveryOutcome],
+        deliveries: &mut [DeliveryOutcome],
     ) -> anyhow::Result<()> {
         let Some(&from_seq) = stored.keys().next() else {
             return Ok(());
         };
-        let (clock, mut leaps, mut was_pending) = (&self.options.clock, LEAPS.iter(), usize::MAX);
+
+        let clock = &self.options.clock;
+        let mut leaps = LEAPS_SECS.iter();
+        let mut was_pending = usize::MAX;
         loop {
             let mut due = Vec::new();
             for result in self
@@ -311,23 +325,26 @@ impl<'s> Runner<'s> {
                 .await?
             {
                 let index = stored.get(&result.seq);
-                let fate = &mut fates
+                let delivery = &mut deliveries
                     [*index.context("another program stores events in the test database")?];
                 due.extend(
                     result
                         .due_at
                         .filter(|_| result.status.is_some_and(Status::is_pending)),
                 );
-                fate.has_waited_for_row |= result.reason == Some(Reason::WaitingForRow);
-                fate.result = Some(result);
+                delivery.has_waited_for_row |= result.reason == Some(Reason::WaitingForRow);
+                delivery.result = Some(result);
             }
+
+            // After an event has finished, start with short leaps again.
             if due.len() < was_pending {
-                (leaps, was_pending) = (LEAPS.iter(), due.len());
+                leaps = LEAPS_SECS.iter();
+                was_pending = due.len();
             }
-            let Some((due_at, leap)) = due.into_iter().min().zip(leaps.next()) else {
+            let Some((due_at_ms, leap_secs)) = due.into_iter().min().zip(leaps.next()) else {
                 return Ok(());
             };
-            clock.advance((due_at - clock.now_ms()).max(leap * 1000));
+            clock.advance((due_at_ms - clock.now_ms()).max(leap_secs * 1000));
             engine.apply_due().await?;
         }
     }
@@ -335,28 +352,30 @@ impl<'s> Runner<'s> {
     async fn messages(
         &self,
         stored: &BTreeMap<i64, usize>,
-        fates: &[DeliveryOutcome],
+        deliveries: &[DeliveryOutcome],
     ) -> anyhow::Result<Vec<CapturedMessage>> {
         let source = &self.subject.source;
-        let message = |fate: &DeliveryOutcome, to: &str| CapturedMessage {
-            index: fate.event,
-            event: self.subject.events[fate.event].name.clone(),
+        let message = |delivery: &DeliveryOutcome, to: &str| CapturedMessage {
+            index: delivery.event,
+            event: self.subject.events[delivery.event].name.clone(),
             to: to.to_owned(),
             topic: None,
             body: None,
             problem: None,
         };
-        let is_forwarded = |fate: &&DeliveryOutcome| {
+
+        let is_forwarded = |delivery: &&DeliveryOutcome| {
             source.forward().is_some()
-                && fate
+                && delivery
                     .result
                     .as_ref()
                     .is_some_and(|result| result.status == Some(Status::Processed))
         };
-        let forwarded = fates.iter().filter(is_forwarded);
+        let forwarded = deliveries.iter().filter(is_forwarded);
         let mut messages: Vec<_> = forwarded
-            .map(|fate| message(fate, "the application"))
+            .map(|delivery| message(delivery, "the application"))
             .collect();
+
         if let Some(&from_seq) = stored.keys().next()
             && source
                 .effects
@@ -376,11 +395,12 @@ impl<'s> Runner<'s> {
                             .body
                             .map(|body| String::from_utf8_lossy(&body).into_owned()),
                         problem: queued.problem,
-                        ..message(&fates[*index], &queued.destination)
+                        ..message(&deliveries[*index], &queued.destination)
                     }
                 }));
             }
         }
+
         messages.sort();
         Ok(messages)
     }
@@ -403,7 +423,7 @@ fn as_table(messages: &[CapturedMessage]) -> TextRows {
     }
 }
 
-/// Adds a rule to the error if the statements broke it. The servers' own words for that are hard to understand.
+/// Adds the rule that the statements of `--before` have broken, if any. The database servers' own errors are hard to understand.
 fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
     let error = anyhow::Error::new(error);
     let text = format!("{error:#}");
@@ -417,8 +437,8 @@ fn before_failed(name: &str, error: sekali_db::error::Error) -> anyhow::Error {
     error.context(format!("--before {name} failed{rule}"))
 }
 
-/// Says why the test database may lack what an effect needs.
-fn misfit(database: &Database, has_set_up: bool) -> String {
+/// Explains why the test database may lack what an effect needs.
+fn explain_mismatch(database: &Database, has_set_up: bool) -> String {
     let advice = match database {
         _ if !has_set_up => {
             "store.setup was not run, because MySQL could not undo it; run it on the test database first"

@@ -38,9 +38,9 @@ pub(super) struct SearchResult {
     /// How many orders were run, without those that have duplicates, and how many of them ended differently.
     pub(super) orders: (usize, usize),
     pub(super) pairs: Vec<DifferingOrders>,
-    /// What went wrong with each event.
-    pub(super) troubles: BTreeMap<(usize, LossKind), LossOccurrence>,
-    /// A duplicate that was taken for a new event, and then failed.
+    /// The events that were lost in any order, by their index and the kind of loss.
+    pub(super) losses: BTreeMap<(usize, LossKind), LossOccurrence>,
+    /// A duplicate that was treated as a new event, and then failed.
     pub(super) failed_duplicate: Option<DeliveryOutcome>,
     /// The tables in which a change would not have been noticed.
     pub(super) unchecked: Vec<String>,
@@ -63,14 +63,14 @@ pub(super) struct DifferingOrders {
 pub(super) enum LossKind {
     DeadLetter,
     WaitsForEver,
-    /// Admission took it for a variant or a replay of another event.
+    /// Admission treated it as a variant or a replay of another event.
     Refused,
 }
 
-/// The first run with a trouble, and the number of all such runs.
+/// The first run in which an event was lost in one way, and the number of all such runs.
 pub(super) struct LossOccurrence {
     pub(super) order: DeliveryOrder,
-    pub(super) fate: DeliveryOutcome,
+    pub(super) delivery: DeliveryOutcome,
     pub(super) runs: usize,
 }
 
@@ -82,7 +82,7 @@ pub(super) struct OrderSearch<'s> {
     /// The places that a pair already explains.
     explained: BTreeSet<TablePlace>,
     pairs: Vec<DifferingOrders>,
-    troubles: BTreeMap<(usize, LossKind), LossOccurrence>,
+    losses: BTreeMap<(usize, LossKind), LossOccurrence>,
 }
 
 impl SearchResult {
@@ -110,7 +110,7 @@ impl SearchResult {
 }
 
 fn rows(normalizer: &Normalizer, run: &OrderResult, has_messages: bool) -> TableContents {
-    let mut tables = normalizer.normalize(&run.after, &run.before, &run.present);
+    let mut tables = normalizer.normalize(&run.after, &run.before, &run.period);
     if !has_messages {
         tables.remove(MESSAGES);
     }
@@ -128,7 +128,7 @@ pub(super) fn differences(
 }
 
 impl<'s> OrderSearch<'s> {
-    /// `orders` starts with the given order.
+    /// Runs the search. `orders` must start with the given order.
     pub(super) async fn run(
         runner: Runner<'s>,
         orders: &[DeliveryOrder],
@@ -137,6 +137,7 @@ impl<'s> OrderSearch<'s> {
         let given = runner.run(&orders[0]).await?;
         runner.check_last_run().await?;
         announce(&runner, orders).await?;
+
         let mut progress = TrialProgress::new(orders.len());
         progress.step("orders");
         let mut search = Self {
@@ -144,17 +145,21 @@ impl<'s> OrderSearch<'s> {
             runner,
             explained: BTreeSet::new(),
             pairs: Vec::new(),
-            troubles: BTreeMap::new(),
+            losses: BTreeMap::new(),
             given,
         };
-        note_troubles(&mut search.troubles, &search.given);
+        note_losses(&mut search.losses, &search.given);
+
         let mut failed_duplicate = None;
         for order in &duplicated {
             let run = search.runner.run(order).await?;
             failed_duplicate = failed_duplicate.or_else(|| search.failed_duplicate(&run));
             search.compare(&run, true).await?;
         }
-        let (mut ran, mut differing, mut other_messages) = (1, 0, None::<Arc<OrderResult>>);
+
+        let mut ran = 1;
+        let mut differing = 0;
+        let mut other_messages = None::<Arc<OrderResult>>;
         // For each event, a run in which it comes last and that seems to end alike.
         let mut lasts = BTreeMap::new();
         for order in &orders[1..] {
@@ -167,12 +172,13 @@ impl<'s> OrderSearch<'s> {
             if ran == orders.len() {
                 search.runner.check_last_run().await?;
             }
-            note_troubles(&mut search.troubles, &run);
+            note_losses(&mut search.losses, &run);
             if search.compare(&run, false).await? {
                 differing += 1;
             } else if lasts.len() < MAX_REPEATED {
                 lasts.entry(order.last()).or_insert_with(|| run.clone());
             }
+
             let differs = |run: &OrderResult| {
                 run.messages != search.given.messages && search.has_other_messages(run)
             };
@@ -180,8 +186,12 @@ impl<'s> OrderSearch<'s> {
                 other_messages = Some(run);
             }
         }
+
+        // Repeat the given order, to learn which values vary even if no order has differed.
         search.repeat(&[]).await?;
-        // A mask may have hidden a value that an event gives, in a place where the given order has a varying one.
+
+        // A mask may hide a real difference: another order may leave an event's value where the given order has a varying one.
+        // Repeating those orders shows that their values are stable, so they are compared again.
         if search.runner.normalizer.has_masks() {
             search
                 .repeat(&Vec::from_iter(lasts.values().map(Arc::as_ref)))
@@ -190,17 +200,20 @@ impl<'s> OrderSearch<'s> {
                 differing += usize::from(search.compare(run, false).await?);
             }
         }
-        // A lost event is a fault already, and would be the cause of these.
-        let (mut wrong_endings, mut idle_effects) = (Vec::new(), Vec::new());
+
+        // Skip these checks if an event was lost. That is already a fault, and would be the cause of what they find.
+        let mut wrong_endings = Vec::new();
+        let mut idle_effects = Vec::new();
         if search
             .given
-            .fates
+            .deliveries
             .iter()
-            .all(|fate| LossKind::of(fate).is_none())
+            .all(|delivery| LossKind::of(delivery).is_none())
         {
             wrong_endings = ending::find_wrong(&search.runner, &search.given).await?;
             idle_effects = unused::find_idle(&search.runner, &search.given).await?;
         }
+
         Ok(SearchResult {
             wrong_endings,
             idle_effects,
@@ -212,17 +225,19 @@ impl<'s> OrderSearch<'s> {
             given: search.given,
             orders: (ran, differing),
             pairs: search.pairs,
-            troubles: search.troubles,
+            losses: search.losses,
         })
     }
 
-    /// Finds a delivery that fails although its event does not in the given order.
+    /// Finds a delivery in `run` that fails, although its event is not lost in the given order.
     fn failed_duplicate(&self, run: &OrderResult) -> Option<DeliveryOutcome> {
-        let is_troubled = |event| self.troubles.keys().any(|(other, _)| *other == event);
-        let has_failed = |fate: &&DeliveryOutcome| {
-            fate.result.is_some() && LossKind::of(fate).is_some() && !is_troubled(fate.event)
+        let is_lost = |event| self.losses.keys().any(|(other, _)| *other == event);
+        let has_failed = |delivery: &&DeliveryOutcome| {
+            delivery.result.is_some()
+                && LossKind::of(delivery).is_some()
+                && !is_lost(delivery.event)
         };
-        run.fates.iter().find(has_failed).cloned()
+        run.deliveries.iter().find(has_failed).cloned()
     }
 
     fn has_other_messages(&self, run: &OrderResult) -> bool {
@@ -230,11 +245,15 @@ impl<'s> OrderSearch<'s> {
         places.iter().any(|(table, _)| table == MESSAGES)
     }
 
-    /// Returns whether a run ended differently from the given order. If it did so in a new place, this finds a pair that shows it.
+    /// Returns whether a run ended differently from the given order.
+    ///
+    /// If it differs in a place that no pair explains yet, this also finds and records a short pair of orders that shows it.
     async fn compare(&mut self, run: &OrderResult, has_duplicates: bool) -> anyhow::Result<bool> {
         if !has_duplicates && rows(&self.runner.normalizer, run, false) == self.expected {
             return Ok(false);
         }
+
+        // Before a difference counts, rule out noise: repeat the given order, and if the difference stays, this run's order too.
         let new =
             |search: &Self| &search.places(&search.given, run, has_duplicates) - &search.explained;
         for repeated in [&[][..], &[run]] {
@@ -242,6 +261,7 @@ impl<'s> OrderSearch<'s> {
                 self.repeat(repeated).await?;
             }
         }
+
         let new = new(self);
         if !new.is_empty() {
             let pair = self.shorten(&run.order, &new, has_duplicates).await?;
@@ -282,8 +302,8 @@ impl<'s> OrderSearch<'s> {
 
     /// Finds the fewest events that show a difference in one of these places.
     ///
-    /// It first drops events from `order`, ever fewer at a time. What is left may still be longer than another pair, so if there are few
-    /// enough events, it then tries every order of every smaller set.
+    /// It first drops events from `order`, in chunks that get smaller. The rest may still be longer than the shortest pair. So if there
+    /// are few enough events, it then tries every order of every smaller set.
     async fn shorten(
         &self,
         order: &DeliveryOrder,
@@ -309,6 +329,7 @@ impl<'s> OrderSearch<'s> {
             }
             len = len.div_ceil(2);
         }
+
         let all = [&self.given.order, &best.runs[0].order]
             .into_iter()
             .find(|all| all.len() <= MAX_EXHAUSTIVE);
@@ -330,7 +351,7 @@ impl<'s> OrderSearch<'s> {
         Ok(best)
     }
 
-    /// Runs an order, and its events once each in the given order.
+    /// Runs an order, and for comparison the same events without duplicates and in the given order.
     async fn pair(
         &self,
         order: DeliveryOrder,
@@ -352,24 +373,27 @@ impl<'s> OrderSearch<'s> {
             .is_disjoint(places)
     }
 
-    /// Later events may undo earlier ones, so the shorter beginnings of the given order count too.
+    /// Returns whether the given order changes a row or queues a message.
+    ///
+    /// Later events may undo earlier ones, so each prefix of the order is tried too.
     async fn has_effect(&self) -> anyhow::Result<bool> {
         let normalizer = &self.runner.normalizer;
         let has_changed = |run: &OrderResult| {
             rows(normalizer, run, true)
-                != normalizer.normalize(&run.before, &run.before, &run.present)
+                != normalizer.normalize(&run.before, &run.before, &run.period)
         };
         let (order, given) = (&self.given.order, &self.given);
         if has_changed(given) {
             return Ok(true);
         }
-        let is_applied = |fate: &&DeliveryOutcome| {
-            fate.result
+        let is_applied = |delivery: &&DeliveryOutcome| {
+            delivery
+                .result
                 .as_ref()
                 .is_some_and(|result| result.status == Some(Status::Processed))
         };
-        for fate in given.fates.iter().filter(is_applied) {
-            if has_changed(&self.runner.run(&order[..=fate.event]).await?) {
+        for delivery in given.deliveries.iter().filter(is_applied) {
+            if has_changed(&self.runner.run(&order[..=delivery.event]).await?) {
                 return Ok(true);
             }
         }
@@ -377,7 +401,9 @@ impl<'s> OrderSearch<'s> {
     }
 }
 
-/// Says how long many orders will take. It times one of them, since the first run also prepares every statement.
+/// Prints how long the orders will take, if there are many.
+///
+/// It times an extra run, because the first run also prepares every statement and so takes longer.
 async fn announce(runner: &Runner<'_>, orders: &[DeliveryOrder]) -> anyhow::Result<()> {
     let len = orders.len();
     if len >= MANY_ORDERS {
@@ -409,15 +435,15 @@ fn subsets(events: &[usize], limit: usize) -> Vec<DeliveryOrder> {
     all
 }
 
-fn note_troubles(troubles: &mut BTreeMap<(usize, LossKind), LossOccurrence>, run: &OrderResult) {
-    for fate in &run.fates {
-        if let Some(trouble) = LossKind::of(fate) {
+fn note_losses(losses: &mut BTreeMap<(usize, LossKind), LossOccurrence>, run: &OrderResult) {
+    for delivery in &run.deliveries {
+        if let Some(loss) = LossKind::of(delivery) {
             let occurrence =
-                troubles
-                    .entry((fate.event, trouble))
+                losses
+                    .entry((delivery.event, loss))
                     .or_insert_with(|| LossOccurrence {
                         order: run.order.clone(),
-                        fate: fate.clone(),
+                        delivery: delivery.clone(),
                         runs: 0,
                     });
             occurrence.runs += 1;
@@ -426,13 +452,13 @@ fn note_troubles(troubles: &mut BTreeMap<(usize, LossKind), LossOccurrence>, run
 }
 
 impl LossKind {
-    pub(super) fn of(fate: &DeliveryOutcome) -> Option<Self> {
-        let Some(result) = &fate.result else {
-            return (fate.outcome != Outcome::Duplicate).then_some(Self::Refused);
+    pub(super) fn of(delivery: &DeliveryOutcome) -> Option<Self> {
+        let Some(result) = &delivery.result else {
+            return (delivery.outcome != Outcome::Duplicate).then_some(Self::Refused);
         };
         match (result.status?, result.reason) {
             (Status::DeadLetter, Some(Reason::Constraint | Reason::RowMissing))
-                if fate.has_waited_for_row =>
+                if delivery.has_waited_for_row =>
             {
                 Some(Self::WaitsForEver)
             }

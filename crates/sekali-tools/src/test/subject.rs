@@ -36,17 +36,17 @@ pub(super) struct TestSubject {
 pub(super) struct TestEvent {
     pub(super) name: String,
     pub(super) event: NewEvent,
-    /// Whether the source has no ids, and so gives each delivery another.
+    /// Whether the source has no event ids, and so generates another id for each delivery.
     pub(super) has_random_id: bool,
     pub(super) ending: Option<FinalState>,
-    /// What each effect finds in it, if that effect matches its type.
+    /// For each effect, the values that it finds in this event. `None` if the effect does not match the event's type.
     pub(super) readings: Vec<Option<EffectValues>>,
-    /// Whether it is of the environment that the source does not run.
+    /// Whether the event belongs to an environment (live or test) that the source does not run.
     pub(super) is_kept_out: bool,
 }
 
 impl TestEvent {
-    /// Returns whether the effect with this index matches its type and its content.
+    /// Returns whether the effect with this index matches the event's type and content.
     pub(super) fn is_taken_by(&self, effect: usize) -> bool {
         self.readings[effect]
             .as_ref()
@@ -59,7 +59,7 @@ struct AcceptingForwarder;
 
 impl Forwarder for AcceptingForwarder {
     fn call(&self, call: Call) -> Calling<'_> {
-        // Handlers have to name the receipt of the request.
+        // A request for handlers expects an answer that repeats the key of its receipt.
         let line = call
             .body
             .split(|byte| *byte == b'\n')
@@ -96,7 +96,7 @@ impl TestSubject {
         })
     }
 
-    /// Creates a subject that needs no statements. `load` returns the requests, each with its events.
+    /// Creates a subject without setup SQL or `--before`. `load` returns the requests, each with its events.
     pub(super) fn new(
         config: Config,
         id: Option<&str>,
@@ -106,10 +106,13 @@ impl TestSubject {
         let sources = config.sources_without_secrets()?;
         let source = sources.get(id).cloned();
         let source = source.ok_or_else(|| anyhow::anyhow!("there is no source {id}"))?;
+
         let ids = config.destination.iter().map(|destination| &destination.id);
         let destinations: Vec<_> = ids.map(|id| Destination::fetched(id)).collect();
         let checked = sources.check_destinations(&destinations);
         checked.map_err(|error| config.placed(error))?;
+
+        // Each sample is read a second time. An id that differs between the two readings is a generated one.
         let mut events = Vec::new();
         for (sample, parts) in load(&source)? {
             let is_batch = parts.len() > 1;
@@ -127,13 +130,14 @@ impl TestSubject {
                 events.push(TestEvent {
                     ending: sample.ending,
                     readings: source.readings(&stored),
-                    is_kept_out: environments.is_some_and(|(own, wanted)| own != wanted),
+                    is_kept_out: environments.is_some_and(|(actual, wanted)| actual != wanted),
                     name: describe(&sample, std::slice::from_ref(&event), &source),
                     has_random_id: event.event_id != again.event_id,
                     event,
                 });
             }
         }
+
         Ok(Self {
             events,
             setup: None,
@@ -185,10 +189,13 @@ impl TestSubject {
         }
     }
 
-    /// Returns a time at which all events have happened, in milliseconds UTC. It is not the second of one, so a column can tell them apart.
+    /// Returns a time at which all events have happened, in milliseconds UTC.
+    ///
+    /// It is not in the same second as any event, so a time of arrival in a column cannot be mistaken for an event's time.
     pub(super) fn arrival_ms(&self) -> i64 {
         let events = self.events.iter();
-        let times = events.filter_map(|one| Some(one.event.position.occurred_at? / 1_000_000));
+        let times =
+            events.filter_map(|tested| Some(tested.event.position.occurred_at? / 1_000_000));
         times.fold(Clock::System.now_ms(), i64::max) + 2000
     }
 

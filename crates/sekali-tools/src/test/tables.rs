@@ -32,12 +32,13 @@ const MAX_CHECKED_ROWS: usize = 10_000;
 pub(super) struct FilledTables(Vec<TableName>);
 
 impl FilledTables {
-    /// Finds them. Fails if the source writes one of them.
+    /// Finds the filled tables. Fails if the test would write one of them.
     pub(super) async fn find(sandbox: &Sandbox, subject: &TestSubject) -> anyhow::Result<Self> {
         let all = sandbox.tables().await?;
         let filled = sandbox.filled(&all).await?.into_iter();
         let filled: Vec<TableName> = filled.map(|index| all[index].clone()).collect();
         let written = written(sandbox, subject, &all).await?;
+
         let names = |is_meant: &dyn Fn(&TableName) -> bool| {
             let names = filled
                 .iter()
@@ -45,17 +46,18 @@ impl FilledTables {
                 .map(|table| &*table.name);
             names.collect::<Vec<_>>().join(", ")
         };
-        let theirs = names(&|table| written.contains(&table));
+        let user_tables = names(&|table| written.contains(&table));
         ensure!(
-            theirs.is_empty(),
-            "these tables are not empty, and the test would write them: {theirs}. Use a test database, and create the rows that the events \
+            user_tables.is_empty(),
+            "these tables are not empty, and the test would write them: {user_tables}. Use a test database, and create the rows that the events \
              need with --before"
         );
-        let own = names(&|table| OWN_WRITTEN.contains(&&*table.name));
+        let sekali_tables = names(&|table| OWN_WRITTEN.contains(&&*table.name));
         ensure!(
-            own.is_empty(),
-            "Sekali has received events in this database, so these tables are not empty: {own}. Use a test database"
+            sekali_tables.is_empty(),
+            "Sekali has received events in this database, so these tables are not empty: {sekali_tables}. Use a test database"
         );
+
         let unreadable = all.iter().filter(|table| !table.is_readable).cloned();
         let filled = filled.into_iter().chain(unreadable);
         Ok(Self(filled.filter(|table| !table.is_own()).collect()))
@@ -72,7 +74,7 @@ impl FilledTables {
         Ok(all)
     }
 
-    /// Reads those that are small enough to be checked.
+    /// Reads the filled tables that are small enough to be checked.
     pub(super) async fn read(&self, sandbox: &Sandbox) -> anyhow::Result<RawTables> {
         let mut tables = RawTables::new();
         for table in self.0.iter().filter(|table| table.is_readable) {
@@ -106,14 +108,19 @@ impl FilledTables {
     }
 }
 
-/// Finds the tables that the source writes. Fails if one of them, or one that `--before` or a trigger names, could not be watched or restored.
+/// Finds the tables that the source writes.
+///
+/// Fails if the role cannot read one of them. Also fails if changes cannot be undone in one of them, or in a table that `--before`
+/// or a trigger names.
 async fn written<'t>(
     sandbox: &Sandbox,
     subject: &TestSubject,
     all: &'t [TableName],
 ) -> anyhow::Result<Vec<&'t TableName>> {
     let is_mysql = matches!(sandbox.store().database(), Database::MySql(_));
-    let (database, mut written) = (sandbox.name().await?, Vec::new());
+    let database = sandbox.name().await?;
+
+    let mut written = Vec::new();
     for name in subject
         .source
         .effects
@@ -129,6 +136,7 @@ async fn written<'t>(
         );
         written.extend(find(all, name));
     }
+
     let before = subject.before.as_ref().map_or("", |(_, sql)| sql);
     let other_sql = format!("{before};{}", sandbox.triggers().await?);
     let words = || other_sql.split(|c: char| !c.is_alphanumeric() && c != '_');
@@ -152,7 +160,7 @@ async fn written<'t>(
     Ok(written)
 }
 
-/// Reads those of the tables that have rows.
+/// Reads the watched tables that have rows.
 pub(super) async fn read(sandbox: &Sandbox, watched: &[TableName]) -> anyhow::Result<RawTables> {
     let mut tables = RawTables::new();
     for table in sandbox
@@ -174,10 +182,10 @@ pub(super) async fn read(sandbox: &Sandbox, watched: &[TableName]) -> anyhow::Re
 
 /// Finds a table by the name that an effect or a foreign key gives it. One in the search path wins over one in another schema.
 pub(super) fn find<'t>(tables: &'t [TableName], name: &str) -> Option<&'t TableName> {
-    let fitting = tables
+    let matching = tables
         .iter()
         .filter(|table| is_same_table(&table.name, name));
-    fitting.min_by_key(|table| {
+    matching.min_by_key(|table| {
         (
             table.name != name,
             !table.name.eq_ignore_ascii_case(name),

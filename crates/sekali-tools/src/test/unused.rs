@@ -1,6 +1,7 @@
 //! Reports what never happened in a test: types that no event had, paths that were never found, and effects that did nothing.
 //!
-//! A few events cannot show that a setting is wrong, so these are notes. It is a fault if the preset knows that no event ever fits.
+//! A few events cannot prove that a setting is wrong, so these are only notes. A name is a fault only if the preset knows that no
+//! event of the provider can ever match it.
 
 use std::collections::BTreeMap;
 
@@ -28,18 +29,20 @@ pub(super) async fn find_idle(
         else {
             continue;
         };
+
         let is_compared = !runner
             .normalizer
             .ignored
             .iter()
             .any(|(table, column)| effect.may_write(table, Some(column)));
-        // Other effects may be invalid without this one.
+
+        // The variant without this effect may be invalid, if other effects depend on it. Nothing is reported then.
         if may_miss
             && is_compared
             && let Ok(variant) =
                 subject.variant(|other, effect| (other != index).then(|| effect.clone()))
         {
-            // Later events may overwrite what it did.
+            // Stop after the effect's last event, because later events may overwrite what it did.
             let order = &given.order[..=last];
             let with = runner.run(order).await?;
             let without = runner.run_with(&[], order, variant).await?;
@@ -62,8 +65,9 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
             .collect();
         let types = matched_types(subject, effect);
         let paths = found_paths(&readings);
+
         for unknown in effect.unknown_names(&payloads) {
-            // The provider may have added it since.
+            // The preset may be out of date. If an event has the name, the provider has added it since.
             let has_occurred = [&types, &paths]
                 .iter()
                 .any(|seen| seen.get(&*unknown.written) == Some(&true));
@@ -71,6 +75,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
                 report_unknown(unknown, report);
             }
         }
+
         if let Some(types) = never(&types) {
             report
                 .notes
@@ -94,6 +99,7 @@ pub(super) fn report(subject: &TestSubject, found: &SearchResult, report: &mut T
             report.prominent_notes.push(text);
         }
     }
+
     let kept_out = subject.events.iter().filter(|event| event.is_kept_out);
     let names: Vec<String> = kept_out.map(|event| event.name.clone()).collect();
     if let Some(environment) = subject.source.only_environment()
@@ -127,7 +133,7 @@ fn matched_types<'e>(subject: &TestSubject, effect: &'e Effect) -> BTreeMap<&'e 
         subject
             .events
             .iter()
-            .any(|one| effect.takes_by(pattern, &one.event.event_type))
+            .any(|tested| effect.takes_by(pattern, &tested.event.event_type))
     };
     effect
         .written_types()
@@ -148,6 +154,7 @@ fn found_paths<'r>(readings: &[&'r EffectValues]) -> BTreeMap<&'r str, bool> {
     paths
 }
 
+/// Lists the names that were never seen, or returns `None` if all were.
 fn never(seen: &BTreeMap<&str, bool>) -> Option<String> {
     let names: Vec<&str> = seen
         .iter()

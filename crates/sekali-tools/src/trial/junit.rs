@@ -7,7 +7,7 @@ use sekali_model::text::unsafe_text;
 
 use super::{CaseResult, TrialReport};
 
-/// `error` says why the run could not be completed.
+/// Returns the report as XML. `error` says why the run could not be completed.
 pub(super) fn write(
     command: &str,
     report: &TrialReport,
@@ -25,6 +25,7 @@ pub(super) fn write(
     let mut xml = format!(
         "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites {counts}>\n  <testsuite name=\"sekali {command}\" {counts}>\n"
     );
+
     let mut add = |name: &str, inner: String| {
         let name = escape(name);
         let _ = writeln!(
@@ -47,6 +48,7 @@ pub(super) fn write(
     if let Some(error) = error {
         add("run", format!(r#"<error message="{}"/>"#, escape(error)));
     }
+
     let notes = escape(
         &[&report.prominent_notes[..], &report.notes]
             .concat()
@@ -55,7 +57,7 @@ pub(super) fn write(
     xml + &format!("    <system-out>{notes}</system-out>\n  </testsuite>\n</testsuites>\n")
 }
 
-/// XML cannot hold most control characters, not even as references.
+/// Escapes a text for XML, which cannot hold most control characters, not even as references.
 fn escape(text: &str) -> String {
     let text = unsafe_text::escape(text).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
     quick_xml::escape::escape(text).into_owned()

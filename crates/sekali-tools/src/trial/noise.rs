@@ -2,7 +2,8 @@
 //!
 //! As little as possible is masked, because a mask could hide a fault. A column with the default `now()` may also hold dates from
 //! events, and a JSON document may hold a time beside the status that matters. So a value that was the same in all runs is never
-//! masked, and other values are masked at the finest [`MaskUnit`] that makes those runs alike. A [plain word](plain) is not masked at any grain.
+//! masked, and other values are masked with the finest [`MaskUnit`] that makes those runs alike. A [plain word](plain) is not masked
+//! with any unit.
 
 use std::collections::BTreeSet;
 
@@ -15,19 +16,19 @@ use plain::{TokenShape, is_plain};
 
 /// What takes the place of a masked value or word.
 pub(crate) const VARIES: &str = "<varies>";
-/// A shorter word is not taken for a random token.
+/// The length from which a word is treated as a random token.
 const SHORTEST_TOKEN: usize = 16;
 /// How many seconds the clock of a database or an endpoint may be off.
-const SKEW: i64 = 5;
+const SKEW_SECS: i64 = 5;
 
 /// When a run took place, in seconds UTC.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RunPeriod {
-    /// Its first and last second by the real clock, and then by the engine's if that is simulated.
+    /// The run's first and last second by the real clock. If the engine's clock is simulated, a second entry has them by that clock.
     clocks: Vec<[i64; 2]>,
 }
 
-/// What is masked. Each grain also masks what those before it do.
+/// What is masked, from fine to coarse. Each unit also masks what those before it do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MaskUnit {
     /// Times that are at a known distance from the present. `now() + 30 days` still differs from `now() + 365 days`.
@@ -64,8 +65,11 @@ pub(crate) struct Noise {
 impl RunPeriod {
     /// Describes a run that ends now. `arrival_ms` is when its events arrived by a simulated clock.
     pub(crate) fn since(began_ms: i64, arrival_ms: Option<i64>) -> Self {
-        let real = [began_ms / 1000 - SKEW, Clock::System.now_ms() / 1000 + SKEW];
-        let simulated = arrival_ms.map(|ms| [ms / 1000, ms / 1000 + SKEW]);
+        let real = [
+            began_ms / 1000 - SKEW_SECS,
+            Clock::System.now_ms() / 1000 + SKEW_SECS,
+        ];
+        let simulated = arrival_ms.map(|ms| [ms / 1000, ms / 1000 + SKEW_SECS]);
         let clocks = [real].into_iter().chain(simulated).collect();
         Self { clocks }
     }
@@ -90,25 +94,29 @@ impl Noise {
         }
     }
 
-    /// Learns from the column's values in runs that should be alike. They must be at least a second apart.
+    /// Learns from the column's values in runs that should be alike. The runs must be at least a second apart.
     pub(crate) fn learn(&mut self, runs: &[(Vec<&str>, &RunPeriod)], cause: NoiseCause) {
         let stable = common(runs, |values, _| {
             let all = values.iter().flat_map(|value| words(value).chain([*value]));
             all.map(str::to_owned).collect()
         });
         self.stable.extend(stable);
+
         let values = runs.iter().flat_map(|(values, _)| values);
         let generated = values
             .flat_map(|value| words(value))
             .filter(|word| !self.stable.contains(*word))
             .filter(|word| cause == NoiseCause::OnlyChance || !is_plain(word));
         self.shapes.extend(generated.map(TokenShape::of));
-        let offsets = common(runs, |values, present| {
+
+        let offsets = common(runs, |values, period| {
             let all = values.iter().flat_map(|value| words(value));
             let times = all.filter(|word| !self.is_stable(word)).filter_map(second);
-            times.flat_map(|second| present.offsets(second)).collect()
+            times.flat_map(|second| period.offsets(second)).collect()
         });
         self.offsets.extend(offsets);
+
+        // Use coarser units until the runs are alike.
         for coarser in [
             MaskUnit::Tokens,
             MaskUnit::Times,
@@ -123,8 +131,8 @@ impl Noise {
 
     /// Returns whether the runs have the same values once they are masked.
     pub(crate) fn makes_alike(&self, runs: &[(Vec<&str>, &RunPeriod)]) -> bool {
-        let masked = runs.iter().map(|(values, present)| {
-            let mut masked = Vec::from_iter(values.iter().map(|value| self.mask(value, present)));
+        let masked = runs.iter().map(|(values, period)| {
+            let mut masked = Vec::from_iter(values.iter().map(|value| self.mask(value, period)));
             masked.sort_unstable();
             masked
         });
@@ -136,21 +144,26 @@ impl Noise {
         self.stable.contains(text)
     }
 
-    /// Returns whether a word is one that a person wrote. Among tokens such as `inv_x7k2m9`, `inv_kemabo` is just another one.
+    /// Returns whether a person wrote a word: it looks plain, and has not the shape of a generated token.
+    ///
+    /// Example: `inv_kemabo` looks plain, but among tokens such as `inv_x7k2m9` it is just another token.
     fn is_written(&self, word: &str) -> bool {
         is_plain(word) && !self.shapes.contains(&TokenShape::of(word))
     }
 
-    pub(crate) fn mask(&self, value: &str, present: &RunPeriod) -> String {
+    /// Returns a value with its varying parts replaced by [`VARIES`].
+    pub(crate) fn mask(&self, value: &str, period: &RunPeriod) -> String {
         if words(value).all(is_plain) && words(value).any(|word| self.is_written(word)) {
             return value.to_owned();
-        } else if self.grain == MaskUnit::Values && !self.is_stable(value) {
+        }
+        if self.grain == MaskUnit::Values && !self.is_stable(value) {
             return VARIES.to_owned();
         }
+
         replace_words(value, |word| {
             let time = second(word);
             let known = time.and_then(|second| {
-                present
+                period
                     .offsets(second)
                     .find(|offset| self.offsets.contains(offset))
             });
@@ -174,18 +187,18 @@ fn common<T: Ord + Clone>(
     runs: &[(Vec<&str>, &RunPeriod)],
     find: impl Fn(&[&str], &RunPeriod) -> BTreeSet<T>,
 ) -> BTreeSet<T> {
-    let all = runs.iter().map(|(values, present)| find(values, present));
+    let all = runs.iter().map(|(values, period)| find(values, period));
     all.reduce(|one, other| &one & &other).unwrap_or_default()
 }
 
-/// Reads a word that is a date with its time, or a Unix time in seconds or milliseconds.
+/// Parses a word that is a date with its time, or a Unix time in seconds or milliseconds. Returns Unix seconds.
 fn second(word: &str) -> Option<i64> {
     let digits = word.bytes().take_while(u8::is_ascii_digit).count();
     let time = Some(word).filter(|word| [10, 13].contains(&digits) || time_len(word).is_some());
     Some(parse_any(time?, NumberUnit::Auto, Some("Z"))? / 1_000_000_000)
 }
 
-/// Takes the minutes out of the masks in a text. They depend on the time zone, and on the length of this month.
+/// Replaces masks such as `<varies +1440 min>` with [`VARIES`]. The minutes depend on the time zone, and on the length of this month.
 pub(crate) fn without_offsets(text: &str) -> String {
     let mut pieces = text.split("<varies ");
     let first = pieces.next().unwrap_or_default().to_owned();
@@ -212,7 +225,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
     pieces(text).filter_map(|(piece, is_word)| is_word.then_some(piece))
 }
 
-/// Splits a text into words and what is between them, and says which each piece is.
+/// Splits a text into words and the gaps between them. Each piece comes with whether it is a word.
 fn pieces(mut text: &str) -> impl Iterator<Item = (&str, bool)> {
     std::iter::from_fn(move || {
         let is_word = text.bytes().next()?.is_ascii_alphanumeric();
@@ -230,7 +243,7 @@ fn pieces(mut text: &str) -> impl Iterator<Item = (&str, bool)> {
 /// Returns the length of the date and time with which a text starts.
 fn time_len(text: &str) -> Option<usize> {
     const FORM: &[u8] = b"0000-00-00T00:00:00";
-    let fits = |(byte, form): (&u8, &u8)| match form {
+    let matches_form = |(byte, form): (&u8, &u8)| match form {
         b'0' => byte.is_ascii_digit(),
         b'T' => b"T ".contains(byte),
         _ => byte == form,
@@ -242,7 +255,7 @@ fn time_len(text: &str) -> Option<usize> {
     start
         .iter()
         .zip(FORM)
-        .all(fits)
+        .all(matches_form)
         .then(|| FORM.len() + more.count())
 }
 
@@ -252,15 +265,15 @@ mod tests {
 
     /// Learns from two runs in the first ten seconds of 2026.
     fn learnt(one: &[&str], other: &[&str]) -> impl Fn(&str) -> String + use<> {
-        let present = RunPeriod {
+        let period = RunPeriod {
             clocks: vec![[1_767_225_600, 1_767_225_610]],
         };
         let mut noise = Noise::default();
         noise.learn(
-            &[(one.to_vec(), &present), (other.to_vec(), &present)],
+            &[(one.to_vec(), &period), (other.to_vec(), &period)],
             NoiseCause::ChanceOrFault,
         );
-        move |value| noise.mask(value, &present)
+        move |value| noise.mask(value, &period)
     }
 
     #[test]
@@ -294,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn no_grain_masks_a_plain_word() {
+    fn no_unit_masks_a_plain_word() {
         let masks = [
             learnt(&["9f86d081884c7d659a2f"], &["60303ae22b998861bce3"]),
             learnt(&["9f86d081"], &["60303ae2"]),
@@ -346,10 +359,10 @@ mod tests {
 
     #[test]
     fn words_that_only_chance_can_have_changed_are_masked() {
-        let (present, mut noise) = (RunPeriod::default(), Noise::default());
-        let runs = [(vec!["kemabo"], &present), (vec!["tulira"], &present)];
+        let (period, mut noise) = (RunPeriod::default(), Noise::default());
+        let runs = [(vec!["kemabo"], &period), (vec!["tulira"], &period)];
         noise.learn(&runs, NoiseCause::OnlyChance);
-        let masked = ["sonave", "canceled"].map(|word| noise.mask(word, &present));
+        let masked = ["sonave", "canceled"].map(|word| noise.mask(word, &period));
         assert_eq!(masked, [VARIES, "canceled"]);
     }
 

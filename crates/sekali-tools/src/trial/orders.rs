@@ -1,6 +1,6 @@
 //! The orders in which events are delivered. An order lists indexes of events.
 
-/// Up to this many events get every order.
+/// With up to this many events, every possible order is run.
 pub(crate) const MAX_EXHAUSTIVE: usize = 6;
 
 /// The indexes of events, in the order of their deliveries.
@@ -20,6 +20,7 @@ pub(crate) fn all(events: &[usize]) -> Vec<DeliveryOrder> {
     orders
 }
 
+/// Counts the pairs of events that are out of order. That is the number of swaps of neighbours that the order needs.
 fn inversions(order: &[usize]) -> usize {
     let late = |(at, event): (usize, &usize)| {
         order[..at]

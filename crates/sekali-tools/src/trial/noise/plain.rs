@@ -1,17 +1,17 @@
-//! Tells a word that a person wrote, such as `cancel_at_period_end` or `pastDue`, from a generated one.
+//! Distinguishes a word that a person wrote, such as `cancel_at_period_end` or `pastDue`, from a generated one.
 //!
-//! There is no dictionary, because a status may be in any language. A word is plain if its parts can be pronounced. Few random tokens are,
-//! and their [`TokenShape`] gives those away.
+//! There is no dictionary, because a status may be in any language. A word is plain if its parts can be pronounced. Few random tokens
+//! can be pronounced, and those are recognised by their [`TokenShape`].
 
 /// A part of a name that is no longer than this may be an abbreviation, such as `kyc` or `v2`.
 const LONGEST_ABBREVIATION: usize = 3;
-/// From this length on, a part must also have the letters of a language in their usual shares.
+/// From this length on, a part must also have enough vowels and common letters to look like a real word.
 const LONG: usize = 12;
 
 /// What the tokens of one generator have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TokenShape {
-    /// All up to the last separator, such as `inv_`.
+    /// Everything up to the last separator, such as `inv_`.
     prefix: String,
     len: usize,
     is_hex: bool,
@@ -37,10 +37,12 @@ pub(super) fn is_plain(word: &str) -> bool {
         .collect();
     let letters: usize = parts.iter().map(|part| part.len()).sum();
     let spoken = parts.iter().filter(|part| is_pronounceable(part));
+
     // Random letters of both cases fall into many short parts.
     let is_choppy = parts.len() > word.split(is_separator).count() + 1 && letters < parts.len() * 3;
-    // A name has underscores or humps. Both together are a token with its prefix.
+    // A name is in snake_case or in camelCase. A word with both is a random token with a prefix.
     let is_mixed = word.contains('_') && parts.len() > word.split(is_separator).count();
+
     !is_choppy
         && !is_mixed
         && spoken.map(|part| part.len()).sum::<usize>() * 2 > letters
@@ -79,12 +81,14 @@ fn is_pronounceable(part: &str) -> bool {
         .split(['a', 'e', 'i', 'o', 'u', 'y'])
         .map(str::len)
         .max();
+
     let has_usual_letters =
         vowels * 4 >= part.len() && count("acdeilmnoprstu") * 3 >= part.len() * 2;
     let has_usual_start = match lower.as_bytes() {
         [first, second, ..] => b"aeiouyskp".contains(first) || b"aeiouyhlrw".contains(second),
         _ => false,
     };
+
     has_usual_start
         && part.bytes().all(|byte| byte.is_ascii_alphabetic())
         && has_one_case
