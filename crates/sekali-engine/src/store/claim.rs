@@ -294,6 +294,8 @@ struct ClaimCursor<'c> {
     chunks: std::iter::Peekable<std::slice::Iter<'c, FreeChunk>>,
     /// The number of events that the claim has selected from this source.
     taken: usize,
+    /// Whether the claim has selected the first part of the next chunk.
+    has_split: bool,
 }
 
 impl<'c> ClaimCursor<'c> {
@@ -302,6 +304,7 @@ impl<'c> ClaimCursor<'c> {
             scheduled: rows.scheduled.iter(),
             chunks: rows.chunks.iter().peekable(),
             taken: 0,
+            has_split: false,
         }
     }
 
@@ -313,6 +316,11 @@ impl<'c> ClaimCursor<'c> {
     ///
     /// A chunk that is too large is split only if the source would otherwise get nothing.
     fn take_next(&mut self, selection: &mut ClaimSelection<'c>, limit: usize) -> bool {
+        // The second pass has a higher limit, in which the chunk may fit. Taking it whole would lease its first events twice.
+        if self.has_split {
+            return false;
+        }
+
         if let Some(scheduled) = self.scheduled.next() {
             selection.scheduled.push(scheduled.seq);
             self.count(selection, 1, scheduled.bytes);
@@ -334,6 +342,7 @@ impl<'c> ClaimCursor<'c> {
             && self.taken == 0
         {
             selection.splits.push((chunk, room));
+            self.has_split = true;
             self.count(selection, room, chunk.bytes);
             return true;
         }
@@ -534,6 +543,59 @@ mod tests {
     use tokio::sync::Notify;
 
     use super::*;
+
+    /// Gives each source one chunk with this many events, and returns the events that a claim of up to `max_len` selects.
+    fn selected_events(chunk_lens: &[i64], max_len: usize) -> Vec<i64> {
+        let mut shares = Vec::new();
+        let mut claimable = Vec::new();
+        for (id, len) in (1..).zip(chunk_lens) {
+            let source: Arc<str> = format!("source-{id}").into();
+            shares.push(FairShare {
+                source: source.clone(),
+                max_len,
+                from: QueueHead::default(),
+            });
+            let chunk = FreeChunk {
+                id,
+                source,
+                seqs: (id * 100..id * 100 + len).collect(),
+                bytes: 0,
+                received_at: 0,
+                is_expired: false,
+            };
+            claimable.push(ClaimableRows {
+                scheduled: Vec::new(),
+                chunks: vec![chunk],
+            });
+        }
+        let claim = ClaimDueWork {
+            queue: &EVENTS,
+            shares,
+            max_len,
+            max_bytes: i64::MAX,
+            lease_ms: 0,
+            token: String::new(),
+        };
+
+        let selection = claim.select(&claimable);
+        let whole = selection.whole_chunks.iter().flat_map(|chunk| &chunk.seqs);
+        let parts = selection
+            .splits
+            .iter()
+            .flat_map(|(chunk, len)| &chunk.seqs[..*len]);
+        let mut events: Vec<i64> = whole.chain(parts).copied().collect();
+        events.sort_unstable();
+        events
+    }
+
+    #[test]
+    fn a_chunk_that_is_split_is_not_also_taken_whole() {
+        // The first pass takes 4 of the 6 events. The second has room for 8 more.
+        assert_eq!(
+            selected_events(&[6, 1, 1], 12),
+            [100, 101, 102, 103, 200, 300]
+        );
+    }
 
     /// A transaction that gets an id and stays open until `may_end` is notified.
     #[derive(Clone, Default)]
