@@ -6,6 +6,19 @@
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
 //! Programs depend on `sekali`.
+//!
+//! # Layers
+//!
+//! A module uses only modules on lower lines. A test compares the imports with this list. `compat`, which holds released names, is exempt.
+//! The files of `apply` have no import cycle either.
+//!
+//! ```text
+//! engine
+//! apply deliver
+//! admit
+//! queue sources
+//! store
+//! ```
 
 pub mod admit;
 pub mod apply;

@@ -4,6 +4,20 @@
 //! [`destination`], `alerts` and [`telemetry`]. `node` reports the process to the others.
 //!
 //! This crate is an implementation detail of `sekali-server` and **outside of semver**: any release may change any item.
+//!
+//! # Layers
+//!
+//! A module uses only modules on lower lines. A test compares the imports with this list.
+//!
+//! ```text
+//! run
+//! alerts
+//! http node
+//! role telemetry
+//! config
+//! destination tls
+//! files
+//! ```
 
 mod alerts;
 pub mod config;

@@ -7,6 +7,18 @@
 //!
 //! This crate is an implementation detail of `sekali` and **outside of semver**: any release may change any item.
 //! Programs depend on `sekali`.
+//!
+//! # Layers
+//!
+//! A module uses only modules on lower lines. A test compares the imports with this list.
+//!
+//! ```text
+//! test_delivery
+//! health
+//! customers handlers
+//! display nodes watch
+//! findings matching outages reports
+//! ```
 
 pub mod customers;
 pub mod display;

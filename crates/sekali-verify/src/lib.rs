@@ -28,6 +28,23 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+// # Layers
+//
+// A module uses only modules on lower lines. A test compares the imports with this list. `compat`, which holds released names, is exempt.
+//
+// ```text
+// diagnose
+// preset
+// handshake sign
+// verifier
+// fetched_keys signed_payload verify
+// jwt message rejection signature
+// context key map timestamp
+// scheme view
+// api batch place request structured
+// documents json problem secret settings span times
+// ```
+
 pub mod api;
 mod batch;
 mod compat;

@@ -1,4 +1,4 @@
-//! Enforces the layers in ARCHITECTURE.md. A module uses only modules of lower layers, so there are no cycles.
+//! Enforces the order of crates in ARCHITECTURE.md, and the layers in their `lib.rs`, so that there are no cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -8,10 +8,12 @@ const CRATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// Returns the layer of each module of a crate, numbered from the top.
 fn layers(name: &str) -> BTreeMap<String, usize> {
-    let text = fs::read_to_string(format!("{CRATES}/../ARCHITECTURE.md")).unwrap();
-    let (_, list) = text.split_once(&format!("\n`{name}`\n\n")).unwrap();
+    let text = fs::read_to_string(format!("{CRATES}/{name}/src/lib.rs")).unwrap();
+    let (_, section) = text.split_once("# Layers").unwrap();
+    let (_, list) = section.split_once("```text\n").unwrap();
     list.lines()
-        .map_while(|line| line.strip_prefix("    "))
+        .map(|line| line.trim_start_matches(['/', '!', ' ']))
+        .take_while(|line| *line != "```")
         .enumerate()
         .flat_map(|(layer, line)| line.split(' ').map(move |name| (name, layer)))
         .map(|(name, layer)| (name.to_owned(), layer))
@@ -67,7 +69,7 @@ fn assert_no_upward_imports(name: &str) {
         }
         let own = layers
             .get(module)
-            .unwrap_or_else(|| panic!("{module} is in no layer of ARCHITECTURE.md"));
+            .unwrap_or_else(|| panic!("{module} is in no layer of the lib.rs of {name}"));
         for other in used(&fs::read_to_string(&file).unwrap()) {
             let Some(layer) = layers.get(&other).filter(|_| other != module) else {
                 continue;

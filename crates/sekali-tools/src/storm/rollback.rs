@@ -1,6 +1,6 @@
 //! The case `rollback`: an application runs its handlers for an event and rolls back, and its data must be unchanged.
 //!
-//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `RowWait`. The storm signs
+//! A write beside the transaction shows in no other case, because it is only repeated after a crash, an error or a `Wait`. The storm signs
 //! this request itself, and sends it as it sends all others, through an [`Endpoint`]. Each event is then delivered for real, since the next
 //! one needs what it leaves.
 
