@@ -29,7 +29,9 @@ impl<F: FnMut()> Drop for OnDrop<F> {
 }
 
 impl ConsoleState {
-    /// Runs work that takes several transactions, and stores its result. If it is interrupted, a retry does the rest.
+    /// Runs work that takes several transactions. If the request has an idempotency key, the result is stored under that key.
+    ///
+    /// The result is stored last. So if the work is interrupted, a repeat of the request finds no result and does the rest.
     pub(super) async fn in_steps<T>(
         &self,
         actor: &Actor,
@@ -41,10 +43,12 @@ impl ConsoleState {
         let Some(request) = &actor.request else {
             return work.await;
         };
+
         let _guard = self.begin(request)?;
         if let Some(known) = actor.stored_result(&self.store).await? {
             return Ok(known);
         }
+
         let end = IdempotentChange {
             request: actor.request.clone(),
             change: Finished(work.await?),
@@ -85,7 +89,7 @@ impl ConsoleState {
         Ok(history)
     }
 
-    /// Formats a body for a viewer.
+    /// Formats a body for display, with the source's secret and the private values hidden.
     pub(super) fn shown_body(&self, source: &str, body: &[u8]) -> String {
         pretty(
             &self.sources.hide_secret(source, body),
@@ -124,20 +128,22 @@ impl ConsoleState {
             .sources
             .get(&entity.source)
             .ok_or_else(|| Problem::not_found("source", &entity.source))?;
+
         let subject = format!(
             "{} {} of {}",
             entity.entity_type, entity.entity_id, entity.source
         );
         actor.record(&self.store, "entity.look", &subject).await?;
+
         let seqs = entity.events.iter().rev().map(|event| event.seq).collect();
-        let open = |body: &[u8]| {
+        let redact = |body: &[u8]| {
             without_private(
                 &self.sources.hide_secret(&source.id, body),
                 &self.settings.private,
             )
             .into_owned()
         };
-        Ok(sekali_status::reports::changes(&self.store, source, seqs, open).await?)
+        Ok(sekali_status::reports::changes(&self.store, source, seqs, redact).await?)
     }
 
     /// Retries the failed parts of one event. With `force`, a finished event is applied again.
@@ -155,10 +161,12 @@ impl ConsoleState {
             })
             .await?
             .event;
+
         if sekali_repair::bulk::is_unusable(&event) {
             actions::readmit_event(&self.store, actor, &self.sources, seq).await?;
             return Ok(());
         }
+
         if force {
             actions::replay_event(&self.store, actor, seq, true, actor.note("replayed")).await?;
         } else {
@@ -176,7 +184,7 @@ impl ConsoleState {
         Ok(actions::dismiss_event(&self.store, actor, seq).await?)
     }
 
-    /// Admits a kept request, and returns the numbers of its events.
+    /// Admits a request that was refused and kept, and returns the sequence numbers of its events.
     pub(super) async fn admit_kept(&self, actor: &Actor, id: i64) -> Result<Vec<i64>, Problem> {
         let public_url = self.settings.public_url.as_deref();
         Ok(refusals::admit(&self.store, actor, &self.sources, public_url, id).await?)

@@ -60,7 +60,12 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
             nodes,
         )
         .get("/sources", "listSources", "List sources", sources);
-    refusals::add(entities::add(events::add(sources::add(api))))
+    let api = sources::add(api);
+    let api = events::add(api);
+    let api = entities::add(api);
+    let api = refusals::add(api);
+
+    let api = api
         .get(
             "/destinations",
             "listDestinations",
@@ -90,7 +95,9 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
             "testDestination",
             "Send a test message to a destination",
             test_destination,
-        )
+        );
+
+    let api = api
         .get(
             "/replays",
             "listReplays",
@@ -114,20 +121,21 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
             "changeReplay",
             "Pause, resume or cancel a replay",
             change_replay,
-        )
-        .get(
-            "/variants",
-            "listVariants",
-            "List unreviewed variants (known event ids with different content, and repeated bodies)",
-            variants,
-        )
-        .get(
-            "/audit",
-            "listAuditEntries",
-            "List audit log entries, newest first",
-            audit,
-        )
-        .routes()
+        );
+
+    api.get(
+        "/variants",
+        "listVariants",
+        "List unreviewed variants (known event ids with different content, and repeated bodies)",
+        variants,
+    )
+    .get(
+        "/audit",
+        "listAuditEntries",
+        "List audit log entries, newest first",
+        audit,
+    )
+    .routes()
 }
 
 /// No parameters.
@@ -136,12 +144,12 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
 struct NoInput {}
 
 async fn status(call: ApiCall<NoInput>) -> ApiResult<Verdict> {
-    let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
+    let health = Health::read_all(&call.console.store, &call.console.settings.health).await?;
     Ok(health.verdict())
 }
 
 async fn overview(call: ApiCall<NoInput>) -> ApiResult<Overview> {
-    call.admin.overview().await
+    call.console.overview().await
 }
 
 /// The paging parameters of a list from the configuration.
@@ -164,6 +172,7 @@ impl ConfiguredQuery {
                 .ok_or_else(|| Problem::invalid(format!("after: {after} is not configured")))?;
             all.drain(..=last);
         }
+
         let limit = if self.limit.is_some() {
             rows(self.limit)?
         } else {
@@ -176,17 +185,17 @@ impl ConfiguredQuery {
 }
 
 async fn nodes(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<Node>>> {
-    let health = Health::read_all(&call.admin.store, &call.admin.settings.health).await?;
+    let health = Health::read_all(&call.console.store, &call.console.settings.health).await?;
     call.input
         .page(health.facts.nodes.all, |node| &node.report.id)
 }
 
 async fn sources(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<SourceView>>> {
-    call.input.page(call.admin.sources(), |source| &source.id)
+    call.input.page(call.console.sources(), |source| &source.id)
 }
 
 async fn destinations(call: ApiCall<ConfiguredQuery>) -> ApiResult<Page<Vec<DestinationView>>> {
-    let all = call.admin.destinations().await?;
+    let all = call.console.destinations().await?;
     call.input.page(all, |destination| &destination.id)
 }
 
@@ -202,26 +211,30 @@ struct DestinationAction {
 
 async fn pause(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
     let DestinationAction { id, why } = call.input;
-    call.admin.pause(&call.actor.with_reason(why), &id).await?;
+    call.console
+        .pause(&call.actor.with_reason(why), &id)
+        .await?;
     Ok(Changed { count: 1 })
 }
 
 async fn resume(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
     let DestinationAction { id, why } = call.input;
-    call.admin.resume(&call.actor.with_reason(why), &id).await?;
+    call.console
+        .resume(&call.actor.with_reason(why), &id)
+        .await?;
     Ok(Changed { count: 1 })
 }
 
 async fn redrive_messages(call: ApiCall<DestinationAction>) -> ApiResult<Changed> {
     let DestinationAction { id, why } = call.input;
     let actor = call.actor.with_reason(why);
-    let count = call.admin.redrive_messages(&actor, &id).await?;
+    let count = call.console.redrive_messages(&actor, &id).await?;
     Ok(Changed { count })
 }
 
 async fn test_destination(call: ApiCall<DestinationAction>) -> ApiResult<TestDelivery> {
     let DestinationAction { id, why } = call.input;
-    call.admin
+    call.console
         .send_test(&call.actor.with_reason(why), &id)
         .await
 }
@@ -250,14 +263,14 @@ async fn replays(call: ApiCall<ReplaysQuery>) -> ApiResult<Page<Vec<ReplayRow>>>
     let limit = rows(call.input.limit.or(Some(100)))?;
     let after = call.input.cursor.as_deref().map(parse_cursor).transpose()?;
     let list = ListReplaysAfter::new(after, limit + 1);
-    let found = call.admin.store.read(list).await?;
+    let found = call.console.store.read(list).await?;
     Ok(Page::first(found, limit, |last| {
         vec![("cursor", format!("{}.{}", last.started_at, last.id))]
     }))
 }
 
 async fn preview(call: ApiCall<EventQuery>) -> ApiResult<Changed> {
-    let count = call.admin.count(&call.input).await?;
+    let count = call.console.count(&call.input).await?;
     Ok(Changed { count })
 }
 
@@ -299,7 +312,7 @@ async fn replay(call: ApiCall<NewReplay>) -> ApiResult<ReplayId> {
         force,
         per_second: per_second.unwrap_or(200),
     };
-    let id = call.admin.replay(&actor, &which, target).await?;
+    let id = call.console.replay(&actor, &which, target).await?;
     Ok(ReplayId { id })
 }
 
@@ -317,8 +330,9 @@ struct ReplayStep {
 
 async fn change_replay(call: ApiCall<ReplayStep>) -> ApiResult<Changed> {
     let ReplayStep { id, step, why } = call.input;
-    let (actor, to) = (call.actor.with_reason(why), replay_step(&step)?);
-    actions::change_replay(&call.admin.store, &actor, &id, to).await?;
+    let actor = call.actor.with_reason(why);
+    let status = replay_step(&step)?;
+    actions::change_replay(&call.console.store, &actor, &id, status).await?;
     Ok(Changed { count: 1 })
 }
 
@@ -339,7 +353,7 @@ async fn variants(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<OpenVariant>>>
         before: call.input.before,
         limit: limit + 1,
     };
-    let found = call.admin.store.read(list).await?;
+    let found = call.console.store.read(list).await?;
     Ok(Page::first(found, limit, |last| {
         vec![("before", last.id.to_string())]
     }))
@@ -351,7 +365,7 @@ async fn audit(call: ApiCall<PageQuery>) -> ApiResult<Page<Vec<AuditRow>>> {
         before: call.input.before,
         limit: limit + 1,
     };
-    let found = call.admin.store.read(list).await?;
+    let found = call.console.store.read(list).await?;
     Ok(Page::first(found, limit, |last| {
         vec![("before", last.id.to_string())]
     }))

@@ -94,6 +94,7 @@ impl ConsoleState {
             tokio::time::sleep(FAILED_LOGIN_DELAY).await;
             return Ok(None);
         };
+
         let secret = new_secret().map_err(|error| Problem::failed(&error.to_string()))?;
         let open = OpenSession {
             token_id: person.token_id,

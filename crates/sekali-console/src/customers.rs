@@ -9,7 +9,7 @@ use serde::Deserialize;
 use super::problem::Problem;
 use super::state::ConsoleState;
 
-/// No id or address is longer.
+/// The length limit of a search text. No customer id or email address is longer.
 const MAX_TEXT_CHARS: usize = 255;
 
 /// A search for customers.
@@ -62,11 +62,13 @@ impl ConsoleState {
                 "q: must be at most {MAX_TEXT_CHARS} characters"
             )));
         }
+
         if Matches::is_address(text) {
             actor
                 .record(&self.store, "customers.search", "an email address")
                 .await?;
         }
+
         let matches = self
             .viewer()
             .search(&self.store, text, search.look_from)
@@ -100,12 +102,15 @@ impl ConsoleState {
                 .collect::<Result<_, _>>()
                 .map_err(|_| Problem::invalid("found: must be numbers, separated by commas"))?,
         };
+
         let timeline = self.viewer().timeline(&self.store, request).await?;
         self.audit_look(actor, &timeline).await?;
         Ok(timeline)
     }
 
-    /// Records that a user saw a customer's payments. An event stands for the customer, because the log outlives an erasure.
+    /// Records in the audit log that a user saw a customer's payments.
+    ///
+    /// The entry names the newest event and not the customer, because the audit log outlives an erasure.
     async fn audit_look(&self, actor: &Actor, timeline: &Timeline) -> Result<(), Problem> {
         if let Some(newest) = timeline.events.first() {
             let subject = format!(

@@ -1,4 +1,4 @@
-//! Reads the bodies, and parses the query, path and form fields, that the console and the API share.
+//! Reads request bodies, and parses query, path and form fields, for both the console and the API.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -54,13 +54,15 @@ pub(super) fn fields(text: &[u8]) -> Vec<(String, String)> {
     form_urlencoded::parse(text).into_owned().collect()
 }
 
-/// Fails if a query string or a form has a value that is not text. No id or reason has a NUL, and PostgreSQL cannot even look for one.
+/// Fails if a query string or a form has a value that is not UTF-8 or contains a NUL.
+///
+/// No id or reason contains a NUL, and PostgreSQL cannot even search for one.
 pub(super) fn expect_text(encoded: &[u8]) -> Result<(), Problem> {
     for pair in encoded.split(|byte| *byte == b'&') {
         let name = fields(pair).pop().map(|(name, _)| name).unwrap_or_default();
         let decoded = percent_decode(pair)
             .decode_utf8()
-            .map_err(|_| odd(&name, "must be UTF-8"))?;
+            .map_err(|_| invalid_parameter(&name, "must be UTF-8"))?;
         expect_no_nul(&name, &decoded)?;
     }
     Ok(())
@@ -69,13 +71,13 @@ pub(super) fn expect_text(encoded: &[u8]) -> Result<(), Problem> {
 /// Fails if a parameter has a NUL.
 pub(super) fn expect_no_nul(name: &str, value: &str) -> Result<(), Problem> {
     if value.contains('\0') {
-        Err(odd(name, "must not contain a NUL"))
+        Err(invalid_parameter(name, "must not contain a NUL"))
     } else {
         Ok(())
     }
 }
 
-fn odd(name: &str, problem: &str) -> Problem {
+fn invalid_parameter(name: &str, problem: &str) -> Problem {
     Problem::invalid(format!("{}: {problem}", name.escape_debug()))
 }
 
@@ -91,6 +93,7 @@ pub(super) fn read_json<T: DeserializeOwned>(members: Value) -> Result<T, Proble
             Value::Null | Value::Bool(_) | Value::Number(_) => Ok(()),
         }
     }
+
     check("", &members)?;
     serde_path_to_error::deserialize(members).map_err(|error| Problem::invalid(error.to_string()))
 }
@@ -139,7 +142,7 @@ pub(super) struct EventQuery {
 }
 
 impl EventQuery {
-    /// Names the first filter that is set and that only lists have.
+    /// Returns the name of the first filter in use that works only for listing events, and not for retries or replays.
     pub(super) fn list_only(&self) -> Option<&'static str> {
         let filters = [
             ("text", &self.text),
@@ -163,7 +166,8 @@ impl EventQuery {
 
     /// Selects the events to retry.
     pub(super) fn to_retry(&self) -> Result<BulkSelection, Problem> {
-        let (mut filter, results) = (self.bulk_filter()?, self.results()?);
+        let mut filter = self.bulk_filter()?;
+        let results = self.results()?;
         expect_unfinished(&mut filter, &results).map_err(Problem::invalid)?;
         Ok(BulkSelection::Events {
             filter,
@@ -181,7 +185,7 @@ impl EventQuery {
         }
     }
 
-    /// Returns the wanted results, or none if any will do.
+    /// Parses the `result` filter. An empty list means any result.
     pub(super) fn results(&self) -> Result<Vec<ResultKind>, Problem> {
         let parse = |text: &str| text.split(',').map(str::parse).collect::<Result<_, _>>();
         Ok(parsed("result", &self.result, parse)?.unwrap_or_default())
@@ -220,7 +224,7 @@ impl EventQuery {
     }
 }
 
-/// Parses an optional parameter. The error names it.
+/// Parses an optional parameter. An error starts with the parameter's name.
 fn parsed<T, E: Display>(
     name: &str,
     text: &Option<String>,

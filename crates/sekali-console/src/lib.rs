@@ -44,16 +44,16 @@ pub fn router(
     last_hour: Arc<LastHour>,
     settings: ConsoleSettings,
 ) -> Router {
-    let admin = ConsoleState::new(engine, destinations, last_hour, settings);
+    let console = ConsoleState::new(engine, destinations, last_hour, settings);
     pages::routes()
         .merge(api::routes())
-        .route_layer(from_fn(refuse_odd_url))
+        .route_layer(from_fn(refuse_invalid_url))
         .layer(map_response(add_security_headers))
-        .with_state(Arc::new(admin))
+        .with_state(Arc::new(console))
 }
 
-/// Answers 400 if a parameter in the path or the query is not text.
-async fn refuse_odd_url(
+/// Answers 400 if a parameter in the path or the query is not UTF-8 or contains a NUL.
+async fn refuse_invalid_url(
     path: Result<RawPathParams, RawPathParamsRejection>,
     request: Request,
     next: Next,

@@ -75,6 +75,7 @@ pub(super) fn routes() -> Router<Arc<ConsoleState>> {
         .route("/audit", get(audit::audit))
         .route("/login", get(login::ask_for_token).post(login::log_in))
         .route("/logout", post(login::log_out))
+        // The static files need no session.
         .route(
             "/icon.svg",
             get(async || file("image/svg+xml", include_str!("pages/icon.svg"))),

@@ -29,6 +29,7 @@ impl ConsoleState {
             filter: filter.clone(),
         };
         let (mut from, below) = self.store.read(span).await?;
+
         let mut count = 0;
         while from < below && count < MAX_COUNT {
             let next = NextEvents {
@@ -38,7 +39,8 @@ impl ConsoleState {
                 limit: BATCH_LEN,
             };
             let (seqs, next) = self.store.read(next).await?;
-            (count, from) = (count + seqs.len(), next);
+            count += seqs.len();
+            from = next;
         }
         Ok(count)
     }
@@ -71,6 +73,7 @@ impl ConsoleState {
         if let Some(id) = &target.destination {
             self.expect_destination(id)?;
         }
+
         let filter = query.filter()?;
         let subject = serde_json::to_string(&filter).unwrap_or_default();
         let change = StartReplay {

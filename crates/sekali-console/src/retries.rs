@@ -1,6 +1,7 @@
 //! The bulk retries of the API and the console.
 //!
-//! The API returns a count. The console takes only what the operator saw counted, and returns a receipt for the outcome.
+//! The API retries everything that matches, and returns a count. The console retries only the events that were counted on the
+//! operator's page, and returns a receipt with which a later page finds the outcome.
 
 use sekali_access::actor::Actor;
 use sekali_repair::bulk;
@@ -17,13 +18,14 @@ use super::state::ConsoleState;
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredResult {
-    /// Old nodes write and read only this form.
+    /// No event was skipped. Nodes of older versions write and read only this form.
     Count(usize),
+    /// The number of retried events, and the number of overtaken events that were skipped.
     WithOvertaken(usize, usize),
 }
 
 impl ConsoleState {
-    /// Retries all matching events. Returns their number, and that of the overtaken ones that were skipped.
+    /// Retries all matching events. Returns how many were retried, and how many were skipped because a later event overtook them.
     pub(super) async fn redrive_events(
         &self,
         actor: &Actor,
@@ -87,6 +89,7 @@ impl ConsoleState {
             let (Some(first), Some(last)) = (seqs.first(), seqs.last()) else {
                 return Ok(RetryReceipt::new(None, self.store.read(ReadClock).await?));
             };
+
             let sample = self.event_history(&format!("#{first}"), None).await?.event;
             let source = sample.source;
             let reason = sample.reason.unwrap_or(sample.result.summary);
@@ -120,7 +123,7 @@ impl ConsoleState {
         self.in_steps(actor, self.retry(actor, selection)).await
     }
 
-    /// Redrives a selection with a note by which its outcome can be found.
+    /// Redrives a selection, and adds the receipt's label as a note, by which the outcome is found later.
     async fn retry(
         &self,
         actor: &Actor,

@@ -31,6 +31,7 @@ impl ConsoleState {
             redact_rows(&mut page.events, &self.store, private).await?;
             return Ok(page);
         };
+
         let mut find = query.page()?;
         if text.len() > MAX_TEXT_BYTES {
             return Err(Problem::invalid(format!(
@@ -38,20 +39,25 @@ impl ConsoleState {
             )));
         }
         self.audit_search(actor, &find.list.filter).await?;
-        let (wanted, text) = (find.list.limit as usize, text.to_lowercase());
-        let (mut found, mut scanned) = (EventPage::default(), 0);
+
+        let wanted = find.list.limit as usize;
+        let text = text.to_lowercase();
+        let mut found = EventPage::default();
+        let mut scanned = 0;
         find.list.limit = BATCH_LEN;
         while scanned < MAX_SCANNED {
             let batch = self.store.read(find.clone()).await?;
             let seqs = batch.events.iter().map(|event| event.seq).collect();
             let (events, read) = self.store.read(ReadEvents { seqs }).await?;
             scanned += BATCH_LEN as usize;
-            // If the bodies are large, the store returns only some of them.
+
+            // If the bodies are large, the store returns only some of them. The search then continues after the last one read.
             let is_whole = read == batch.events.len();
             found.next = match batch.events.get(read.saturating_sub(1)) {
                 Some(last) if !is_whole => Some(last.seq),
                 _ => batch.next,
             };
+
             let damaged = events.iter().filter(|event| event.body_damaged);
             found.damaged.extend(damaged.map(|event| event.row.seq));
             let matches = |event: &EventWithBody| {
@@ -68,6 +74,7 @@ impl ConsoleState {
                     .collect::<Vec<_>>()
             });
             found.events.extend(rows);
+
             if found.events.len() >= wanted {
                 found.events.truncate(wanted);
                 found.next = found.events.last().map(|row| row.seq);
@@ -78,6 +85,7 @@ impl ConsoleState {
             }
             find.list.before_seq = found.next;
         }
+
         redact_rows(&mut found.events, &self.store, private).await?;
         Ok(found)
     }

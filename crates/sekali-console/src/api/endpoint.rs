@@ -24,7 +24,7 @@ use crate::input::{fields, read, read_body, read_json};
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-/// The largest request.
+/// The size limit of a request's body.
 const MAX_BODY_BYTES: usize = 64 << 10;
 
 pub(super) type ApiResult<T> = Result<T, Problem>;
@@ -37,7 +37,7 @@ pub(super) struct Changed {
 
 /// An authenticated, parsed request.
 pub(super) struct ApiCall<Q> {
-    pub(super) admin: Arc<ConsoleState>,
+    pub(super) console: Arc<ConsoleState>,
     pub(super) actor: Actor,
     pub(super) input: Q,
 }
@@ -106,9 +106,10 @@ impl ApiBuilder {
         F: Future<Output = Result<A, Problem>> + Send + 'static,
     {
         self.document.add::<Q, A>(&method, path, id, summary);
-        let handle = async move |State(admin): State<Arc<ConsoleState>>, request: Request| {
+
+        let handle = async move |State(console): State<Arc<ConsoleState>>, request: Request| {
             let uri = request.uri().clone();
-            let answered = match parse_call(admin, request, A::IS_LIST).await {
+            let answered = match parse_call(console, request, A::IS_LIST).await {
                 Ok(call) => answer(call).await,
                 Err(problem) => Err(problem),
             };
@@ -116,6 +117,7 @@ impl ApiBuilder {
                 .and_then(|answer| answer.respond(&uri))
                 .into_response()
         };
+
         let filter = if method == Method::POST {
             MethodFilter::POST
         } else {
@@ -145,15 +147,16 @@ impl ApiBuilder {
 
 /// Authenticates a request, checks the caller's role and parses the input.
 async fn parse_call<Q: EndpointInput>(
-    admin: Arc<ConsoleState>,
+    console: Arc<ConsoleState>,
     request: Request,
     is_list: bool,
 ) -> Result<ApiCall<Q>, Problem> {
-    let person = admin.caller(request.headers()).await?;
+    let person = console.caller(request.headers()).await?;
     let is_change = request.method() == Method::POST;
     if is_change && person.role != Role::Operator {
         return Err(Problem::not_allowed());
     }
+
     let invalid = |error: String| Problem::invalid(error);
     let (mut parts, body) = request.into_parts();
     let mut actor = Actor::new(person);
@@ -163,6 +166,8 @@ async fn parse_call<Q: EndpointInput>(
     let path = path
         .iter()
         .map(|(name, value)| (name.to_owned(), value.to_owned()));
+
+    // A change takes its input from the JSON body, and a read from the query. Both add the parameters of the path.
     let input = if is_change {
         let body = read_body(body, MAX_BODY_BYTES).await.map_err(invalid)?;
         actor.request = request_key(&actor.person, &parts, &body)?;
@@ -178,8 +183,9 @@ async fn parse_call<Q: EndpointInput>(
         }
         read(path.chain(query))?
     };
+
     Ok(ApiCall {
-        admin,
+        console,
         actor,
         input,
     })

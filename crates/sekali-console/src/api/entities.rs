@@ -63,7 +63,7 @@ async fn gaps(call: ApiCall<GapsQuery>) -> ApiResult<Page<Vec<WaitingEntity>>> {
     let limit = rows(call.input.limit)?;
     let after = call.input.cursor.as_deref().map(parse_cursor).transpose()?;
     let list = ListGapsAfter::new(call.input.source, after, limit + 1);
-    let found = call.admin.store.read(list).await?;
+    let found = call.console.store.read(list).await?;
     let page = Page::first(found, limit, |(gap, seq)| {
         vec![("cursor", format!("{}.{seq}", gap.since))]
     });
@@ -77,7 +77,7 @@ async fn entities(call: ApiCall<EntitiesQuery>) -> ApiResult<Page<Vec<EntityRow>
     let limit = rows(call.input.limit)?;
     let mut list = call.input.list()?;
     list.limit += 1;
-    let found = call.admin.store.read(list).await?;
+    let found = call.console.store.read(list).await?;
     Ok(Page::first(found, limit, |last| {
         vec![
             ("after_type", last.entity_type.clone()),
@@ -87,13 +87,13 @@ async fn entities(call: ApiCall<EntitiesQuery>) -> ApiResult<Page<Vec<EntityRow>
 }
 
 async fn customers(call: ApiCall<CustomerSearch>) -> ApiResult<Matches> {
-    call.admin.find_customers(&call.actor, &call.input).await
+    call.console.find_customers(&call.actor, &call.input).await
 }
 
 async fn customer(call: ApiCall<CustomerQuery>) -> ApiResult<Timeline> {
-    call.admin.customer(&call.actor, &call.input).await
+    call.console.customer(&call.actor, &call.input).await
 }
 
 async fn entity(call: ApiCall<EntityQuery>) -> ApiResult<Entity> {
-    call.admin.entity(&call.actor, call.input).await
+    call.console.entity(&call.actor, call.input).await
 }

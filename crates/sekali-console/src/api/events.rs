@@ -15,6 +15,7 @@ use crate::state::ConsoleState;
 pub(super) fn add(api: ApiBuilder) -> ApiBuilder {
     const ACCEPT: &str = "/events/{id}/variants/{variant}/accept";
     const DISMISS: &str = "/events/{id}/variants/{variant}/dismiss";
+
     api.get("/events", "listEvents", "List events, newest first", events)
         .get(
             "/events/{id}",
@@ -69,7 +70,7 @@ impl BareList for Events {
 }
 
 async fn events(call: ApiCall<EventQuery>) -> ApiResult<Page<Events>> {
-    let page = call.admin.events(&call.actor, &call.input).await?;
+    let page = call.console.events(&call.actor, &call.input).await?;
     Ok(Page {
         next: page.next.map(|seq| vec![("before", seq.to_string())]),
         list: Events {
@@ -105,19 +106,19 @@ struct EventDetails {
 
 async fn event(call: ApiCall<EventLookup>) -> ApiResult<EventDetails> {
     let ApiCall {
-        admin,
+        console,
         actor,
         input,
     } = call;
-    let history = admin
+    let history = console
         .event_history(&input.id, input.source.as_deref())
         .await?;
     let mut shown = None;
     if input.body {
-        admin.audit_body_view(&actor, &history).await?;
+        console.audit_body_view(&actor, &history).await?;
         shown = history
             .checked_body()?
-            .map(|body| admin.shown_body(&history.event.source, body));
+            .map(|body| console.shown_body(&history.event.source, body));
     }
     Ok(EventDetails {
         history,
@@ -152,7 +153,7 @@ struct Redriven {
 async fn redrive(call: ApiCall<RedriveAll>) -> ApiResult<Redriven> {
     let RedriveAll { which, why } = call.input;
     let actor = call.actor.with_reason(why);
-    let (count, overtaken) = call.admin.redrive_events(&actor, &which).await?;
+    let (count, overtaken) = call.console.redrive_events(&actor, &which).await?;
     Ok(Redriven {
         count,
         overtaken: (overtaken > 0).then_some(overtaken),
@@ -176,12 +177,13 @@ struct RedriveOne {
 }
 
 async fn redrive_one(call: ApiCall<RedriveOne>) -> ApiResult<Changed> {
-    let (admin, input) = (call.admin, call.input);
-    let history = admin
+    let console = call.console;
+    let input = call.input;
+    let history = console
         .event_history(&input.id, input.source.as_deref())
         .await?;
     let actor = call.actor.with_reason(input.why);
-    admin
+    console
         .redrive_one(&actor, history.event.seq, input.force)
         .await?;
     Ok(Changed { count: 1 })
@@ -201,8 +203,8 @@ struct DismissOne {
 
 async fn dismiss_event(call: ApiCall<DismissOne>) -> ApiResult<Changed> {
     let DismissOne { id, source, why } = call.input;
-    let history = call.admin.event_history(&id, source.as_deref()).await?;
-    call.admin
+    let history = call.console.event_history(&id, source.as_deref()).await?;
+    call.console
         .dismiss_event(&call.actor.with_reason(Some(why)), history.event.seq)
         .await?;
     Ok(Changed { count: 1 })
@@ -223,13 +225,13 @@ struct VariantAction {
 }
 
 impl VariantAction {
-    async fn event_history(&self, admin: &ConsoleState) -> ApiResult<(EventHistory, i64)> {
+    async fn event_history(&self, console: &ConsoleState) -> ApiResult<(EventHistory, i64)> {
         let number = self
             .variant
             .parse()
             .map_err(|_| Problem::not_found("variant", &self.variant))?;
         Ok((
-            admin
+            console
                 .event_history(&self.id, self.source.as_deref())
                 .await?,
             number,
@@ -238,15 +240,15 @@ impl VariantAction {
 }
 
 async fn accept(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (history, variant) = call.input.event_history(&call.admin).await?;
+    let (history, variant) = call.input.event_history(&call.console).await?;
     let actor = call.actor.with_reason(call.input.why);
-    call.admin.accept(&actor, &history, variant).await?;
+    call.console.accept(&actor, &history, variant).await?;
     Ok(Changed { count: 1 })
 }
 
 async fn dismiss(call: ApiCall<VariantAction>) -> ApiResult<Changed> {
-    let (history, variant) = call.input.event_history(&call.admin).await?;
+    let (history, variant) = call.input.event_history(&call.console).await?;
     let actor = call.actor.with_reason(call.input.why);
-    call.admin.dismiss(&actor, &history, variant).await?;
+    call.console.dismiss(&actor, &history, variant).await?;
     Ok(Changed { count: 1 })
 }

@@ -1,4 +1,6 @@
-//! Adds a twin beside each integer that can exceed 2^53, which JavaScript would round.
+//! Adds a twin field beside each integer that can exceed 2^53, which JavaScript would round.
+//!
+//! A twin has the same value in a safe form: `occurred_at_ms` has milliseconds, and `version_str` is a string.
 //!
 //! The store's rows are public structs that cannot get new fields, so twins are added to their JSON, by field name.
 
@@ -32,13 +34,15 @@ pub(super) fn add_twins(value: &mut Value) {
     }
 }
 
+/// Returns the name and the value of a field's twin, if the field needs one.
 fn twin(name: &str, value: &Value) -> Option<(String, Value)> {
-    // Some objects are keyed by source id, and a source may be called `version`.
+    // The name alone is not enough, because some objects are keyed by source id, and a source may be called `version`.
     let number = if value.is_null() {
         None
     } else {
         Some(value.as_i64()?)
     };
+
     if TIMES.contains(&name) {
         Some((
             format!("{name}_ms"),
@@ -59,6 +63,7 @@ pub(super) fn describe_twins(schema: &mut Value) {
     let Some(Value::Object(properties)) = schema.get_mut("properties") else {
         return;
     };
+
     for (names, suffix, kind, form) in [
         (&TIMES[..], "ms", "integer", "in milliseconds UTC"),
         (&VERSIONS[..], "str", "string", "as a string"),
@@ -70,6 +75,7 @@ pub(super) fn describe_twins(schema: &mut Value) {
             else {
                 continue;
             };
+
             let kind = if original["type"].is_array() {
                 json!([kind, "null"])
             } else {

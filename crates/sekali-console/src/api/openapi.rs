@@ -107,7 +107,10 @@ fn request(input: &Value, path: &str, is_change: bool, is_list: bool, example: &
         let required = input["required"].as_array();
         required.is_some_and(|required| required.iter().any(|known| known == name))
     };
-    let (mut parameters, mut members) = (Vec::new(), Map::new());
+
+    // A change takes everything but its path parameters as members of the JSON body. The example is split in the same way.
+    let mut parameters = Vec::new();
+    let mut members = Map::new();
     let mut body = example.as_object().cloned().unwrap_or_default();
     for (name, schema) in input["properties"].as_object().into_iter().flatten() {
         if is_change && !in_path(name) {
@@ -123,6 +126,7 @@ fn request(input: &Value, path: &str, is_change: bool, is_list: bool, example: &
         }
         parameters.push(parameter);
     }
+
     if is_list {
         parameters.push(json!({
             "name": ENVELOPE, "in": "query", "required": false, "schema": { "type": "boolean", "default": false },
@@ -132,10 +136,12 @@ fn request(input: &Value, path: &str, is_change: bool, is_list: bool, example: &
     if !is_change {
         return json!({ "parameters": parameters });
     }
+
     parameters.push(json!({
         "name": "Idempotency-Key", "in": "header", "required": false, "schema": { "type": "string", "minLength": 1, "maxLength": 255 },
         "description": "Repeating a request with the same key within a day returns the first result and makes no further changes.",
     }));
+
     let required: Vec<&String> = members.keys().filter(|name| is_required(name)).collect();
     let schema = json!({ "type": "object", "properties": members, "required": required, "additionalProperties": false });
     json!({

@@ -88,11 +88,13 @@ impl<L: BareList> EndpointOutput for Page<L> {
         let query = fields(uri.query().unwrap_or_default().as_bytes());
         let next = self.next.map(|next| next_url(uri.path(), &query, &next));
         let envelope = query.iter().find(|(name, _)| name == ENVELOPE);
+
         let mut response = json_response(match envelope.map(|(_, value)| value.as_str()) {
             None | Some("" | "false") => json!(self.list),
             Some("true") => json!({ "items": self.list.items(), "next": next }),
             Some(_) => return Err(Problem::invalid("envelope: must be true or false")),
         });
+
         if let Some(url) = next
             && let Ok(link) = HeaderValue::try_from(format!("<{url}>; rel=\"next\""))
         {
@@ -102,7 +104,7 @@ impl<L: BareList> EndpointOutput for Page<L> {
     }
 }
 
-/// Returns a URL that keeps the request's filters. It names no host, because a proxy may have rewritten `Host`.
+/// Returns the URL of the next page, with the request's filters. It has no host, because a proxy may have rewritten `Host`.
 fn next_url(path: &str, query: &[(String, String)], next: &[(&str, String)]) -> String {
     let kept = query
         .iter()

@@ -59,7 +59,7 @@ async fn refused(call: ApiCall<RefusalsQuery>) -> ApiResult<Page<Vec<RefusedRow>
         limit,
     } = call.input;
     let (list, next) = call
-        .admin
+        .console
         .store
         .read(ListRefused {
             source,
@@ -79,9 +79,10 @@ async fn kept(call: ApiCall<RefusalsQuery>) -> ApiResult<Page<Vec<RejectedRow>>>
         before,
         limit,
     } = call.input;
-    // `keep_rejected` bounds their number.
+
+    // Reading all kept requests is cheap, because `keep_rejected` limits their number.
     let mut all = call
-        .admin
+        .console
         .store
         .read(ListRejected {
             source,
@@ -110,7 +111,7 @@ async fn admit(call: ApiCall<AdmitKept>) -> ApiResult<Changed> {
         .parse()
         .map_err(|_| Problem::not_found("kept request", &id))?;
     let count = call
-        .admin
+        .console
         .admit_kept(&call.actor.with_reason(why), id)
         .await?
         .len();
@@ -130,7 +131,7 @@ struct SettleRefusals {
 async fn settle(call: ApiCall<SettleRefusals>) -> ApiResult<Changed> {
     let SettleRefusals { source, why } = call.input;
     let count =
-        actions::settle_lost(&call.admin.store, &call.actor.with_reason(why), &source).await?;
+        actions::settle_lost(&call.console.store, &call.actor.with_reason(why), &source).await?;
     Ok(Changed {
         count: count.try_into().unwrap_or(0),
     })

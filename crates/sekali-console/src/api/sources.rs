@@ -1,4 +1,4 @@
-//! The API endpoints for a source's event types, and for the problems of what its sender sends.
+//! The API endpoints that show a source's event types and dismiss its problems.
 
 use schemars::JsonSchema;
 use sekali_repair::actions;
@@ -35,9 +35,9 @@ struct SourceQuery {
 
 async fn types(call: ApiCall<SourceQuery>) -> ApiResult<SourceTypes> {
     let id = call.input.id;
-    let known = Vec::from_iter(call.admin.sources.get(&id).map(|_| id.clone()));
-    let mut accounts = read_event_types(&call.admin.store, &known).await?;
-    accounts
+    let known = Vec::from_iter(call.console.sources.get(&id).map(|_| id.clone()));
+    let mut statistics = read_event_types(&call.console.store, &known).await?;
+    statistics
         .pop()
         .ok_or_else(|| Problem::not_found("source", &id))
 }
@@ -57,7 +57,15 @@ struct DismissSourceProblem {
 async fn dismiss(call: ApiCall<DismissSourceProblem>) -> ApiResult<Changed> {
     let DismissSourceProblem { id, problem, why } = call.input;
     let problem = ProblemKind::parse_dismissable(&problem).map_err(Problem::invalid)?;
-    let (admin, actor) = (&call.admin, call.actor.with_reason(why));
-    actions::dismiss_problem(&admin.store, &actor, &admin.settings.health, &id, problem).await?;
+    let console = &call.console;
+    let actor = call.actor.with_reason(why);
+    actions::dismiss_problem(
+        &console.store,
+        &actor,
+        &console.settings.health,
+        &id,
+        problem,
+    )
+    .await?;
     Ok(Changed { count: 1 })
 }

@@ -1,6 +1,6 @@
 //! The audit log: who changed or viewed what, in the console, the API or the command line.
 //!
-//! The table has no index but its key. Entries are filtered here, so that a search matches the words that are shown.
+//! The table has no index but its primary key. Entries are filtered here and not in SQL, so that a search matches the displayed text.
 
 use std::sync::Arc;
 
@@ -17,16 +17,16 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::components::{at, table, text, url};
-use super::handler::{PageError, query, render_page};
+use super::handler::{PageError, PageResult, query, render_page};
 use crate::input::read;
 use crate::state::ConsoleState;
 
 const PAGE_LEN: usize = 100;
-/// The entries in one read.
+/// The number of entries that one query reads.
 const BATCH_LEN: usize = 1000;
-/// The most reads for one page.
+/// The most queries for one page.
 const MAX_BATCHES: usize = 10;
-/// How far times may be out of order: an entry gets its time before it gets its id.
+/// How far the entries' times may differ from the order of their ids. An entry gets its time before it gets its id.
 const MAX_DISORDER_MS: i64 = 120_000;
 
 /// The plain words for each action code.
@@ -99,37 +99,43 @@ impl AuditQuery {
         }
     }
 
-    fn matches(&self, act: &AuditRow) -> bool {
+    fn matches(&self, entry: &AuditRow) -> bool {
         let has =
             |whole: &str, part: &str| whole.to_lowercase().contains(&part.trim().to_lowercase());
-        let is_change = !matches!(act.action.rsplit('.').next(), Some("look" | "search"));
+        let is_change = !matches!(entry.action.rsplit('.').next(), Some("look" | "search"));
         (is_change || !self.changes)
-            && (self.action.is_empty() || self.action == act.action)
-            && has(&act.who, &self.user)
-            && has(&readable(&act.subject), &self.subject)
+            && (self.action.is_empty() || self.action == entry.action)
+            && has(&entry.who, &self.user)
+            && has(&readable(&entry.subject), &self.subject)
     }
 }
 
-pub(super) async fn audit(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Audit log", async |_| {
-        let fields = query(&request);
-        let which: AuditQuery = read(fields.clone())?;
-        let top = html! { h1 { "Audit log" } (filters(&which)) };
-        let (since, until) = which.times().map_err(|problem| {
-            PageError::Input(html! { (top) p.problem role="alert" { (problem) } })
-        })?;
-        let (acts, next) = search(&admin.store, &which, since, until).await?;
-        let rows: Vec<_> = acts.iter().map(row).collect();
-        Ok(html! {
-            (top)
-            (table("Newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
-            @if let Some(next) = next {
-                @if rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
-                p { a.button rel="next" href=(next_url(&fields, &next.to_string())) { "Older entries" } }
-            }
-        })
+pub(super) async fn audit(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Audit log", async |_| {
+        render_audit(&console, &request).await
     })
     .await
+}
+
+async fn render_audit(console: &ConsoleState, request: &Parts) -> PageResult {
+    let fields = query(request);
+    let which: AuditQuery = read(fields.clone())?;
+    let top = html! { h1 { "Audit log" } (filters(&which)) };
+
+    let (since, until) = which.times().map_err(|problem| {
+        PageError::Input(html! { (top) p.problem role="alert" { (problem) } })
+    })?;
+
+    let (entries, next) = search(&console.store, &which, since, until).await?;
+    let rows: Vec<_> = entries.iter().map(row).collect();
+    Ok(html! {
+        (top)
+        (table("Newest first", &["Time", "User", "Action", "Subject", "Reason"], &rows))
+        @if let Some(next) = next {
+            @if rows.len() < PAGE_LEN { p.about { "Older entries have not been searched yet." } }
+            p { a.button rel="next" href=(next_url(&fields, &next.to_string())) { "Older entries" } }
+        }
+    })
 }
 
 fn next_url(fields: &[(String, String)], before: &str) -> String {
@@ -144,14 +150,15 @@ fn next_url(fields: &[(String, String)], before: &str) -> String {
 async fn search(
     store: &Store,
     which: &AuditQuery,
-    since: Option<i64>,
-    until: Option<i64>,
+    since_ms: Option<i64>,
+    until_ms: Option<i64>,
 ) -> Result<(Vec<AuditRow>, Option<i64>)> {
     let mut before = which.before;
-    if let (None, Some(until)) = (before, until) {
-        before = Some(first_id_since(store, until.saturating_add(MAX_DISORDER_MS)).await?);
+    if let (None, Some(until_ms)) = (before, until_ms) {
+        before = Some(first_id_since(store, until_ms.saturating_add(MAX_DISORDER_MS)).await?);
     }
-    let times = since.unwrap_or(i64::MIN)..until.unwrap_or(i64::MAX);
+
+    let times = since_ms.unwrap_or(i64::MIN)..until_ms.unwrap_or(i64::MAX);
     let mut found = Vec::new();
     for _ in 0..MAX_BATCHES {
         let batch = store
@@ -163,17 +170,19 @@ async fn search(
         let is_last = batch.len() < BATCH_LEN
             || batch
                 .last()
-                .is_some_and(|act| act.at < times.start.saturating_sub(MAX_DISORDER_MS));
-        for act in batch {
-            let id = act.id;
-            if times.contains(&act.at) && which.matches(&act) {
+                .is_some_and(|entry| entry.at < times.start.saturating_sub(MAX_DISORDER_MS));
+
+        for entry in batch {
+            let id = entry.id;
+            if times.contains(&entry.at) && which.matches(&entry) {
                 if found.len() == PAGE_LEN {
                     return Ok((found, before));
                 }
-                found.push(act);
+                found.push(entry);
             }
             before = Some(id);
         }
+
         if is_last {
             return Ok((found, None));
         }
@@ -181,7 +190,7 @@ async fn search(
     Ok((found, before))
 }
 
-/// Bisects the log for the id at which the entries from `at_ms` on begin.
+/// Finds, by binary search, the id of the first entry whose time is `at_ms` or later.
 async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
     let (mut low, mut high) = (0, i64::MAX);
     let mut probe = high;
@@ -194,7 +203,7 @@ async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
             .await?
             .pop()
         {
-            Some(act) if act.at >= at_ms => high = act.id,
+            Some(entry) if entry.at >= at_ms => high = entry.id,
             _ => low = probe,
         }
         probe = high - (high - low) / 2;
@@ -202,18 +211,18 @@ async fn first_id_since(store: &Store, at_ms: i64) -> Result<i64> {
     Ok(high)
 }
 
-fn row(act: &AuditRow) -> Vec<Markup> {
-    let known = ACTIONS.iter().find(|(code, _)| *code == act.action);
+fn row(entry: &AuditRow) -> Vec<Markup> {
+    let known = ACTIONS.iter().find(|(code, _)| *code == entry.action);
     vec![
-        at(act.at),
-        html! { (act.who) " " span.about { (act.role) } },
-        html! { @if let Some((_, words)) = known { (words) " " } code { (act.action) } },
-        text(readable(&act.subject)),
-        text(or_dash(act.why.as_deref())),
+        at(entry.at),
+        html! { (entry.who) " " span.about { (entry.role) } },
+        html! { @if let Some((_, words)) = known { (words) " " } code { (entry.action) } },
+        text(readable(&entry.subject)),
+        text(or_dash(entry.why.as_deref())),
     ]
 }
 
-/// Puts a subject that is a JSON filter into words.
+/// Formats a subject for display. A JSON filter becomes a list of its fields, and any other subject stays as it is.
 fn readable(subject: &str) -> String {
     let Ok(Value::Object(fields)) = serde_json::from_str::<Value>(subject) else {
         return subject.to_owned();

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::components::url;
 
-/// The size of a bar's slot, in SVG units.
+/// The width of a bar's slot, in SVG units.
 const WIDTH: usize = 10;
 const HEIGHT: i64 = 100;
 
@@ -121,7 +121,9 @@ impl Chart {
         caption: &str,
         link: impl Fn(&str, &str) -> Option<String>,
     ) -> Markup {
-        let (top, bars) = (round_up(self.highest()), self.period.bars());
+        let top = round_up(self.highest());
+        let bars = self.period.bars();
+
         let format = if self.period == ChartPeriod::Week {
             "%a %H:%M"
         } else {
@@ -132,6 +134,7 @@ impl Chart {
                 .unwrap_or_default()
                 .strftime(format)
         };
+
         html! {
             figure.chart {
                 div.values { span { (top) } span { (top / 2) } span { "0" } }
@@ -156,12 +159,13 @@ impl Chart {
 
     fn stack(&self, bar: usize, top: i64) -> Markup {
         let mut y = HEIGHT;
-        let parts = self.layers.iter().filter(|layer| layer.counts[bar] > 0).map(|layer| {
-            // One error among thousands must still show.
+        let mut parts = Vec::new();
+        for layer in self.layers.iter().filter(|layer| layer.counts[bar] > 0) {
+            // The minimum height keeps one error among thousands of deliveries visible.
             let height = (layer.counts[bar] * HEIGHT / top).max(2);
             y = (y - height).max(0);
-            html! { rect class=(layer.class) x=(bar * WIDTH + 1) y=(y) width=(WIDTH - 2) height=(height) {} }
-        });
+            parts.push(html! { rect class=(layer.class) x=(bar * WIDTH + 1) y=(y) width=(WIDTH - 2) height=(height) {} });
+        }
         html! { @for part in parts { (part) } }
     }
 
@@ -184,7 +188,7 @@ impl Chart {
     }
 }
 
-/// Returns a round number for the top of an axis, whose half is also whole.
+/// Returns a round number for the top of an axis. The number is even, because the axis also shows its half.
 fn round_up(highest: i64) -> i64 {
     let step = 10_i64.pow(highest.ilog10()).max(2);
     (highest + step - 1) / step * step

@@ -83,7 +83,7 @@ pub(super) fn text(text: impl ToString) -> Markup {
     html! { (text.to_string()) }
 }
 
-/// Renders advice that was written for a terminal. What it has in backticks becomes code.
+/// Renders advice that was written for a terminal. Text in backticks becomes a `code` element.
 pub(super) fn advice(text: &str) -> Markup {
     html! {
         @for (index, part) in text.split('`').enumerate() {
@@ -106,7 +106,7 @@ pub(super) fn at(at_ms: i64) -> Markup {
     }
 }
 
-/// Renders the time of a next attempt, which has passed if the attempt waits for its turn.
+/// Renders the time of the next attempt, or "due now" if that time has passed and the attempt waits for its turn.
 pub(super) fn due_at(at_ms: i64) -> Markup {
     if at_ms > Clock::System.now_ms() {
         at(at_ms)
@@ -134,7 +134,9 @@ pub(super) fn status(code: &str) -> Markup {
     html! { span class={ "status " (class) } title=(code) { (status_label(code)) } }
 }
 
-/// Returns the code by which an event or an attempt is shown. One that changed no row is not shown as applied.
+/// Returns the code to display for an event or an attempt.
+///
+/// That is its status, except that `processed` becomes `unchanged` if no row changed. Otherwise it would be labelled "applied".
 pub(super) fn shown_status<'c>(status: &'c str, reason: Option<&'c str>) -> &'c str {
     let is_processed = status == Status::Processed.code();
     reason
@@ -142,7 +144,7 @@ pub(super) fn shown_status<'c>(status: &'c str, reason: Option<&'c str>) -> &'c 
         .unwrap_or(status)
 }
 
-/// Returns the plain words for a status or outcome. If a result says the same of a whole event, they are its words.
+/// Returns the label of a status or outcome. If an event's result has the same meaning, the label is that of the result.
 pub(super) fn status_label(code: &str) -> String {
     match code {
         "processed" => "applied",
@@ -175,7 +177,7 @@ pub(super) fn entity_page(source: &str, scope: &str, entity_type: &str, id: &str
     )
 }
 
-/// Renders a type or another name, which never breaks inside a word. If it is cut short, it is whole on hover.
+/// Renders a type or another name, which never breaks inside a word. If it is truncated, hovering shows all of it.
 pub(super) fn name(text: &str) -> Markup {
     html! { @if !text.is_empty() { span.name title=(text) { (text) } } }
 }

@@ -12,7 +12,8 @@ use sekali_status::display::format::origin_mark;
 
 use super::components::{at, name, table, url};
 use super::event_rows::{EVENT_HEAD, event_rows, result_badge, type_and_id, what_happened};
-use super::handler::{query, render_page};
+use super::handler::{PageResult, query, render_page};
+use crate::auth::Visitor;
 use crate::customers::CustomerQuery;
 use crate::input::read;
 use crate::problem::Problem;
@@ -27,45 +28,50 @@ const HEAD: [&str; 6] = [
     "Received",
 ];
 
-pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Customer", async |visitor| {
-        let query: CustomerQuery = read(query(&request))?;
-        let timeline = admin.customer(&visitor.actor(), &query).await?;
-        let before = query.before.map(|seq| seq.to_string()).unwrap_or_default();
-        let source = admin.sources.get(&timeline.source);
-        Ok(html! {
-            h1 { "Customer " (name(&timeline.customer_id)) }
-            p.about { (owner(&timeline)) }
-            (events("Events, latest first", &timeline))
-            @if let Some(next) = timeline.next {
-                p { a.button rel="next" href=(page(&timeline, &[("before", &next.to_string())])) { "Older events" } }
-            }
-            @if let Some(stop) = timeline.looked_back {
-                @let from = stop.seq.to_string();
-                (look_further(UNREAD, stop, &page(&timeline, &[("before", &before), ("look_from", &from)])))
-            } @else if timeline.next.is_none() {
-                p.about { "No older event names this customer, in its stored id or in a body that is still kept." }
-            }
-            (damaged(&timeline.damaged))
-            p.about { "Events that name no customer are not listed, such as Stripe's disputes and PayPal's payments." }
-            @if source.is_some_and(|source| !source.mapping.has_customers()) {
-                p.card { "This source has no " code { "map.customer_id" } ", so its events name no customer." }
-            } @else if source.is_some_and(|source| source.may_hide_customers(&admin.settings.private)) {
-                p.about { "An event is left out if it may have the customer's id only in a private field." }
-            }
-        })
+pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Customer", async |visitor| {
+        render_customer(&console, &request, visitor).await
     })
     .await
 }
 
+async fn render_customer(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
+    let query: CustomerQuery = read(query(request))?;
+    let timeline = console.customer(&visitor.actor(), &query).await?;
+    let before = query.before.map(|seq| seq.to_string()).unwrap_or_default();
+    let source = console.sources.get(&timeline.source);
+
+    Ok(html! {
+        h1 { "Customer " (name(&timeline.customer_id)) }
+        p.about { (owner(&timeline)) }
+        (events("Events, latest first", &timeline))
+        @if let Some(next) = timeline.next {
+            p { a.button rel="next" href=(page(&timeline, &[("before", &next.to_string())])) { "Older events" } }
+        }
+        @if let Some(stop) = timeline.looked_back {
+            @let from = stop.seq.to_string();
+            (look_further(UNREAD, stop, &page(&timeline, &[("before", &before), ("look_from", &from)])))
+        } @else if timeline.next.is_none() {
+            p.about { "No older event names this customer, in its stored id or in a body that is still kept." }
+        }
+        (damaged(&timeline.damaged))
+        p.about { "Events that name no customer are not listed, such as Stripe's disputes and PayPal's payments." }
+        @if source.is_some_and(|source| !source.mapping.has_customers()) {
+            p.card { "This source has no " code { "map.customer_id" } ", so its events name no customer." }
+        } @else if source.is_some_and(|source| source.may_hide_customers(&console.settings.private)) {
+            p.about { "An event is left out if it may have the customer's id only in a private field." }
+        }
+    })
+}
+
 /// Renders the customers that a search has found, each with the newest events.
 pub(super) async fn matches(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     wanted: &str,
     matches: &Matches,
 ) -> Result<Markup, Problem> {
     let is_address = Matches::is_address(wanted);
-    let others = event_rows(admin, &matches.other_events).await?;
+    let others = event_rows(console, &matches.other_events).await?;
     Ok(html! {
         @for timeline in &matches.customers {
             h2 { "Customer " a.id href=(page(timeline, &[])) { (timeline.customer_id) } " " span.about { (owner(timeline)) } }
@@ -79,7 +85,7 @@ pub(super) async fn matches(
             (look_further(if is_address { "An address is looked for in bodies." } else { UNREAD }, stop, &further))
         }
         (damaged(&matches.damaged))
-        @if is_address && !admin.settings.private.is_empty() {
+        @if is_address && !console.settings.private.is_empty() {
             p.about {
                 "An address in a private field is not found here. Search for the customer's id, which "
                 code { "sekali entities search" } " gives for an address."
@@ -88,7 +94,7 @@ pub(super) async fn matches(
     })
 }
 
-/// Renders a customer's id as a link to the page.
+/// Renders a customer's id as a link to the customer's page.
 pub(super) fn link(CustomerKey { source, scope, id }: &CustomerKey) -> Markup {
     let page = url(
         "/customer",
@@ -121,16 +127,19 @@ fn owner(timeline: &Timeline) -> Markup {
     html! { "of " (timeline.source) @if !timeline.scope.is_empty() { ", tenant " (timeline.scope) } }
 }
 
-/// Returns the path of a customer's page. It keeps the events that were found in bodies.
+/// Returns the path of a customer's page. The path lists the events that were found in bodies, so that the next page has them too.
 fn page(timeline: &Timeline, more: &[(&str, &str)]) -> String {
     let found = Vec::from_iter(timeline.found.iter().map(i64::to_string)).join(",");
-    let own = [
+    let customer = [
         ("source", &*timeline.source),
         ("scope", &timeline.scope),
         ("id", &timeline.customer_id),
         ("found", &found),
     ];
-    url("/customer", own.into_iter().chain(more.iter().copied()))
+    url(
+        "/customer",
+        customer.into_iter().chain(more.iter().copied()),
+    )
 }
 
 fn events(caption: &str, timeline: &Timeline) -> Markup {

@@ -40,7 +40,7 @@ struct DestinationQuery {
     cursor: Option<i64>,
 }
 
-/// What the list and a destination's own page both show.
+/// The facts about a destination that both the list and the destination's page show.
 struct DestinationSummary<'s> {
     id: &'s str,
     /// Whether it is no longer configured.
@@ -52,13 +52,17 @@ struct DestinationSummary<'s> {
 }
 
 impl<'s> DestinationSummary<'s> {
-    async fn read(admin: &ConsoleState, health: &'s Health, id: &'s str) -> Result<Self, Problem> {
-        let mut attempts = admin.store.read(ReadDestinationAttempts::new(id)).await?;
+    async fn read(
+        console: &ConsoleState,
+        health: &'s Health,
+        id: &'s str,
+    ) -> Result<Self, Problem> {
+        let mut attempts = console.store.read(ReadDestinationAttempts::new(id)).await?;
         let errors = vec![(attempts.error_event_seq, &mut attempts.error)];
-        redact_errors(errors, &admin.store, &admin.settings.private).await?;
+        redact_errors(errors, &console.store, &console.settings.private).await?;
         Ok(Self {
             id,
-            is_retired: admin.expect_destination(id).is_err(),
+            is_retired: console.expect_destination(id).is_err(),
             health,
             depth: health
                 .facts
@@ -151,22 +155,24 @@ fn page(id: &str) -> String {
     format!("/destinations/{}", url_encode(id))
 }
 
-/// Renders the configured destinations, and those that are gone but still have messages.
-pub(super) async fn list(admin: &ConsoleState, visitor: &Visitor, health: &Health) -> PageResult {
-    let configured = admin
+/// Renders the configured destinations, and those that are no longer configured but still have messages.
+pub(super) async fn list(console: &ConsoleState, visitor: &Visitor, health: &Health) -> PageResult {
+    let configured = console
         .destinations
         .iter()
         .map(|destination| &*destination.id);
     let retired = health.facts.depth.destinations.keys().map(String::as_str);
-    let retired = retired.filter(|id| admin.expect_destination(id).is_err());
+    let retired = retired.filter(|id| console.expect_destination(id).is_err());
+
     let mut rows = Vec::new();
     for id in Vec::from_iter(configured.chain(retired)) {
         rows.push(
-            DestinationSummary::read(admin, health, id)
+            DestinationSummary::read(console, health, id)
                 .await?
                 .row(visitor),
         );
     }
+
     let mut head = vec![
         "Status",
         "Destination",
@@ -180,69 +186,104 @@ pub(super) async fn list(admin: &ConsoleState, visitor: &Visitor, health: &Healt
 }
 
 pub(super) async fn destinations(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     request: Parts,
 ) -> Response {
-    render_with_health(&admin, &request, "Destinations", async |visitor, health| {
-        let list = list(&admin, visitor, health).await?;
-        Ok(html! {
-            h1 { "Destinations" }
-            div data-refresh="5" { (list) }
-            div #handlers { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
-        })
-    })
+    render_with_health(
+        &console,
+        &request,
+        "Destinations",
+        async |visitor, health| render_destinations(&console, visitor, health).await,
+    )
     .await
+}
+
+async fn render_destinations(
+    console: &ConsoleState,
+    visitor: &Visitor,
+    health: &Health,
+) -> PageResult {
+    let list = list(console, visitor, health).await?;
+    Ok(html! {
+        h1 { "Destinations" }
+        div data-refresh="5" { (list) }
+        div #handlers { @for overview in &health.facts.handlers { (handlers::tables(overview)) } }
+    })
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Parts,
 ) -> Response {
-    render_with_health(&admin, &request, "Destinations", async |visitor, health| {
-        // A destination that is no longer configured keeps its page while it has messages.
-        let is_retired = admin.expect_destination(&id).is_err();
-        if is_retired && !health.facts.depth.destinations.contains_key(&id) {
-            return Err(Problem::not_found("destination", &id).into());
-        }
-        let which: DestinationQuery = read(query(&request))?;
-        let summary = DestinationSummary::read(&admin, health, &id).await?;
-        let messages = messages::list(&admin, visitor, &id, &summary.depth, &which).await?;
-        let known = [
-            ("Status", summary.state()),
-            ("Paused because", text(or_dash(summary.paused.and_then(|row| row.reason.as_deref())))),
-            ("Waiting", text(summary.depth.pending)),
-            ("Dead letters", text(summary.depth.dead_letters)),
-            ("Last answer", at_or_dash(health.facts.traffic.last_at(Series::Reached, &id))),
-            ("Last error", summary.last_error()),
-            ("Next try", summary.next_try()),
-        ];
-        Ok(html! {
-            div.heading { h1 { (id) } (summary.buttons(visitor)) }
-            @if is_retired { p.problem { "This destination is no longer configured. Configure it again before you retry its messages." } }
-            div.columns data-refresh="5" {
-                section.card { (facts(&known)) }
-                section.card {
-                    div.heading { h2 { "Backlog" } (which.period.tabs(&page(&id), &[("status", which.status.map_or("", Status::code))])) }
-                    (summary.backlog(which.period).large("Most messages at once", |_, _| None))
-                }
-            }
-            @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(&id)) { (handlers::tables(overview)) }
-            (messages)
-        })
-    })
+    render_with_health(
+        &console,
+        &request,
+        "Destinations",
+        async |visitor, health| render_destination(&console, &request, visitor, health, &id).await,
+    )
     .await
 }
 
+async fn render_destination(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    health: &Health,
+    id: &str,
+) -> PageResult {
+    // A destination that is no longer configured keeps its page while it has messages.
+    let is_retired = console.expect_destination(id).is_err();
+    if is_retired && !health.facts.depth.destinations.contains_key(id) {
+        return Err(Problem::not_found("destination", id).into());
+    }
+
+    let which: DestinationQuery = read(query(request))?;
+    let summary = DestinationSummary::read(console, health, id).await?;
+    let messages = messages::list(console, visitor, id, &summary.depth, &which).await?;
+
+    let known = [
+        ("Status", summary.state()),
+        (
+            "Paused because",
+            text(or_dash(
+                summary.paused.and_then(|row| row.reason.as_deref()),
+            )),
+        ),
+        ("Waiting", text(summary.depth.pending)),
+        ("Dead letters", text(summary.depth.dead_letters)),
+        (
+            "Last answer",
+            at_or_dash(health.facts.traffic.last_at(Series::Reached, id)),
+        ),
+        ("Last error", summary.last_error()),
+        ("Next try", summary.next_try()),
+    ];
+
+    Ok(html! {
+        div.heading { h1 { (id) } (summary.buttons(visitor)) }
+        @if is_retired { p.problem { "This destination is no longer configured. Configure it again before you retry its messages." } }
+        div.columns data-refresh="5" {
+            section.card { (facts(&known)) }
+            section.card {
+                div.heading { h2 { "Backlog" } (which.period.tabs(&page(id), &[("status", which.status.map_or("", Status::code))])) }
+                (summary.backlog(which.period).large("Most messages at once", |_, _| None))
+            }
+        }
+        @for overview in health.facts.handlers.iter().filter(|one| one.id == ApplicationId::of_destination(id)) { (handlers::tables(overview)) }
+        (messages)
+    })
+}
+
 pub(super) async fn test_destination(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Request,
 ) -> Response {
-    submit_and_render(&admin, request, "Destinations", async |form| {
+    submit_and_render(&console, request, "Destinations", async |form| {
         // Reloading the page should send another test, not repeat the stored result.
         let actor = form.actor().with_request(None);
-        let result = admin.send_test(&actor, &id).await?;
+        let result = console.send_test(&actor, &id).await?;
         Ok(html! {
             h1 { "Destinations" }
             p role="status" { (result.sentence(&id)) }
@@ -253,15 +294,15 @@ pub(super) async fn test_destination(
 }
 
 pub(super) async fn change_destination(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path((id, act)): Path<(String, String)>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+    submit_and_redirect(&console, request, async |form| {
         let actor = form.actor();
         match act.as_str() {
-            "pause" => admin.pause(&actor, &id).await?,
-            "resume" => admin.resume(&actor, &id).await?,
+            "pause" => console.pause(&actor, &id).await?,
+            "resume" => console.resume(&actor, &id).await?,
             "redrive" | "try" => {
                 let state = if act == "try" {
                     Status::Failed
@@ -269,7 +310,7 @@ pub(super) async fn change_destination(
                     Status::DeadLetter
                 };
                 let bounds: RetryBounds = read(form.fields.clone())?;
-                let receipt = admin
+                let receipt = console
                     .retry_matching(&actor, Retryable::Messages(id.clone(), state), bounds)
                     .await?;
                 return Ok(outcome_page(&receipt));

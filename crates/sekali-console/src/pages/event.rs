@@ -18,7 +18,7 @@ use super::components::{
     at, at_or_dash, copyable, entity_page, facts, form_key, name, reason, status, table, text, why,
 };
 use super::event_rows::result_badge;
-use super::handler::{query, render_page, submit_and_redirect};
+use super::handler::{PageResult, query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
@@ -32,23 +32,23 @@ const MAX_DIFFERENCES: usize = 200;
 
 /// Redrives, replays or dismisses an event, or accepts or dismisses one of its variants.
 pub(super) async fn act(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path((seq, act)): Path<(i64, String)>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+    submit_and_redirect(&console, request, async |form| {
         let actor = form.actor();
         let variant = form.get("variant").and_then(|number| number.parse().ok());
-        let history = admin.event_history(&format!("#{seq}"), None).await?;
+        let history = console.event_history(&format!("#{seq}"), None).await?;
         match (act.as_str(), variant) {
-            ("redrive", _) => admin.redrive_one(&actor, seq, false).await?,
-            ("replay", _) => admin.redrive_one(&actor, seq, true).await?,
+            ("redrive", _) => console.redrive_one(&actor, seq, false).await?,
+            ("replay", _) => console.redrive_one(&actor, seq, true).await?,
             ("accept", Some(variant)) => {
-                let accepted = admin.accept(&actor, &history, variant).await?;
+                let accepted = console.accept(&actor, &history, variant).await?;
                 return Ok(format!("/events/{accepted}"));
             }
-            ("dismiss", None) => admin.dismiss_event(&actor, seq).await?,
-            ("dismiss", Some(variant)) => admin.dismiss(&actor, &history, variant).await?,
+            ("dismiss", None) => console.dismiss_event(&actor, seq).await?,
+            ("dismiss", Some(variant)) => console.dismiss(&actor, &history, variant).await?,
             _ => return Err(Problem::not_found("action", &act)),
         }
         Ok(format!("/events/{seq}"))
@@ -57,38 +57,51 @@ pub(super) async fn act(
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(seq): Path<String>,
     request: Parts,
 ) -> Response {
-    render_page(&admin, &request, "Events", async |visitor| {
-        let history = admin.event_history(&format!("#{seq}"), None).await?;
-        let is_open = query(&request).iter().any(|(name, _)| name == "body");
-        if is_open {
-            let actor = visitor.actor();
-            admin.audit_body_view(&actor, &history).await?;
-        }
-        let event = &history.event;
-        let customer = admin.viewer().customer_of(&admin.store, event.seq).await?;
-        let is_changing = event.result.kind.is_pending();
-        Ok(html! {
-            // Each refresh of an open body would add to the audit log.
-            div data-refresh=[(is_changing && !is_open).then_some(2)] {
-                h1 { "Event " (name(&event.event_id)) }
-                p #result { (result_badge(event.result.kind)) " " (event.result.summary) }
-                @if let Some(error) = &event.result.error { pre tabindex="0" { (error) } }
-                @if visitor.is_operator() { div #retry .actions { (retry_form(visitor, event)) } }
-                div.columns {
-                    section.card { h2 { "Timeline" } (timeline(&history)) }
-                    section.card { h2 { "Details" } (details(&history, customer.as_ref())) }
-                }
-                (variants(&admin, visitor, &history, is_open))
-                section #body .card { (body_section(&admin, &history, is_open)) }
-                (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&history)))
-            }
-        })
+    render_page(&console, &request, "Events", async |visitor| {
+        render_event(&console, &request, visitor, &seq).await
     })
     .await
+}
+
+async fn render_event(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    seq: &str,
+) -> PageResult {
+    let history = console.event_history(&format!("#{seq}"), None).await?;
+    let is_open = query(request).iter().any(|(name, _)| name == "body");
+    if is_open {
+        let actor = visitor.actor();
+        console.audit_body_view(&actor, &history).await?;
+    }
+
+    let event = &history.event;
+    let customer = console
+        .viewer()
+        .customer_of(&console.store, event.seq)
+        .await?;
+    let is_changing = event.result.kind.is_pending();
+    Ok(html! {
+        // Each refresh of an open body would add to the audit log.
+        div data-refresh=[(is_changing && !is_open).then_some(2)] {
+            h1 { "Event " (name(&event.event_id)) }
+            p #result { (result_badge(event.result.kind)) " " (event.result.summary) }
+            @if let Some(error) = &event.result.error { pre tabindex="0" { (error) } }
+            @if visitor.is_operator() { div #retry .actions { (retry_form(visitor, event)) } }
+            div.columns {
+                section.card { h2 { "Timeline" } (timeline(&history)) }
+                section.card { h2 { "Details" } (details(&history, customer.as_ref())) }
+            }
+            (variants(console, visitor, &history, is_open))
+            section #body .card { (body_section(console, &history, is_open)) }
+            (table("Deliveries", &["Outcome", "Received", "Reason", "HTTP status", "From", "Duration"], &deliveries(&history)))
+        }
+    })
 }
 
 fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
@@ -104,6 +117,7 @@ fn details(history: &EventHistory, customer: Option<&CustomerKey>) -> Markup {
             (event.entity_type) " " a.id href=(page) data-copy=(event.entity_id) { (event.entity_id) }
         }
     };
+
     facts(&[
         ("Id", copyable(&event.event_id)),
         ("Number", html! { "#" (event.seq) }),
@@ -150,39 +164,46 @@ fn deliveries(history: &EventHistory) -> Vec<Vec<Markup>> {
 }
 
 /// Renders the body if the user asked for it, and a link to it otherwise.
-fn body_section(admin: &ConsoleState, history: &EventHistory, is_open: bool) -> Markup {
+fn body_section(console: &ConsoleState, history: &EventHistory, is_open: bool) -> Markup {
     html! {
         h2 { "Body" }
         @match (&history.body, is_open) {
             (None, _) if history.body_damaged => p.problem role="alert" { "The stored body is damaged. Restore it from a backup, or erase the event." },
             (None, _) => p { "The body is no longer stored." },
             (Some(_), false) => p { a href="?body#body" { "Show body" } " (access is recorded in the audit log)" },
-            (Some(body), true) => pre tabindex="0" data-copy="" { (admin.shown_body(&history.event.source, body)) },
+            (Some(body), true) => pre tabindex="0" data-copy="" { (console.shown_body(&history.event.source, body)) },
         }
     }
 }
 
 /// Lists the event's variants, and how each differs from the event.
 fn variants(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     history: &EventHistory,
     is_open: bool,
 ) -> Markup {
     let differences = |variant: &VariantRow| {
-        let (Some(one), Some(other)) = (&history.body, &variant.body) else {
+        let (Some(original), Some(other)) = (&history.body, &variant.body) else {
             return Vec::new();
         };
+
         // Comparing large bodies is slow, and must not block deliveries on this thread.
         tokio::task::block_in_place(|| {
-            let [one, other] =
-                [one, other].map(|body| admin.sources.hide_secret(&history.event.source, body));
-            body::differences(&one, &other, &admin.settings.private, MAX_DIFFERENCES)
+            let [original, other] = [original, other]
+                .map(|body| console.sources.hide_secret(&history.event.source, body));
+            body::differences(
+                &original,
+                &other,
+                &console.settings.private,
+                MAX_DIFFERENCES,
+            )
         })
         .into_iter()
         .map(|row| row.map(text).to_vec())
         .collect()
     };
+
     let action = |act: &str| format!("/events/{}/{act}", history.event.seq);
     html! {
         @for variant in &history.variants {
@@ -228,6 +249,7 @@ fn retry_form(visitor: &Visitor, event: &EventRow) -> Markup {
         Some(_) if event.result.kind.is_pending() => return html! {},
         Some(_) => ("replay", "Replay this finished event"),
     };
+
     html! {
         form.inline method="post" action={ "/events/" (event.seq) "/" (act) } {
             (form_key(visitor))

@@ -32,7 +32,7 @@ pub(super) fn result_tone(kind: ResultKind) -> &'static str {
     }
 }
 
-/// Renders a result in its words and its colour.
+/// Renders a result as a coloured label.
 pub(super) fn result_badge(kind: ResultKind) -> Markup {
     html! { span class={ "status " (result_tone(kind)) } title=(kind.code()) { (kind) } }
 }
@@ -62,11 +62,11 @@ pub(super) fn what_happened(result: &EventResult) -> Markup {
 
 /// Renders events, without the private values in their errors.
 pub(super) async fn event_rows<'e>(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     events: impl IntoIterator<Item = &'e EventRow>,
 ) -> Result<Vec<Vec<Markup>>, Problem> {
     let mut events: Vec<EventRow> = events.into_iter().cloned().collect();
-    redact_rows(&mut events, &admin.store, &admin.settings.private).await?;
+    redact_rows(&mut events, &console.store, &console.settings.private).await?;
     Ok(events.iter().map(row).collect())
 }
 

@@ -1,4 +1,4 @@
-//! The list of events. Its rows never move: the script only announces new ones.
+//! The list of events. It does not refresh itself, so rows never move while a user reads them. The script only announces new events.
 
 use std::sync::Arc;
 
@@ -13,53 +13,71 @@ use sekali_status::reports::ResultKind;
 
 use super::components::{table, url};
 use super::event_rows::{EVENT_HEAD, event_rows};
-use super::handler::{PageError, query, render_page};
+use super::handler::{PageError, PageResult, query, render_page};
 use super::retry;
+use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::state::ConsoleState;
 
-pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Events", async |visitor| {
-        let fields = query(&request);
-        let mut which: EventQuery = read(fields.clone())?;
-        let names_events = [&which.source, &which.id, &which.entity, &which.event_type].iter().any(|filter| filter.is_some());
-        which.hides_alerts = !names_events && admin.sources.get(ALERTS).is_some();
-        let top = html! { h1 { "Events" } (filters(&admin, &which)) };
-        let page = match admin.events(&visitor.actor(), &which).await {
-            Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
-                return Err(PageError::Input(html! { (top) p.problem role="alert" { (problem.detail) } }));
-            }
-            page => page?,
-        };
-        let rows = event_rows(&admin, &page.events).await?;
-        let kept = || fields.iter().map(|(name, value)| (&**name, &**value)).filter(|(name, _)| *name != "before");
-        let retry = retry::form_for_list(&admin, visitor, &which, &page.events).await?;
-        Ok(html! {
-            (top)
-            (retry)
-            @for seq in &page.damaged {
-                p.problem role="alert" { "The body of " a href={ "/events/" (seq) } { "event #" (seq) } " is damaged, so it was not searched." }
-            }
-            // A search in bodies is audited, so it is not repeated.
-            @if which.before.is_none() && which.text.is_none() {
-                div.notice aria-live="polite" { a #new-events .button.primary href=(url("/events", kept())) hidden {} }
-            }
-            (table("Newest first", &EVENT_HEAD, &rows))
-            @if let Some(next) = page.next {
-                p {
-                    a.button rel="next" href=(url("/events", kept().chain([("before", &*next.to_string())]))) { "Older events" }
-                    " " span.about { "Events below #" (next) " were not searched yet." }
-                }
-            }
-            @if which.hides_alerts {
-                p.about { "Sekali's own alerts are left out. " a href=(url("/events", [("source", ALERTS)])) { "List the alerts" } }
-            }
-        })
+pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Events", async |visitor| {
+        render_list(&console, &request, visitor).await
     })
     .await
 }
 
-fn filters(admin: &ConsoleState, which: &EventQuery) -> Markup {
+async fn render_list(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
+    let fields = query(request);
+    let mut which: EventQuery = read(fields.clone())?;
+
+    // Sekali's own alerts are events too. They are hidden unless the user filters by source, id, entity or type.
+    let names_events = [&which.source, &which.id, &which.entity, &which.event_type]
+        .iter()
+        .any(|filter| filter.is_some());
+    which.hides_alerts = !names_events && console.sources.get(ALERTS).is_some();
+
+    let top = html! { h1 { "Events" } (filters(console, &which)) };
+    let page = match console.events(&visitor.actor(), &which).await {
+        Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
+            return Err(PageError::Input(
+                html! { (top) p.problem role="alert" { (problem.detail) } },
+            ));
+        }
+        page => page?,
+    };
+
+    let rows = event_rows(console, &page.events).await?;
+    let kept = || {
+        fields
+            .iter()
+            .map(|(name, value)| (&**name, &**value))
+            .filter(|(name, _)| *name != "before")
+    };
+    let retry = retry::form_for_list(console, visitor, &which, &page.events).await?;
+    Ok(html! {
+        (top)
+        (retry)
+        @for seq in &page.damaged {
+            p.problem role="alert" { "The body of " a href={ "/events/" (seq) } { "event #" (seq) } " is damaged, so it was not searched." }
+        }
+        // The script polls for new events. Each search in bodies adds to the audit log, so a search is not polled.
+        @if which.before.is_none() && which.text.is_none() {
+            div.notice aria-live="polite" { a #new-events .button.primary href=(url("/events", kept())) hidden {} }
+        }
+        (table("Newest first", &EVENT_HEAD, &rows))
+        @if let Some(next) = page.next {
+            p {
+                a.button rel="next" href=(url("/events", kept().chain([("before", &*next.to_string())]))) { "Older events" }
+                " " span.about { "Events below #" (next) " were not searched yet." }
+            }
+        }
+        @if which.hides_alerts {
+            p.about { "Sekali's own alerts are left out. " a href=(url("/events", [("source", ALERTS)])) { "List the alerts" } }
+        }
+    })
+}
+
+fn filters(console: &ConsoleState, which: &EventQuery) -> Markup {
     let fields = [
         ("id", "Id starts with", &which.id),
         ("entity", "Entity", &which.entity),
@@ -75,13 +93,14 @@ fn filters(admin: &ConsoleState, which: &EventQuery) -> Markup {
     let results = results
         .into_iter()
         .chain([("failed,retrying", "failed or retrying")]);
+
     html! {
         form.filters method="get" action="/events" {
             span {
                 label for="source" { "Source" }
                 select #source name="source" {
                     option value="" { "all" }
-                    @for source in admin.sources.iter() {
+                    @for source in console.sources.iter() {
                         option value=(source.id) selected[which.source.as_deref() == Some(&source.id)] { (source.id) @if &*source.id == ALERTS { " (alerts)" } }
                     }
                 }

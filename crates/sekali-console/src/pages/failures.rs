@@ -11,7 +11,7 @@ use sekali_model::reason::{Reason, Status};
 use sekali_model::text::{counted, url_encode};
 use sekali_repair::bulk::overtaken_note;
 use sekali_status::display::redact::redact_errors;
-use sekali_status::health::FailureCause;
+use sekali_status::health::{FailureCause, Health};
 use sekali_status::reports::results::{REFUSALS_AMONG, ReadResults};
 use sekali_status::reports::{FailedPart, FailureGroup, GroupFailures, ResultKind};
 use sekali_status::watch::traffic::{Bucket, HOUR_MS, MINUTE_MS};
@@ -35,9 +35,9 @@ const PAGE_LEN: usize = 50;
 struct FailuresQuery {
     /// Empty for all sources.
     source: String,
-    /// Shows only the group of this event, and lists its events. A cause has no id, since its text may be private.
+    /// Shows only the group that contains this event, and lists its events. A URL cannot name the cause, whose text may be private.
     like: Option<i64>,
-    /// The same for the group of this message.
+    /// Like `like`, for the group that contains this message.
     like_message: Option<i64>,
     before: Option<i64>,
 }
@@ -56,35 +56,45 @@ impl FailuresQuery {
     }
 }
 
-pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_with_health(&admin, &request, "Failures", async |visitor, health| {
-        let which: FailuresQuery = read(query(&request))?;
-        let now_ms = health.facts.traffic.now_ms;
-        let dead = section(&admin, visitor, &which, ResultKind::Failed, now_ms).await?;
-        let retried = section(&admin, visitor, &which, ResultKind::Retrying, now_ms).await?;
-        Ok(html! {
-            div.heading {
-                h1 { "Failures" @if !which.source.is_empty() { " of " (which.source) } }
-                @if !which.source.is_empty() || which.is_for_one_group() { a href="/failures" { "All failures" } }
-            }
-            @if dead.0.is_empty() && retried.0.is_empty() {
-                p.card { @if which.is_for_one_group() { "That event is no longer among the latest failures." } @else { "No effect, handler or destination has a failed event." } }
-            }
-            (dead) (retried)
-            @if admin.settings.sources.iter().any(|source| source.forward.is_some()) {
-                p.about {
-                    "A forward's refusals are found among the newest " (REFUSALS_AMONG) " events. "
-                    a href=(url("/events", [("reason", Reason::MessageRefused.code())])) { "List all refusals" }
-                }
-            }
-        })
+pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_with_health(&console, &request, "Failures", async |visitor, health| {
+        render_list(&console, &request, visitor, health).await
     })
     .await
 }
 
+async fn render_list(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    health: &Health,
+) -> PageResult {
+    let which: FailuresQuery = read(query(request))?;
+    let now_ms = health.facts.traffic.now_ms;
+    let dead = section(console, visitor, &which, ResultKind::Failed, now_ms).await?;
+    let retried = section(console, visitor, &which, ResultKind::Retrying, now_ms).await?;
+
+    Ok(html! {
+        div.heading {
+            h1 { "Failures" @if !which.source.is_empty() { " of " (which.source) } }
+            @if !which.source.is_empty() || which.is_for_one_group() { a href="/failures" { "All failures" } }
+        }
+        @if dead.0.is_empty() && retried.0.is_empty() {
+            p.card { @if which.is_for_one_group() { "That event is no longer among the latest failures." } @else { "No effect, handler or destination has a failed event." } }
+        }
+        (dead) (retried)
+        @if console.settings.sources.iter().any(|source| source.forward.is_some()) {
+            p.about {
+                "A forward's refusals are found among the newest " (REFUSALS_AMONG) " events. "
+                a href=(url("/events", [("reason", Reason::MessageRefused.code())])) { "List all refusals" }
+            }
+        }
+    })
+}
+
 /// Renders the groups of one result, or nothing if there are none.
 async fn section(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     which: &FailuresQuery,
     result: ResultKind,
@@ -98,21 +108,24 @@ async fn section(
         ),
         _ => (Status::Failed, "These will be retried."),
     };
+
     let query = GroupFailures::new(source, status).by_result();
-    let (mut groups, is_cut) = admin.store.read(query).await?;
+    let (mut groups, is_cut) = console.store.read(query).await?;
     groups.retain(|group| which.shows(group));
     let events = match groups.first() {
         None => return Ok(html! {}),
-        Some(group) if which.is_for_one_group() => events(admin, group, which).await?,
+        Some(group) if which.is_for_one_group() => events(console, group, which).await?,
         Some(_) => html! {},
     };
+
     let (causes, total) = (groups.len(), event_seqs(&groups).len());
     groups.truncate(MAX_GROUPS);
     let samples = groups
         .iter_mut()
         .map(|group| (group.sample_seq, &mut group.sample))
         .collect();
-    redact_errors(samples, &admin.store, &admin.settings.private).await?;
+    redact_errors(samples, &console.store, &console.settings.private).await?;
+
     Ok(html! {
         div id=(result.code()) .heading {
             h2 { (result_badge(result)) " " (counted(total, "event")) ", " (counted(causes, "cause")) }
@@ -121,7 +134,7 @@ async fn section(
         }
         @if is_cut { p.problem { "There are more. Only the latest " (GroupFailures::MAX_EVENTS) " are grouped and counted here." } }
         @if causes > MAX_GROUPS { p.about { "Only the " (MAX_GROUPS) " most frequent causes are shown." } }
-        @for group in &groups { (card(admin, visitor, group, which, result, now_ms)) }
+        @for group in &groups { (card(console, visitor, group, which, result, now_ms)) }
         (events)
     })
 }
@@ -142,7 +155,7 @@ fn part(group: &FailureGroup) -> Markup {
     }
 }
 
-/// Says why a group's events failed, in the words of the verdict if it has any.
+/// Describes why a group's events failed. For a cause that the health check knows, it uses the same text and advice.
 fn cause(group: &FailureGroup, result: ResultKind) -> String {
     let reason = Reason::from_code(&group.reason);
     let known = reason
@@ -151,7 +164,7 @@ fn cause(group: &FailureGroup, result: ResultKind) -> String {
     match (known, group.detail, reason) {
         (Some(cause), ..) => format!("{cause}; {}.", cause.advice()),
         (None, Some(detail), _) => detail.sentence().to_owned(),
-        // The sentence of this reason calls the refusal permanent.
+        // The usual sentence for this reason calls the refusal permanent, which is wrong for a message that is retried.
         (None, None, Some(Reason::MessageRefused)) if result == ResultKind::Retrying => {
             "it refuses the message.".to_owned()
         }
@@ -161,7 +174,7 @@ fn cause(group: &FailureGroup, result: ResultKind) -> String {
 }
 
 fn card(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     group: &FailureGroup,
     which: &FailuresQuery,
@@ -169,10 +182,8 @@ fn card(
     now_ms: i64,
 ) -> Markup {
     let times = || group.events.iter().map(|event| event.failed_at);
-    let (first_at, last_at) = (
-        times().min().unwrap_or(now_ms),
-        times().max().unwrap_or(now_ms),
-    );
+    let first_at = times().min().unwrap_or(now_ms);
+    let last_at = times().max().unwrap_or(now_ms);
     let (period, label) = match now_ms - first_at {
         age if age < 59 * MINUTE_MS => (ChartPeriod::Hour, "last hour"),
         age if age < 23 * HOUR_MS => (ChartPeriod::Day, "last day"),
@@ -183,6 +194,7 @@ fn card(
         "bad",
         times().map(|at_ms| Bucket::new(1, at_ms, at_ms)),
     );
+
     let retryable: Vec<i64> = group
         .events
         .iter()
@@ -190,7 +202,7 @@ fn card(
         .map(|event| event.message_seq.unwrap_or(event.seq))
         .collect();
     let destination = group.part.destination();
-    let is_retired = destination.is_some_and(|id| admin.expect_destination(id).is_err());
+    let is_retired = destination.is_some_and(|id| console.expect_destination(id).is_err());
     let count = event_seqs(std::slice::from_ref(group)).len();
     let overtaken = group
         .events
@@ -198,6 +210,7 @@ fn card(
         .filter(|event| event.is_overtaken)
         .count();
     let unusable = group.events.len() - retryable.len() - overtaken;
+
     html! {
         section.card {
             div.heading {
@@ -238,13 +251,13 @@ fn group_page(group: &FailureGroup, which: &FailuresQuery, before: &str) -> Stri
 }
 
 /// Renders a page of a group's events.
-async fn events(admin: &ConsoleState, group: &FailureGroup, which: &FailuresQuery) -> PageResult {
+async fn events(console: &ConsoleState, group: &FailureGroup, which: &FailuresQuery) -> PageResult {
     let before = which.before.unwrap_or(i64::MAX);
     let all = event_seqs(std::slice::from_ref(group));
     let older: Vec<i64> = all.range(..before).rev().copied().collect();
     let seqs = older.iter().copied().take(PAGE_LEN).collect();
-    let events = admin.store.read(ReadResults(seqs)).await?;
-    let rows = event_rows(admin, &events).await?;
+    let events = console.store.read(ReadResults(seqs)).await?;
+    let rows = event_rows(console, &events).await?;
     Ok(html! {
         (table("Newest first", &EVENT_HEAD, &rows))
         @if let Some(next) = older.get(PAGE_LEN) {

@@ -22,10 +22,10 @@ use crate::input::{expect_text, fields, read_body};
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-/// The largest form.
+/// The size limit of a form.
 const MAX_FORM_BYTES: usize = 64 << 10;
 
-/// A page is shown without its verdict rather than later than this.
+/// How long a page waits for the health check. After that, the page is shown without the health verdict.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A page's main content, or the reason it cannot be shown.
@@ -91,31 +91,31 @@ fn escape_text(page: &Markup) -> String {
 
 /// Renders a page if the request has a session.
 pub(super) async fn render_page(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     request: &Parts,
     title: &str,
     render: impl AsyncFnOnce(&Visitor) -> PageResult,
 ) -> Response {
-    let visitor = match visitor(admin, request).await {
+    let visitor = match visitor(console, request).await {
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    let (health, main) = tokio::join!(health(admin), render(&visitor));
+    let (health, main) = tokio::join!(health(console), render(&visitor));
     respond(&visitor, health.as_ref(), title, main)
 }
 
 /// Like [`render_page`], for a page that shows the facts behind the verdict.
 pub(super) async fn render_with_health(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     request: &Parts,
     title: &str,
     render: impl AsyncFnOnce(&Visitor, &Health) -> PageResult,
 ) -> Response {
-    let visitor = match visitor(admin, request).await {
+    let visitor = match visitor(console, request).await {
         Ok(visitor) => visitor,
         Err(response) => return response,
     };
-    match Health::read_all(&admin.store, &admin.settings.health).await {
+    match Health::read_all(&console.store, &console.settings.health).await {
         Ok(health) => respond(
             &visitor,
             Some(&health),
@@ -126,9 +126,9 @@ pub(super) async fn render_with_health(
     }
 }
 
-/// Returns the user, or else a redirect to a login that leads back to this page.
-async fn visitor(admin: &ConsoleState, request: &Parts) -> Result<Visitor, Response> {
-    let found = admin.visitor(&request.headers).await;
+/// Returns the logged-in user. Without a session, the error is a redirect to the login page, which leads back to this page.
+async fn visitor(console: &ConsoleState, request: &Parts) -> Result<Visitor, Response> {
+    let found = console.visitor(&request.headers).await;
     found
         .map_err(|problem| PageError::from(problem).into_response())?
         .ok_or_else(|| {
@@ -141,10 +141,10 @@ async fn visitor(admin: &ConsoleState, request: &Parts) -> Result<Visitor, Respo
         })
 }
 
-async fn health(admin: &ConsoleState) -> Option<Health> {
+async fn health(console: &ConsoleState) -> Option<Health> {
     tokio::time::timeout(
         HEALTH_TIMEOUT,
-        Health::read_all(&admin.store, &admin.settings.health),
+        Health::read_all(&console.store, &console.settings.health),
     )
     .await
     .ok()?
@@ -195,16 +195,16 @@ impl SubmittedForm {
 
 /// Runs a form's action, and redirects to the path that it returns.
 pub(super) async fn submit_and_redirect(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     request: Request,
     act: impl AsyncFnOnce(&SubmittedForm) -> Result<String, Problem>,
 ) -> Response {
-    match form(admin, request).await {
+    match form(console, request).await {
         Ok(form) => match act(&form).await {
             Ok(to) => Redirect::to(&to).into_response(),
             Err(problem) => respond(
                 &form.visitor,
-                health(admin).await.as_ref(),
+                health(console).await.as_ref(),
                 "Problem",
                 Err(problem.into()),
             ),
@@ -215,27 +215,30 @@ pub(super) async fn submit_and_redirect(
 
 /// Runs a form's action, and renders its result.
 pub(super) async fn submit_and_render(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     request: Request,
     title: &str,
     act: impl AsyncFnOnce(&SubmittedForm) -> PageResult,
 ) -> Response {
-    match form(admin, request).await {
+    match form(console, request).await {
         Ok(form) => {
             let main = act(&form).await;
-            respond(&form.visitor, health(admin).await.as_ref(), title, main)
+            respond(&form.visitor, health(console).await.as_ref(), title, main)
         }
         Err(error) => error.into_response(),
     }
 }
 
-async fn form(admin: &ConsoleState, request: Request) -> Result<SubmittedForm, PageError> {
-    let visitor = admin
+/// Reads a form, and checks that an operator sent it from their own session.
+async fn form(console: &ConsoleState, request: Request) -> Result<SubmittedForm, PageError> {
+    let visitor = console
         .visitor(request.headers())
         .await?
         .ok_or(PageError::LogIn)?;
     let path = request.uri().path().to_owned();
     let mut fields: HashMap<_, _> = read_form(request).await?.into_iter().collect();
+
+    // Another site can make a browser post a form, but cannot compute the session's key.
     let key = fields.remove("form").unwrap_or_default();
     if !bool::from(key.as_bytes().ct_eq(visitor.form_key().as_bytes())) {
         let detail = "This form belongs to another session. Reload the page and try again.";
@@ -244,6 +247,7 @@ async fn form(admin: &ConsoleState, request: Request) -> Result<SubmittedForm, P
     if !visitor.is_operator() {
         return Err(Problem::not_allowed().into());
     }
+
     let once = fields.remove("once").filter(|once| !once.is_empty());
     let request = once.map(|once| RequestKey {
         token_id: visitor.person.token_id.clone(),

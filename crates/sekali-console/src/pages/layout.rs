@@ -1,4 +1,4 @@
-//! The frame of every page: navigation, search and the verdict.
+//! The frame of every page: navigation, search and the health verdict.
 
 use maud::{DOCTYPE, Markup, html};
 use sekali_model::clock::Clock;
@@ -38,6 +38,7 @@ pub(super) fn console_page(
     main: Markup,
 ) -> Markup {
     let has_title = |pages: &[(&str, &str)]| pages.iter().any(|(_, name)| *name == title);
+
     let header = html! {
         a.skip href="#main" { "Skip to the content" }
         header {
@@ -60,6 +61,7 @@ pub(super) fn console_page(
             (verdict(health))
         }
     };
+
     let main = html! {
         @for (tab, pages) in TABS {
             @if pages.len() > 1 && has_title(pages) {
@@ -70,6 +72,7 @@ pub(super) fn console_page(
         }
         (main)
     };
+
     document(title, header, main)
 }
 

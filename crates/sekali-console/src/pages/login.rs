@@ -19,15 +19,16 @@ use crate::state::ConsoleState;
 /// Reads the form of a login or logout, unless a browser sent it from another origin. Scripts send no `Origin` and need no key.
 ///
 /// Browsers send `Sec-Fetch-Site` only over HTTPS and to localhost, and a proxy may rewrite `Host`. If neither header shows
-/// that the form is the console's own, it has to carry `key`.
+/// that the form comes from the console, the form has to carry `key`.
 async fn same_origin_form(
     request: Request,
     key: Option<&str>,
 ) -> Result<Vec<(String, String)>, Problem> {
     let headers = request.headers().clone();
     let sent = read_form(request).await?;
+
     let get = |name: &str| Some(headers.get(name)?.to_str().unwrap_or_default());
-    let is_own = match (get("sec-fetch-site"), get("origin")) {
+    let is_same_origin = match (get("sec-fetch-site"), get("origin")) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
         (None, Some(origin)) => {
             let is_same_host = origin
@@ -42,7 +43,8 @@ async fn same_origin_form(
         }
         (None, None) => true,
     };
-    if !is_own {
+
+    if !is_same_origin {
         let detail = "This form was sent from another site. Open the console and try again.";
         return Err(Problem::new(StatusCode::FORBIDDEN, "form_foreign", detail));
     }
@@ -50,11 +52,11 @@ async fn same_origin_form(
 }
 
 pub(super) async fn ask_for_token(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     uri: Uri,
     headers: HeaderMap,
 ) -> Result<Response, PageError> {
-    let (key, cookie) = admin.issue_login_key(&headers)?;
+    let (key, cookie) = console.issue_login_key(&headers)?;
     Ok(with_cookie(
         html_response(&login_page(Some(&key), next_page(&uri).as_deref(), None)),
         &cookie,
@@ -92,7 +94,7 @@ fn login_page(key: Option<&str>, next: Option<&str>, problem: Option<&str>) -> M
     )
 }
 
-pub(super) async fn log_in(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
+pub(super) async fn log_in(State(console): State<Arc<ConsoleState>>, request: Request) -> Response {
     let key = login_key(request.headers()).map(str::to_owned);
     let next = next_page(request.uri());
     let logged_in = async {
@@ -100,8 +102,9 @@ pub(super) async fn log_in(State(admin): State<Arc<ConsoleState>>, request: Requ
             .await?
             .into_iter()
             .find(|(name, _)| name == "token");
-        admin.log_in(&token.unwrap_or_default().1).await
+        console.log_in(&token.unwrap_or_default().1).await
     };
+
     let (status, problem) = match logged_in.await {
         Ok(Some(cookie)) => {
             return with_cookie(
@@ -118,6 +121,7 @@ pub(super) async fn log_in(State(admin): State<Arc<ConsoleState>>, request: Requ
         }
         Err(problem) => (problem.status, problem.detail),
     };
+
     (
         status,
         html_response(&login_page(key.as_deref(), next.as_deref(), Some(&problem))),
@@ -125,13 +129,16 @@ pub(super) async fn log_in(State(admin): State<Arc<ConsoleState>>, request: Requ
         .into_response()
 }
 
-pub(super) async fn log_out(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
+pub(super) async fn log_out(
+    State(console): State<Arc<ConsoleState>>,
+    request: Request,
+) -> Response {
     let logged_out = async {
-        let visitor = admin.visitor(request.headers()).await?;
+        let visitor = console.visitor(request.headers()).await?;
         match visitor {
             Some(visitor) => {
                 same_origin_form(request, Some(&visitor.form_key())).await?;
-                admin.log_out(&visitor).await.map(Some)
+                console.log_out(&visitor).await.map(Some)
             }
             None => Ok::<_, Problem>(None),
         }

@@ -16,7 +16,7 @@ use serde::Deserialize;
 use super::chart::{Chart, ChartPeriod};
 use super::components::{advice, at, status, table, text, url};
 use super::destinations;
-use super::handler::{query, render_page, render_with_health};
+use super::handler::{PageResult, query, render_page, render_with_health};
 use super::remedies::RemedyLink;
 use crate::auth::Visitor;
 use crate::input::read;
@@ -30,37 +30,67 @@ struct ChartQuery {
     period: ChartPeriod,
 }
 
-pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_with_health(&admin, &request, "Overview", async |visitor, health| {
-        let chosen: ChartQuery = read(query(&request))?;
-        let latency = admin.store.read(ReadLatency).await?;
-        let sources: Vec<&str> = admin.settings.sources.iter().map(|source| &*source.id).collect();
-        let rows: Vec<_> = sources.iter().map(|id| source_row(health, &latency, id)).collect();
-        let head = ["Status", "Source", "Events in 24 h", "Last event", "Last hour", "Refused in 24 h", "Waiting events", "Dead letters", "Answers (p99)"];
-        let has_destinations = !admin.destinations.is_empty() || !health.facts.depth.destinations.is_empty();
-        let destinations = destinations::list(&admin, visitor, health).await?;
-        Ok(html! {
-            h1 { "Overview" }
-            div data-refresh="5" {
-                (problems(visitor, health))
-                (table("Sources", &head, &rows))
-                @if has_destinations { (destinations) }
-                @for (source, state) in &health.facts.completeness {
-                    @if let Some(compared_at) = state.compared_at {
-                        p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
-                    }
-                }
-                (deliveries(health, &sources, &chosen))
-                div #nodes { (nodes(health)) }
-            }
-        })
+pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_with_health(&console, &request, "Overview", async |visitor, health| {
+        render_overview(&console, &request, visitor, health).await
     })
     .await
 }
 
-/// A page with nothing but the verdict. The script polls it on pages that do not refresh themselves.
-pub(super) async fn verdict(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Verdict", async |_| Ok(html! {})).await
+async fn render_overview(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    health: &Health,
+) -> PageResult {
+    let chosen: ChartQuery = read(query(request))?;
+    let latency = console.store.read(ReadLatency).await?;
+
+    let sources: Vec<&str> = console
+        .settings
+        .sources
+        .iter()
+        .map(|source| &*source.id)
+        .collect();
+    let rows: Vec<_> = sources
+        .iter()
+        .map(|id| source_row(health, &latency, id))
+        .collect();
+    let head = [
+        "Status",
+        "Source",
+        "Events in 24 h",
+        "Last event",
+        "Last hour",
+        "Refused in 24 h",
+        "Waiting events",
+        "Dead letters",
+        "Answers (p99)",
+    ];
+    let has_destinations =
+        !console.destinations.is_empty() || !health.facts.depth.destinations.is_empty();
+
+    let destinations = destinations::list(console, visitor, health).await?;
+    Ok(html! {
+        h1 { "Overview" }
+        div data-refresh="5" {
+            (problems(visitor, health))
+            (table("Sources", &head, &rows))
+            @if has_destinations { (destinations) }
+            @for (source, state) in &health.facts.completeness {
+                @if let Some(compared_at) = state.compared_at {
+                    p { (source) ": " strong { "events missing: " (state.missing) } ", compared with the provider " (at(compared_at)) }
+                }
+            }
+            (deliveries(health, &sources, &chosen))
+            div #nodes { (nodes(health)) }
+        }
+    })
+}
+
+/// Renders a page with only the health verdict. The script polls it on pages that do not refresh themselves.
+pub(super) async fn verdict(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Verdict", async |_| Ok(html! {})).await
 }
 
 fn problems(visitor: &Visitor, health: &Health) -> Markup {
@@ -89,11 +119,12 @@ fn problems(visitor: &Visitor, health: &Health) -> Markup {
 }
 
 fn nodes(health: &Health) -> Markup {
-    let row = |Node {
-                   report,
-                   state,
-                   seen_at,
-               }: &Node| {
+    let row = |node: &Node| {
+        let Node {
+            report,
+            state,
+            seen_at,
+        } = node;
         let config = &report.config;
         let code = match state {
             NodeState::Running if report.store_failure.is_some() => "cannot_store",
@@ -120,6 +151,7 @@ fn nodes(health: &Health) -> Markup {
             at(*seen_at),
         ]
     };
+
     let head = [
         "Status",
         "Node",
@@ -154,6 +186,7 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
         .get(id)
         .cloned()
         .unwrap_or_default();
+
     let last_at = traffic.last_at(Series::New, id);
     let state = if health.has(ProblemKind::Stalled, id) {
         "stalled"
@@ -168,6 +201,7 @@ fn source_row(health: &Health, latency: &BTreeMap<String, AnswerLatency>, id: &s
     } else {
         last_at.map_or("no_events_yet", |_| "ok")
     };
+
     let page = |path| url(path, [("source", id)]);
     vec![
         status(state),
@@ -200,6 +234,7 @@ fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup 
         .layer("new", "accent", buckets(Series::New))
         .layer("duplicate", "quiet", buckets(Series::Duplicate))
         .layer("refused", "bad", buckets(Series::Refused));
+
     let caption = if *period == ChartPeriod::Hour {
         "Deliveries per minute"
     } else {
@@ -211,6 +246,7 @@ fn deliveries(health: &Health, sources: &[&str], chosen: &ChartQuery) -> Markup 
             [("source", &**source), ("since", since), ("until", until)],
         ))
     };
+
     html! {
         section.card {
             div.heading {

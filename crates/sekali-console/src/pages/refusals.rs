@@ -14,7 +14,7 @@ use sekali_status::reports::{ListRejected, RejectedRow};
 use serde::Deserialize;
 
 use super::components::{advice, at, button, form_key, reason, status, table, text, url, why};
-use super::handler::{query, render_with_health, submit_and_redirect};
+use super::handler::{PageResult, query, render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::read;
 use crate::state::ConsoleState;
@@ -28,32 +28,55 @@ struct RefusalsPageQuery {
     before: Option<i64>,
 }
 
-pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_with_health(&admin, &request, "Refused", async |visitor, health| {
-        let RefusalsPageQuery { source, before } = read(query(&request))?;
-        let kept = admin.store.read(ListRejected { source: source.clone(), limit: PAGE_LEN }).await?;
-        let (refused, next) = admin.store.read(ListRefused { source: source.clone(), before, limit: PAGE_LEN }).await?;
-        let kept: Vec<_> = kept.iter().map(|row| kept_row(visitor, row)).collect();
-        let refused: Vec<_> = refused.iter().map(refused_row).collect();
-        Ok(html! {
-            div.heading {
-                h1 { "Refused requests" @if let Some(source) = &source { " of " (source) } }
-                @if source.is_some() { a href="/refusals" { "All sources" } }
-            }
-            div #lost { (lost(visitor, health)) }
-            div #kept { (table("Kept requests", &["Reason", "Source", "Received", "Bytes", "Id", "Action"], &kept)) }
-            p.about {
-                "A source with " code { "keep_rejected" } " keeps its last requests with a wrong signature. "
-                "Once its secret is corrected, an operator can admit them. " code { "sekali verify --rejected ID" } " explains one."
-            }
-            (table("Deliveries, newest first", &["Outcome", "Source", "Received", "Reason", "HTTP status", "From"], &refused))
-            @if let Some(next) = next {
-                @let older = [("source", source.as_deref().unwrap_or_default()), ("before", &next.to_string())];
-                p { a.button rel="next" href=(url("/refusals", older)) { "Older deliveries" } }
-            }
-        })
+pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_with_health(&console, &request, "Refused", async |visitor, health| {
+        render_list(&console, &request, visitor, health).await
     })
     .await
+}
+
+async fn render_list(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    health: &Health,
+) -> PageResult {
+    let RefusalsPageQuery { source, before } = read(query(request))?;
+    let kept = console
+        .store
+        .read(ListRejected {
+            source: source.clone(),
+            limit: PAGE_LEN,
+        })
+        .await?;
+    let (refused, next) = console
+        .store
+        .read(ListRefused {
+            source: source.clone(),
+            before,
+            limit: PAGE_LEN,
+        })
+        .await?;
+
+    let kept: Vec<_> = kept.iter().map(|row| kept_row(visitor, row)).collect();
+    let refused: Vec<_> = refused.iter().map(refused_row).collect();
+    Ok(html! {
+        div.heading {
+            h1 { "Refused requests" @if let Some(source) = &source { " of " (source) } }
+            @if source.is_some() { a href="/refusals" { "All sources" } }
+        }
+        div #lost { (lost(visitor, health)) }
+        div #kept { (table("Kept requests", &["Reason", "Source", "Received", "Bytes", "Id", "Action"], &kept)) }
+        p.about {
+            "A source with " code { "keep_rejected" } " keeps its last requests with a wrong signature. "
+            "Once its secret is corrected, an operator can admit them. " code { "sekali verify --rejected ID" } " explains one."
+        }
+        (table("Deliveries, newest first", &["Outcome", "Source", "Received", "Reason", "HTTP status", "From"], &refused))
+        @if let Some(next) = next {
+            @let older = [("source", source.as_deref().unwrap_or_default()), ("before", &next.to_string())];
+            p { a.button rel="next" href=(url("/refusals", older)) { "Older deliveries" } }
+        }
+    })
 }
 
 fn lost(visitor: &Visitor, health: &Health) -> Markup {
@@ -99,12 +122,12 @@ fn refused_row(row: &RefusedRow) -> Vec<Markup> {
 }
 
 pub(super) async fn admit(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(id): Path<i64>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
-        Ok(match admin.admit_kept(&form.actor(), id).await?[..] {
+    submit_and_redirect(&console, request, async |form| {
+        Ok(match console.admit_kept(&form.actor(), id).await?[..] {
             [seq] => format!("/events/{seq}"),
             _ => "/events".to_owned(),
         })
@@ -112,10 +135,10 @@ pub(super) async fn admit(
     .await
 }
 
-pub(super) async fn settle(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+pub(super) async fn settle(State(console): State<Arc<ConsoleState>>, request: Request) -> Response {
+    submit_and_redirect(&console, request, async |form| {
         let source = form.get("source").unwrap_or_default();
-        actions::settle_lost(&admin.store, &form.actor(), &source).await?;
+        actions::settle_lost(&console.store, &form.actor(), &source).await?;
         Ok("/refusals".to_owned())
     })
     .await

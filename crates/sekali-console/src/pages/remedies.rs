@@ -1,9 +1,9 @@
-//! Where each problem leads: to the button that mends it, or else to the page that explains it.
+//! The link of each health problem. It leads to the button that fixes the problem, or else to the page that explains it.
 
 use sekali_model::text::url_encode;
 use sekali_status::health::{Health, HealthProblem, ProblemKind};
 
-/// The place to deal with a problem.
+/// A link to the page on which an operator can deal with a problem.
 pub(super) struct RemedyLink {
     pub(super) page: String,
     /// What the button on that page does, if there is one.

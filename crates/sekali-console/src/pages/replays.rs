@@ -16,7 +16,7 @@ use sekali_status::reports::{ReadReplayOutcome, ReplayPreview};
 use serde::Deserialize;
 
 use super::components::{at, at_or_dash, button, facts, form_key, status, table, text, url, why};
-use super::handler::{PageError, query, render_page, submit_and_redirect};
+use super::handler::{PageError, PageResult, query, render_page, submit_and_redirect};
 use super::retry::{hidden_fields, progress, refresh_seconds};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
@@ -38,9 +38,9 @@ struct ReplayFields {
     until: Option<String>,
     destination: Option<String>,
     force: Option<String>,
-    /// The end of the counted events, which keeps later arrivals out.
+    /// The sequence number at which the count ended. Events that arrive after the count are not replayed.
     before: Option<i64>,
-    /// How many were counted, for the progress bar.
+    /// The number of events that were counted, for the progress bar.
     count: Option<i64>,
 }
 
@@ -60,32 +60,47 @@ fn page(id: &str) -> String {
     format!("/replays/{}", url_encode(id))
 }
 
-pub(super) async fn replays(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Replays", async |visitor| {
-        let which: ReplayFields = read(query(&request))?;
-        let top = html! { h1 { "Replays" } @if visitor.is_operator() { (filter_form(&admin, &which)) } };
-        let is_counting = visitor.is_operator() && !query(&request).is_empty();
-        let start = if is_counting {
-            match start_form(&admin, visitor, &which).await {
-                Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
-                    return Err(PageError::Input(html! { (top) p.problem role="alert" { (problem.detail) } }));
-                }
-                form => form?,
-            }
-        } else {
-            html! {}
-        };
-        let found = admin.store.read(ListReplays { status: None, limit: 50 }).await?;
-        let rows: Vec<_> = found.iter().map(row).collect();
-        Ok(html! {
-            (top) (start)
-            // Counting is slow, so a page with a count does not refresh itself.
-            div data-refresh=[(!is_counting).then_some("3")] {
-                (table("Newest first", &["Status", "Replay", "Action", "Queued", "Outcome", "Skipped", "Started by", "Reason", "Started"], &rows))
-            }
-        })
+pub(super) async fn replays(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Replays", async |visitor| {
+        render_replays(&console, &request, visitor).await
     })
     .await
+}
+
+async fn render_replays(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
+    let which: ReplayFields = read(query(request))?;
+    let top =
+        html! { h1 { "Replays" } @if visitor.is_operator() { (filter_form(console, &which)) } };
+
+    let is_counting = visitor.is_operator() && !query(request).is_empty();
+    let start = if is_counting {
+        match start_form(console, visitor, &which).await {
+            Err(problem) if problem.status == StatusCode::BAD_REQUEST => {
+                return Err(PageError::Input(
+                    html! { (top) p.problem role="alert" { (problem.detail) } },
+                ));
+            }
+            form => form?,
+        }
+    } else {
+        html! {}
+    };
+
+    let found = console
+        .store
+        .read(ListReplays {
+            status: None,
+            limit: 50,
+        })
+        .await?;
+    let rows: Vec<_> = found.iter().map(row).collect();
+    Ok(html! {
+        (top) (start)
+        // Counting is slow, so a page with a count does not refresh itself.
+        div data-refresh=[(!is_counting).then_some("3")] {
+            (table("Newest first", &["Status", "Replay", "Action", "Queued", "Outcome", "Skipped", "Started by", "Reason", "Started"], &rows))
+        }
+    })
 }
 
 fn row(replay: &ReplayRow) -> Vec<Markup> {
@@ -107,55 +122,69 @@ fn action(replay: &ReplayRow) -> Markup {
 }
 
 pub(super) async fn show(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Parts,
 ) -> Response {
-    render_page(&admin, &request, "Replays", async |visitor| {
-        let fields: ReplayFields = read(query(&request))?;
-        // The outcome is read first, so that a final page never shows a running replay.
-        let outcome = admin.store.read(ReadReplayOutcome::new(&id)).await?;
-        let replay = admin.store.read(ShowReplay::new(&id)).await?;
-        let total = replay.ended_at.map(|_| replay.replayed).or(fields.count);
-        let steps: &[(&str, &str)] = match replay.status {
-            ReplayStatus::Running => &[("pause", "Pause"), ("cancel", "Cancel")],
-            ReplayStatus::Paused => &[("resume", "Resume"), ("cancel", "Cancel")],
-            ReplayStatus::Cancelled | ReplayStatus::Done => &[],
-        };
-        let known = [
-            ("Status", status(replay.status.code())),
-            ("Action", action(&replay)),
-            ("Source", text(or_dash(replay.filter.source.as_deref()))),
-            ("Type", text(or_dash(replay.filter.event_type.as_deref()))),
-            ("Queued", text(replay.replayed)),
-            ("Skipped", text(replay.passed_over)),
-            ("Started", html! { (at(replay.started_at)) " by " (replay.started_by) }),
-            ("Reason", text(&replay.reason)),
-            ("Ended", at_or_dash(replay.ended_at)),
-        ];
-        Ok(html! {
-            div data-refresh=[refresh_seconds(&outcome)] {
-                div.heading {
-                    h1 { "Replay " (id) }
-                    @for (step, verb) in steps { (button(visitor, &format!("{}/{step}", page(&id)), verb)) }
-                }
-                (progress(&outcome, total, replay.destination.as_deref()))
-                section.card { (facts(&known)) }
-            }
-        })
+    render_page(&console, &request, "Replays", async |visitor| {
+        render_replay(&console, &request, visitor, &id).await
     })
     .await
 }
 
+async fn render_replay(
+    console: &ConsoleState,
+    request: &Parts,
+    visitor: &Visitor,
+    id: &str,
+) -> PageResult {
+    let fields: ReplayFields = read(query(request))?;
+    // Read the outcome first. Once it is final the page stops refreshing, so the status must not be older than the outcome.
+    let outcome = console.store.read(ReadReplayOutcome::new(id)).await?;
+    let replay = console.store.read(ShowReplay::new(id)).await?;
+
+    let total = replay.ended_at.map(|_| replay.replayed).or(fields.count);
+    let steps: &[(&str, &str)] = match replay.status {
+        ReplayStatus::Running => &[("pause", "Pause"), ("cancel", "Cancel")],
+        ReplayStatus::Paused => &[("resume", "Resume"), ("cancel", "Cancel")],
+        ReplayStatus::Cancelled | ReplayStatus::Done => &[],
+    };
+    let known = [
+        ("Status", status(replay.status.code())),
+        ("Action", action(&replay)),
+        ("Source", text(or_dash(replay.filter.source.as_deref()))),
+        ("Type", text(or_dash(replay.filter.event_type.as_deref()))),
+        ("Queued", text(replay.replayed)),
+        ("Skipped", text(replay.passed_over)),
+        (
+            "Started",
+            html! { (at(replay.started_at)) " by " (replay.started_by) },
+        ),
+        ("Reason", text(&replay.reason)),
+        ("Ended", at_or_dash(replay.ended_at)),
+    ];
+
+    Ok(html! {
+        div data-refresh=[refresh_seconds(&outcome)] {
+            div.heading {
+                h1 { "Replay " (id) }
+                @for (step, verb) in steps { (button(visitor, &format!("{}/{step}", page(id)), verb)) }
+            }
+            (progress(&outcome, total, replay.destination.as_deref()))
+            section.card { (facts(&known)) }
+        }
+    })
+}
+
 /// Renders the form that selects the events and the action, both of which the count depends on.
-fn filter_form(admin: &ConsoleState, which: &ReplayFields) -> Markup {
+fn filter_form(console: &ConsoleState, which: &ReplayFields) -> Markup {
     html! {
         form.filters.card method="get" action="/replays" {
             h2 { "New replay" }
             span {
                 label for="source" { "Source" }
                 select #source name="source" required {
-                    @for source in admin.sources.iter() {
+                    @for source in console.sources.iter() {
                         option value=(source.id) selected[which.source.as_deref() == Some(&source.id)] { (source.id) }
                     }
                 }
@@ -167,7 +196,7 @@ fn filter_form(admin: &ConsoleState, which: &ReplayFields) -> Markup {
                 label for="destination" { "Action" }
                 select #destination name="destination" {
                     option value="" { "Apply again" }
-                    @for to in &admin.destinations {
+                    @for to in &console.destinations {
                         option value=(&*to.id) selected[which.destination.as_deref() == Some(&*to.id)] { "Deliver to " (&*to.id) }
                     }
                 }
@@ -180,17 +209,16 @@ fn filter_form(admin: &ConsoleState, which: &ReplayFields) -> Markup {
 
 /// Counts the events, and renders the form that replays them.
 async fn start_form(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     which: &ReplayFields,
 ) -> Result<Markup, Problem> {
-    let (filter, to, force) = (
-        which.events().filter()?,
-        which.destination.as_deref(),
-        which.force.is_some(),
-    );
-    let preview = ReplayPreview::read(&admin.store, &admin.sources, &filter, to, force).await?;
+    let filter = which.events().filter()?;
+    let to = which.destination.as_deref();
+    let force = which.force.is_some();
+    let preview = ReplayPreview::read(&console.store, &console.sources, &filter, to, force).await?;
     let count = (!preview.is_cut).then(|| preview.replayed.to_string());
+
     // An age such as "2h" would select other events by the time the form is sent.
     let (since, until) = (filter.since_ms.map(time), filter.until_ms.map(time));
     let kept = [
@@ -202,6 +230,7 @@ async fn start_form(
         ("force", &which.force),
         ("count", &count),
     ];
+
     let why_skipped = match (to, force) {
         (Some(_), _) => "not applied, without a stored body, or not meant for this destination",
         (None, true) => "still waiting, unusable, or without a stored body",
@@ -209,6 +238,7 @@ async fn start_form(
             "finished, still waiting, unusable, overtaken by a later event, or without a stored body"
         }
     };
+
     Ok(html! {
         section.card {
             h2 {
@@ -229,17 +259,17 @@ async fn start_form(
 }
 
 pub(super) async fn start_replay(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+    submit_and_redirect(&console, request, async |form| {
         let which: ReplayFields = read(form.fields.clone())?;
         let target = ReplayTarget {
             destination: which.destination.clone(),
             force: which.force.is_some(),
             per_second: PER_SECOND,
         };
-        let id = admin
+        let id = console
             .replay_below(
                 &form.actor(),
                 &which.events(),
@@ -256,12 +286,12 @@ pub(super) async fn start_replay(
 }
 
 pub(super) async fn change_replay(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path((id, step)): Path<(String, String)>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
-        actions::change_replay(&admin.store, &form.actor(), &id, replay_step(&step)?).await?;
+    submit_and_redirect(&console, request, async |form| {
+        actions::change_replay(&console.store, &form.actor(), &id, replay_step(&step)?).await?;
         Ok(page(&id))
     })
     .await

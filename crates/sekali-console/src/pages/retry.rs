@@ -1,6 +1,6 @@
 //! The forms that retry many events, and the page that follows a retry to its outcome.
 //!
-//! That page's address holds the retry's receipt, so any node can show it.
+//! The URL of that page contains the retry's receipt, so any node can show the page.
 
 use std::sync::Arc;
 
@@ -17,25 +17,27 @@ use sekali_status::reports::{
 };
 
 use super::components::{at, form_key, url, why};
-use super::handler::{query, render_page, submit_and_redirect};
+use super::handler::{PageResult, query, render_page, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::input::{EventQuery, read};
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-/// Reading an outcome costs more for a larger action. So its page waits a second longer for each this many events.
+/// The page of an outcome waits one more second between refreshes for every this many events, because reading the outcome of a
+/// larger action costs more.
 const EVENTS_PER_REFRESH_SECOND: i64 = 10_000;
 
 /// Renders the form that retries all events of a list, if the visitor may and the events can be retried.
 pub(super) async fn form_for_list(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     which: &EventQuery,
     listed: &[EventRow],
 ) -> Result<Markup, Problem> {
     if which.result.is_some() {
-        return form_for_page(admin, visitor, which, listed).await;
+        return form_for_page(console, visitor, which, listed).await;
     }
+
     let status = which.status.as_deref().and_then(Status::from_code);
     if !visitor.is_operator() || !matches!(status, Some(Status::DeadLetter | Status::Failed)) {
         return Ok(html! {});
@@ -45,13 +47,15 @@ pub(super) async fn form_for_list(
             html! { p.about { "To retry many events at once, clear the search in the body, the tenant and the row key." } },
         );
     }
+
     let filter = which.filter()?;
     // An age such as "2h" would select other events by the time the form is sent.
     let (since, until) = (filter.since_ms.map(time), filter.until_ms.map(time));
-    let (count, bounds) = admin
+    let (count, bounds) = console
         .store
         .read(CountRetryable::new(Retryable::Events(filter)))
         .await?;
+
     let kept = [
         ("source", &which.source),
         ("status", &which.status),
@@ -62,6 +66,7 @@ pub(super) async fn form_for_list(
         ("since", &since),
         ("until", &until),
     ];
+
     Ok(html! {
         @if count > 0 {
             div.card {
@@ -78,7 +83,7 @@ pub(super) async fn form_for_list(
 
 /// Renders the form that retries the events on one page of a list by result.
 async fn form_for_page(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     which: &EventQuery,
     listed: &[EventRow],
@@ -90,7 +95,7 @@ async fn form_for_page(
     if !visitor.is_operator() || seqs.is_empty() {
         return Ok(html! {});
     }
-    let seqs = admin.store.read(FindRetryable(seqs)).await?;
+    let seqs = console.store.read(FindRetryable(seqs)).await?;
     let failures = url(
         "/failures",
         [("source", which.source.as_deref().unwrap_or_default())],
@@ -109,7 +114,7 @@ pub(super) fn form_for_listed(
     destination: Option<&str>,
     seqs: &[i64],
 ) -> Markup {
-    // A dot needs no escaping, so the largest group fits into a form.
+    // The separator is a dot because a form does not percent-encode it. That keeps the largest group within the form size limit.
     let listed = seqs
         .iter()
         .map(i64::to_string)
@@ -144,8 +149,12 @@ pub(super) fn bounds_fields(bounds: RetryBounds) -> Markup {
     }
 }
 
-pub(super) async fn redrive(State(admin): State<Arc<ConsoleState>>, request: Request) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+pub(super) async fn redrive(
+    State(console): State<Arc<ConsoleState>>,
+    request: Request,
+) -> Response {
+    submit_and_redirect(&console, request, async |form| {
+        // The form has either a list of sequence numbers, or a filter with the bounds of what was counted.
         let receipt = if let Some(listed) = form.fields.get("seqs") {
             let seqs: Vec<i64> = listed
                 .split('.')
@@ -154,11 +163,11 @@ pub(super) async fn redrive(State(admin): State<Arc<ConsoleState>>, request: Req
                 .map_err(|_| Problem::invalid("seqs: expected event numbers"))?;
             match form.get("destination") {
                 Some(id) => {
-                    admin
+                    console
                         .retry_listed_messages(&form.actor(), &id, seqs)
                         .await?
                 }
-                None => admin.retry_listed(&form.actor(), &seqs).await?,
+                None => console.retry_listed(&form.actor(), &seqs).await?,
             }
         } else {
             let mut fields = form.fields.clone();
@@ -167,10 +176,11 @@ pub(super) async fn redrive(State(admin): State<Arc<ConsoleState>>, request: Req
             let which: EventQuery = read(fields)?;
             let mut filter = which.filter()?;
             expect_unfinished(&mut filter, &[]).map_err(Problem::invalid)?;
-            admin
+            console
                 .retry_matching(&form.actor(), Retryable::Events(filter), bounds)
                 .await?
         };
+
         Ok(outcome_page(&receipt))
     })
     .await
@@ -194,26 +204,30 @@ pub(super) fn outcome_page(receipt: &RetryReceipt) -> String {
     )
 }
 
-pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Retry", async |_| {
-        let mut receipt: RetryReceipt = read(query(&request))?;
-        receipt.is_by_result = true;
-        let outcome = admin.store.read(receipt.clone()).await?;
-        let destination = receipt.destination.as_deref();
-        Ok(html! {
-            h1 { "Retry of " (counted(receipt.count, destination.map_or("event", |_| "message"))) }
-            p.about {
-                "Started " (at(receipt.since)) "."
-                @if receipt.count == 0 { " Nothing was left to retry." }
-            }
-            @if let Some(note) = overtaken_note(receipt.overtaken) { p.card { (note) } }
-            div data-refresh=[refresh_seconds(&outcome)] { (progress(&outcome, Some(receipt.count.into()), destination)) }
-        })
+pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Retry", async |_| {
+        render_outcome(&console, &request).await
     })
     .await
 }
 
-/// Returns how often the page of an outcome refreshes, unless it is final.
+async fn render_outcome(console: &ConsoleState, request: &Parts) -> PageResult {
+    let mut receipt: RetryReceipt = read(query(request))?;
+    receipt.is_by_result = true;
+    let outcome = console.store.read(receipt.clone()).await?;
+    let destination = receipt.destination.as_deref();
+    Ok(html! {
+        h1 { "Retry of " (counted(receipt.count, destination.map_or("event", |_| "message"))) }
+        p.about {
+            "Started " (at(receipt.since)) "."
+            @if receipt.count == 0 { " Nothing was left to retry." }
+        }
+        @if let Some(note) = overtaken_note(receipt.overtaken) { p.card { (note) } }
+        div data-refresh=[refresh_seconds(&outcome)] { (progress(&outcome, Some(receipt.count.into()), destination)) }
+    })
+}
+
+/// Returns the seconds between refreshes of an outcome's page, or `None` if the outcome is final.
 pub(super) fn refresh_seconds(outcome: &BulkOutcome) -> Option<i64> {
     (!outcome.is_finished())
         .then(|| 1 + (outcome.settled() + outcome.pending) / EVENTS_PER_REFRESH_SECOND)

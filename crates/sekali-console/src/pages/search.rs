@@ -12,56 +12,75 @@ use sekali_status::reports::{IdMatches, SearchIds};
 use super::components::{entity_page, table, text, url};
 use super::customer;
 use super::event_rows::{EVENT_HEAD, event_rows};
-use super::handler::{PageError, query, render_page};
+use super::handler::{PageError, PageResult, query, render_page};
+use crate::auth::Visitor;
 use crate::customers::CustomerSearch;
 use crate::input::{EventQuery, read};
 use crate::state::ConsoleState;
 
-/// No id is longer.
+/// The length limit of a search text. No id is longer.
 const MAX_CHARS: usize = 255;
 /// The most events that are shown for the key of a row.
 const MAX_BY_KEY: i64 = 10;
 
-pub(super) async fn show(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_page(&admin, &request, "Search", async |visitor| {
-        let fields = query(&request);
-        let wanted = fields.iter().find(|(name, _)| name == "q").map_or("", |(_, value)| value.trim());
-        let top = html! {
-            h1 { "Search" }
-            form.filters action="/search" {
-                span { label for="q" { "Id, email address, row key, #number or name" } input #q name="q" value=(wanted) maxlength=(MAX_CHARS) required; }
-                button.primary { "Search" }
-            }
-        };
-        if wanted.is_empty() {
-            return Ok(html! { (top) (hint()) });
-        }
-        if wanted.chars().count() > MAX_CHARS {
-            return Err(PageError::Input(html! {
-                (top)
-                p.problem role="alert" { "An id has at most " (MAX_CHARS) " characters." }
-            }));
-        }
-        let by_key = EventQuery { key: Some(wanted.to_owned()), limit: Some(MAX_BY_KEY), ..EventQuery::default() };
-        let is_own = |(name, _): &&(String, String)| name == "q" || name == "look_from";
-        let search: CustomerSearch = read(fields.iter().filter(is_own).cloned())?;
-        let customers = admin.find_customers(&visitor.actor(), &search).await?;
-        let has_customers = !customers.customers.is_empty() || !customers.other_events.is_empty();
-        let customers = customer::matches(&admin, wanted, &customers).await?;
-        let (found, by_key) = tokio::try_join!(admin.store.read(SearchIds::new(wanted)), admin.store.read(by_key.page()?))?;
-        let events = event_rows(&admin, &found.events).await?;
-        let of_row = event_rows(&admin, &by_key.events).await?;
-        Ok(html! {
-            (top)
-            (customers)
-            @if !of_row.is_empty() { (table("Events about a row or an entity with this key", &EVENT_HEAD, &of_row)) }
-            @if by_key.next.is_some() { p { a href=(url("/events", [("key", wanted)])) { "List all events with this key" } } }
-            (results(&admin, wanted, &found, &events, of_row.is_empty() && !has_customers))
-            p { a.button href=(url("/events", [("text", wanted)])) { "Search in bodies" } " " span.about { "This is recorded in the audit log." } }
-            (hint())
-        })
+pub(super) async fn show(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_page(&console, &request, "Search", async |visitor| {
+        render_search(&console, &request, visitor).await
     })
     .await
+}
+
+async fn render_search(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
+    let fields = query(request);
+    let wanted = fields
+        .iter()
+        .find(|(name, _)| name == "q")
+        .map_or("", |(_, value)| value.trim());
+    let top = html! {
+        h1 { "Search" }
+        form.filters action="/search" {
+            span { label for="q" { "Id, email address, row key, #number or name" } input #q name="q" value=(wanted) maxlength=(MAX_CHARS) required; }
+            button.primary { "Search" }
+        }
+    };
+
+    if wanted.is_empty() {
+        return Ok(html! { (top) (hint()) });
+    }
+    if wanted.chars().count() > MAX_CHARS {
+        return Err(PageError::Input(html! {
+            (top)
+            p.problem role="alert" { "An id has at most " (MAX_CHARS) " characters." }
+        }));
+    }
+
+    let by_key = EventQuery {
+        key: Some(wanted.to_owned()),
+        limit: Some(MAX_BY_KEY),
+        ..EventQuery::default()
+    };
+    let is_customer_field = |(name, _): &&(String, String)| name == "q" || name == "look_from";
+    let search: CustomerSearch = read(fields.iter().filter(is_customer_field).cloned())?;
+    let customers = console.find_customers(&visitor.actor(), &search).await?;
+    let has_customers = !customers.customers.is_empty() || !customers.other_events.is_empty();
+    let customers = customer::matches(console, wanted, &customers).await?;
+
+    let (found, by_key) = tokio::try_join!(
+        console.store.read(SearchIds::new(wanted)),
+        console.store.read(by_key.page()?)
+    )?;
+    let events = event_rows(console, &found.events).await?;
+    let of_row = event_rows(console, &by_key.events).await?;
+
+    Ok(html! {
+        (top)
+        (customers)
+        @if !of_row.is_empty() { (table("Events about a row or an entity with this key", &EVENT_HEAD, &of_row)) }
+        @if by_key.next.is_some() { p { a href=(url("/events", [("key", wanted)])) { "List all events with this key" } } }
+        (results(console, wanted, &found, &events, of_row.is_empty() && !has_customers))
+        p { a.button href=(url("/events", [("text", wanted)])) { "Search in bodies" } " " span.about { "This is recorded in the audit log." } }
+        (hint())
+    })
 }
 
 fn hint() -> Markup {
@@ -76,7 +95,7 @@ fn hint() -> Markup {
 }
 
 fn results(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     wanted: &str,
     found: &IdMatches,
     events: &[Vec<Markup>],
@@ -99,7 +118,8 @@ fn results(
             ]
         })
         .collect();
-    let others = other_rows(admin, wanted, found);
+    let others = other_rows(console, wanted, found);
+
     html! {
         @if !entities.is_empty() { (table("Entities", &["Entity", "Type", "Source"], &entities)) }
         @if !others.is_empty() { (table("Sources, destinations, messages and replays", &["Name", "Kind"], &others)) }
@@ -118,12 +138,13 @@ fn results(
     }
 }
 
-fn other_rows(admin: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>> {
+fn other_rows(console: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<Markup>> {
     let part = wanted.to_lowercase();
     let row = |name: &str, page: String, kind: &str| {
         vec![html! { a.id href=(page) { (name) } }, text(kind)]
     };
-    let sources = admin
+
+    let sources = console
         .sources
         .iter()
         .filter(|source| source.id.to_lowercase().contains(&part))
@@ -134,7 +155,8 @@ fn other_rows(admin: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<
                 "source",
             )
         });
-    let destinations = admin
+
+    let destinations = console
         .destinations
         .iter()
         .filter(|to| to.id.to_lowercase().contains(&part))
@@ -145,6 +167,7 @@ fn other_rows(admin: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<
                 "destination",
             )
         });
+
     let messages = found.messages.iter().map(|message| {
         row(
             &message.id,
@@ -156,6 +179,7 @@ fn other_rows(admin: &ConsoleState, wanted: &str, found: &IdMatches) -> Vec<Vec<
         .replays
         .iter()
         .map(|id| row(id, format!("/replays/{}", url_encode(id)), "replay"));
+
     sources
         .chain(destinations)
         .chain(messages)

@@ -13,54 +13,65 @@ use sekali_status::watch::event_types::{EventTypeRow, SourceTypes, read_event_ty
 
 use super::components::{advice, at, form_key, table, text, url, why};
 use super::event_rows::result_badge;
-use super::handler::{render_with_health, submit_and_redirect};
+use super::handler::{PageResult, render_with_health, submit_and_redirect};
 use crate::auth::Visitor;
 use crate::problem::Problem;
 use crate::state::ConsoleState;
 
-pub(super) async fn list(State(admin): State<Arc<ConsoleState>>, request: Parts) -> Response {
-    render_with_health(&admin, &request, "Sources", async |visitor, health| {
-        let ids: Vec<_> = admin.settings.sources.iter().map(|source| source.id.clone()).collect();
-        let accounts = read_event_types(&admin.store, &ids).await?;
-        let rows = admin.sources().into_iter().map(|source| {
-            vec![
-                html! { a href={ "/events?source=" (url_encode(&source.id)) } { (source.id) } },
-                text(or_dash(source.path.as_deref())),
-                text(or_dash(source.preset.as_deref())),
-                match (source.is_signed, &source.path) {
-                    (_, None) => text("built-in source"),
-                    (true, _) => text("signed"),
-                    (false, _) => html! { span.status.bad { "not signed: anyone can send events" } },
-                },
-                text(source.secrets.join(", ")),
-                text(source.effects.join(", ")),
-            ]
-        });
-        let rows: Vec<_> = rows.collect();
-        Ok(html! {
-            h1 { "Sources" }
-            (table("Configured sources", &["Source", "Path", "Preset", "Signature", "Secrets", "Effects"], &rows))
-            @for account in &accounts {
-                section id={ "source-" (account.source) } {
-                    (problems(visitor, health, &account.source))
-                    (event_types(account))
-                }
-            }
-        })
+pub(super) async fn list(State(console): State<Arc<ConsoleState>>, request: Parts) -> Response {
+    render_with_health(&console, &request, "Sources", async |visitor, health| {
+        render_list(&console, visitor, health).await
     })
     .await
 }
 
-fn event_types(account: &SourceTypes) -> Markup {
-    let rows: Vec<_> = account
+async fn render_list(console: &ConsoleState, visitor: &Visitor, health: &Health) -> PageResult {
+    let ids: Vec<_> = console
+        .settings
+        .sources
+        .iter()
+        .map(|source| source.id.clone())
+        .collect();
+    let statistics = read_event_types(&console.store, &ids).await?;
+
+    let rows = console.sources().into_iter().map(|source| {
+        vec![
+            html! { a href={ "/events?source=" (url_encode(&source.id)) } { (source.id) } },
+            text(or_dash(source.path.as_deref())),
+            text(or_dash(source.preset.as_deref())),
+            match (source.is_signed, &source.path) {
+                (_, None) => text("built-in source"),
+                (true, _) => text("signed"),
+                (false, _) => html! { span.status.bad { "not signed: anyone can send events" } },
+            },
+            text(source.secrets.join(", ")),
+            text(source.effects.join(", ")),
+        ]
+    });
+    let rows: Vec<_> = rows.collect();
+
+    Ok(html! {
+        h1 { "Sources" }
+        (table("Configured sources", &["Source", "Path", "Preset", "Signature", "Secrets", "Effects"], &rows))
+        @for source_types in &statistics {
+            section id={ "source-" (source_types.source) } {
+                (problems(visitor, health, &source_types.source))
+                (event_types(source_types))
+            }
+        }
+    })
+}
+
+fn event_types(source_types: &SourceTypes) -> Markup {
+    let rows: Vec<_> = source_types
         .types
         .iter()
-        .map(|row| type_row(&account.source, row))
+        .map(|row| type_row(&source_types.source, row))
         .collect();
     let head = ["Type", "Received", "Last", "Results", "Last done"];
     html! {
-        (table(&format!("Event types of {}", account.source), &head, &rows))
-        p.about { (account.coverage()) }
+        (table(&format!("Event types of {}", source_types.source), &head, &rows))
+        p.about { (source_types.coverage()) }
     }
 }
 
@@ -85,7 +96,7 @@ fn type_row(source: &str, row: &EventTypeRow) -> Vec<Markup> {
     ]
 }
 
-/// Renders the source's problems and its note, if they can be dismissed.
+/// Renders those of the source's problems and notes that an operator can dismiss.
 fn problems(visitor: &Visitor, health: &Health, id: &str) -> Markup {
     let notes = health.dismissable_notes.iter();
     html! {
@@ -121,17 +132,17 @@ fn dismiss_form(visitor: &Visitor, id: &str, problem: ProblemKind) -> Markup {
 }
 
 pub(super) async fn dismiss(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     Path(id): Path<String>,
     request: Request,
 ) -> Response {
-    submit_and_redirect(&admin, request, async |form| {
+    submit_and_redirect(&console, request, async |form| {
         let problem = form.get("problem").unwrap_or_default();
         let problem = ProblemKind::parse_dismissable(&problem).map_err(Problem::invalid)?;
         actions::dismiss_problem(
-            &admin.store,
+            &console.store,
             &form.actor(),
-            &admin.settings.health,
+            &console.settings.health,
             &id,
             problem,
         )

@@ -20,9 +20,9 @@ const TABS: [(Status, &str); 3] = [
     (Status::Processed, "Delivered"),
 ];
 
-/// Renders a page of messages. Unless a tab is chosen, it shows the first that has any.
+/// Renders a page of messages. If the user chose no tab, it shows the first tab that has messages.
 pub(super) async fn list(
-    admin: &ConsoleState,
+    console: &ConsoleState,
     visitor: &Visitor,
     id: &str,
     depth: &QueueDepth,
@@ -35,7 +35,8 @@ pub(super) async fn list(
             (0, _) => Status::DeadLetter,
             _ => Status::Received,
         });
-    let (mut messages, next) = admin
+
+    let (mut messages, next) = console
         .store
         .read(PageMessages::new(id, shown, which.cursor))
         .await?;
@@ -43,8 +44,9 @@ pub(super) async fn list(
         .iter_mut()
         .map(|row| (row.event_seq, &mut row.message))
         .collect();
-    redact_errors(errors, &admin.store, &admin.settings.private).await?;
-    let forms = bulk_forms(admin, visitor, id).await?;
+    redact_errors(errors, &console.store, &console.settings.private).await?;
+
+    let forms = bulk_forms(console, visitor, id).await?;
     let rows: Vec<_> = messages
         .iter()
         .map(|message| row(visitor, message))
@@ -57,6 +59,7 @@ pub(super) async fn list(
     let link = |tab: Status, cursor: &str| {
         url(&page(id), [("status", tab.code()), ("cursor", cursor)]) + "#messages"
     };
+
     Ok(html! {
         div #messages .heading {
             h2 { "Messages" }
@@ -74,13 +77,13 @@ pub(super) async fn list(
     })
 }
 
-async fn bulk_forms(admin: &ConsoleState, visitor: &Visitor, id: &str) -> PageResult {
+async fn bulk_forms(console: &ConsoleState, visitor: &Visitor, id: &str) -> PageResult {
     if !visitor.is_operator() {
         return Ok(html! {});
     }
     let count = |state| CountRetryable::new(Retryable::Messages(id.to_owned(), state));
-    let (failed, failed_bounds) = admin.store.read(count(Status::Failed)).await?;
-    let (dead, dead_bounds) = admin.store.read(count(Status::DeadLetter)).await?;
+    let (failed, failed_bounds) = console.store.read(count(Status::Failed)).await?;
+    let (dead, dead_bounds) = console.store.read(count(Status::DeadLetter)).await?;
     Ok(html! {
         @if failed > 0 { (retry_form(visitor, id, "try", failed_bounds, &format!("Try {} now", counted(failed, "failed message")))) }
         @if dead > 0 { (retry_form(visitor, id, "redrive", dead_bounds, &format!("Retry {}", counted(dead, "dead letter")))) }
@@ -101,8 +104,12 @@ fn row(visitor: &Visitor, message: &MessageRow) -> Vec<Markup> {
         Some(Status::DeadLetter) if has_body => Some("redrive"),
         _ => None,
     };
+
+    // The bounds are exclusive, so they select only this message.
     let mut only = RetryBounds::default();
-    (only.after, only.before) = (message.seq - 1, message.seq + 1);
+    only.after = message.seq - 1;
+    only.before = message.seq + 1;
+
     vec![
         status(if state == Some(Status::Processed) {
             "delivered"

@@ -15,12 +15,13 @@ use sekali_status::reports::{
 use serde::Deserialize;
 
 use super::states::states;
+use crate::auth::Visitor;
 use crate::input::read;
 use crate::pages::components::{
     at_or_dash, copyable, entity_page, facts, name, status, table, text,
 };
 use crate::pages::event_rows::{EVENT_HEAD, event_rows};
-use crate::pages::handler::{query, render_page};
+use crate::pages::handler::{PageResult, query, render_page};
 use crate::problem::Problem;
 use crate::queries::EntityQuery;
 use crate::state::ConsoleState;
@@ -33,60 +34,80 @@ struct HistoryCursor {
 }
 
 pub(in crate::pages) async fn show(
-    State(admin): State<Arc<ConsoleState>>,
+    State(console): State<Arc<ConsoleState>>,
     request: Parts,
 ) -> Response {
-    render_page(&admin, &request, "Entities", async |visitor| {
-        let (cursor, fields): (Vec<_>, Vec<_>) = query(&request).into_iter().partition(|(name, _)| name.starts_with("before"));
-        if fields.iter().any(|(_, value)| value.contains('\0')) {
-            return Err(Problem::invalid("an id cannot contain a NUL").into());
-        }
-        let (cursor, one): (HistoryCursor, EntityQuery) = (read(cursor)?, read(fields)?);
-        let before = cursor.before_version.zip(cursor.before);
-        let key = EntityKey { source: one.source.into(), scope: one.scope, entity_type: one.entity_type, entity_id: one.id };
-        let mut page = admin.store.read(ReadEntityPage::new(key.clone(), before)).await?;
-        let (mut current, mut changes) = (CurrentEntity::default(), Vec::new());
-        let source = admin.sources.get(&key.source);
-        if let Some(source) = source {
-            // The next page's first event supplies the values before this page.
-            let mut history = page.history.clone();
-            history.events.extend(page.older.clone());
-            // This also records the view in the audit log.
-            changes = admin.changes(&visitor.actor(), &history).await?;
-            current = current_entity(&admin.store, source, &key).await?;
-        }
-        if !current.has_counted_versions {
-            page.history.gaps.clear();
-        }
-        if current.is_state_private || source.is_none() {
-            page.states.clear();
-            page.history.state = None;
-        }
-        let rows = event_rows(&admin, &page.history.events).await?;
-        Ok(html! {
-            div.heading {
-                h1 { (name(&key.entity_type)) " " (name(&key.entity_id)) }
-                @if page.history.deleted { (status("deleted")) }
-            }
-            @if source.is_none() { p.card { "This source is no longer configured, so its tables are unknown." } }
-            @for row in &current.rows { (current_row(row, page.history.deleted)) }
-            div #history .columns {
-                section.card {
-                    h2 { "States over time" }
-                    (states(&page, &changes))
-                    @if before.is_some() || page.next.is_some() { p.about { "This covers the events on this page." } }
-                }
-                section.card { h2 { "Details" } (details(&page.history)) }
-            }
-            details.card open[one.changes] {
-                summary { "What each event changed" }
-                (changes_table(&page.history, &changes))
-            }
-            (events(&page, &rows, before.is_some()))
-            @if source.is_some() { p.about { "Views of this page are recorded in the audit log." } }
-        })
+    render_page(&console, &request, "Entities", async |visitor| {
+        render_entity(&console, &request, visitor).await
     })
     .await
+}
+
+async fn render_entity(console: &ConsoleState, request: &Parts, visitor: &Visitor) -> PageResult {
+    let (cursor, fields): (Vec<_>, Vec<_>) = query(request)
+        .into_iter()
+        .partition(|(name, _)| name.starts_with("before"));
+    if fields.iter().any(|(_, value)| value.contains('\0')) {
+        return Err(Problem::invalid("an id cannot contain a NUL").into());
+    }
+    let cursor: HistoryCursor = read(cursor)?;
+    let wanted: EntityQuery = read(fields)?;
+
+    let before = cursor.before_version.zip(cursor.before);
+    let key = EntityKey {
+        source: wanted.source.into(),
+        scope: wanted.scope,
+        entity_type: wanted.entity_type,
+        entity_id: wanted.id,
+    };
+    let mut page = console
+        .store
+        .read(ReadEntityPage::new(key.clone(), before))
+        .await?;
+
+    let mut current = CurrentEntity::default();
+    let mut changes = Vec::new();
+    let source = console.sources.get(&key.source);
+    if let Some(source) = source {
+        // The first event of the next, older page supplies the "before" values for the oldest event of this page.
+        let mut history = page.history.clone();
+        history.events.extend(page.older.clone());
+        // This also records the view in the audit log.
+        changes = console.changes(&visitor.actor(), &history).await?;
+        current = current_entity(&console.store, source, &key).await?;
+    }
+
+    if !current.has_counted_versions {
+        page.history.gaps.clear();
+    }
+    if current.is_state_private || source.is_none() {
+        page.states.clear();
+        page.history.state = None;
+    }
+
+    let rows = event_rows(console, &page.history.events).await?;
+    Ok(html! {
+        div.heading {
+            h1 { (name(&key.entity_type)) " " (name(&key.entity_id)) }
+            @if page.history.deleted { (status("deleted")) }
+        }
+        @if source.is_none() { p.card { "This source is no longer configured, so its tables are unknown." } }
+        @for row in &current.rows { (current_row(row, page.history.deleted)) }
+        div #history .columns {
+            section.card {
+                h2 { "States over time" }
+                (states(&page, &changes))
+                @if before.is_some() || page.next.is_some() { p.about { "This covers the events on this page." } }
+            }
+            section.card { h2 { "Details" } (details(&page.history)) }
+        }
+        details.card open[wanted.changes] {
+            summary { "What each event changed" }
+            (changes_table(&page.history, &changes))
+        }
+        (events(&page, &rows, before.is_some()))
+        @if source.is_some() { p.about { "Views of this page are recorded in the audit log." } }
+    })
 }
 
 fn details(entity: &EntityHistory) -> Markup {

@@ -1,6 +1,7 @@
 //! An entity's states over time. Consecutive events with the same state are one item, and missing versions are a gap.
 //!
-//! The state is that of the state machine. Without one it is a column named `status` or `state`, or else the event type.
+//! The state comes from the entity's state machine. If there is none, it is the value of a column named `status` or `state`.
+//! If there is no such column either, it is the event type.
 
 use maud::{Markup, html};
 use sekali_model::private::HIDDEN;
@@ -13,7 +14,7 @@ use crate::pages::components::{at, shown_status};
 enum StateItem<'p> {
     Gap(&'p GapRow),
     State {
-        /// `None` for events that were not applied and follow no state.
+        /// `None` for events that were not applied and have no item before them to join, such as right after a gap.
         name: Option<&'p str>,
         /// Oldest first, and never empty.
         events: Vec<&'p EventRow>,
@@ -44,10 +45,12 @@ fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<StateItem
         .older
         .as_ref()
         .and_then(|event| new_state(page, changes, event.seq));
+
     for event in page.history.events.iter().rev() {
         while let Some(gap) = gaps.next_if(|gap| Some(gap.to) < event.source_version) {
             items.push(StateItem::Gap(gap));
         }
+
         state = new_state(page, changes, event.seq).or(state);
         let fallback = if event.event_type == "unknown" {
             "applied"
@@ -55,6 +58,8 @@ fn items<'p>(page: &'p EntityPage, changes: &'p [ColumnChange]) -> Vec<StateItem
             event.event_type.as_str()
         };
         let reached = is_applied(event).then_some(state.unwrap_or(fallback));
+
+        // An event that was not applied, or that left the state as it was, joins the previous item.
         match items.last_mut() {
             Some(StateItem::State { name, events }) if reached.is_none() || reached == *name => {
                 events.push(event)

@@ -1,4 +1,4 @@
-//! An event's way from its first delivery, through its attempts, to each destination.
+//! An event's timeline: its first delivery, its attempts, and its message to each destination.
 
 use maud::{Markup, html};
 use sekali_model::reason::Status;
@@ -16,7 +16,7 @@ fn is_pending(status: &str) -> bool {
 
 pub(super) fn timeline(history: &EventHistory) -> Markup {
     let event = &history.event;
-    // After an applied event, its messages tell the rest.
+    // If an applied event has messages, the timeline ends with their statuses and not with the event's result.
     let ends_here = history.messages.is_empty() || event.status != Status::Processed.code();
     html! {
         ol.timeline {
@@ -37,11 +37,11 @@ pub(super) fn timeline(history: &EventHistory) -> Markup {
     }
 }
 
-/// Renders the time that it took to reach a status, or else the next attempt.
+/// Renders how long it took to reach a final status, or when the next attempt is due.
 fn timing(code: &str, next_at: Option<i64>, finished_at: Option<i64>, received_at: i64) -> Markup {
     html! {
         @match (is_pending(code), next_at, finished_at) {
-            // During an attempt, that time is the end of the lease.
+            // While an attempt runs, `next_at` is the end of its lease, so it is not shown.
             (true, Some(next), _) if code != Status::Processing.code() => { "next attempt " (due_at(next)) }
             (false, _, Some(finished)) => { (duration(finished - received_at)) " after it was received" }
             _ => {}
@@ -78,6 +78,7 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
         .iter()
         .filter(|send| send.message_seq == row.seq)
         .collect();
+
     html! {
         li id={ "message-" (row.seq) } class=(tone(&row.status)) {
             p {
@@ -90,7 +91,7 @@ fn message(history: &EventHistory, row: &MessageRow) -> Markup {
                 (counted(row.attempts, "attempt"))
                 @if let Some(code) = row.http_status { ", last answer HTTP " (code) }
             }
-            // Equal attempts in a row are one line, with the time of the last.
+            // Consecutive attempts with the same result share one line, which has the time of the last.
             @for run in sends.chunk_by(|one, next| (&one.status, &one.message) == (&next.status, &next.message)) {
                 @let send = run[run.len() - 1];
                 p.about {
@@ -117,7 +118,7 @@ fn message_status(code: &str) -> &str {
     }
 }
 
-/// Names what an attempt did. One that only wrote messages has applied nothing yet.
+/// Describes what an attempt did. An attempt that only queued messages is not called "applied".
 fn attempt_words(row: &AttemptRow) -> String {
     let decisions = row.decisions.as_array().map_or(&[][..], Vec::as_slice);
     let is_message = |decision: &serde_json::Value| {
@@ -131,7 +132,7 @@ fn attempt_words(row: &AttemptRow) -> String {
     }
 }
 
-/// Names the result of a past attempt, for which "retrying" would be wrong.
+/// Returns the label for the result of a past attempt. A failed attempt is "failed", even if its event is "retrying".
 fn attempt_result(code: &str) -> String {
     match Status::from_code(code) {
         Some(Status::Failed | Status::DeadLetter) => "failed".to_owned(),
