@@ -1,9 +1,10 @@
 //! Checks alert conditions, and emits alerts as events of the built-in source `sekali`.
 //!
-//! Each condition, such as one source having dead letters, is an entity. An alert that it began, continues or ended is
-//! the entity's next version. The version is part of the event id, so nodes that see the same condition emit only one
-//! alert, and need no state of their own. An alert is then handled like any event: it is stored, applied by the effects
-//! in `[[alerts.effect]]`, and delivered with retries.
+//! Each condition, such as one source having dead letters, is an entity. Each alert says that the condition began, continues or
+//! ended, and is the entity's next version. The version is part of the event id. So if several nodes see the same condition, their
+//! alerts are duplicates and only one is stored, and no node has to keep any state.
+//!
+//! An alert is then handled like any event: it is stored, applied by the effects in `[[alerts.effect]]`, and delivered with retries.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -78,7 +79,8 @@ type ActiveConditions = BTreeMap<(ProblemKind, String), HealthProblem>;
 /// The number and content of the latest alert, by kind and subject.
 type SentAlerts = BTreeMap<(ProblemKind, String), (i64, Option<Alert>)>;
 
-/// Those checks pause for this many times as long as the last one took, since counting a long queue is expensive.
+/// The pause after a check is at least this many times as long as the check took, up to `alerts.every`. Counting a long queue is
+/// expensive.
 const PAUSE_FACTOR: u32 = 10;
 
 /// The task that emits alerts.
@@ -95,7 +97,8 @@ impl Alerts {
     /// Checks the conditions periodically and emits alerts, until the future is dropped.
     pub(crate) async fn watch(self) {
         let every = self.settings.every.0;
-        let (mut checked_at, mut took) = (Instant::now(), Duration::ZERO);
+        let mut checked_at = Instant::now();
+        let mut took = Duration::ZERO;
         loop {
             tokio::time::sleep(
                 timings::ALERT_INTERVAL
@@ -104,9 +107,12 @@ impl Alerts {
                     .min(every),
             )
             .await;
+
+            // An active node checks after every pause, so that it alerts quickly. An idle node checks only at `alerts.every`.
             if checked_at.elapsed() < every && !self.node.is_active() {
                 continue;
             }
+
             checked_at = Instant::now();
             took = match self.check().await {
                 Ok(()) => checked_at.elapsed(),
@@ -128,6 +134,8 @@ impl Alerts {
         let sent = parse_sent(self.store.read(ReadLatest { source }).await?);
         let is_alerted = |kind, subject: &str| is_active(&sent, &(kind, subject.to_owned()));
         let health = Health::read(&self.store, &self.health, &is_alerted).await?;
+
+        // An outage may have ended before any node could store an alert about it. It counts as active for this one check.
         let unreported = health
             .facts
             .ended_outages()
@@ -136,6 +144,7 @@ impl Alerts {
             .chain(health.problems.iter().cloned())
             .map(|problem| ((problem.kind, problem.subject.clone()), problem))
             .collect();
+
         for alert in due(
             &active,
             &sent,
@@ -145,9 +154,10 @@ impl Alerts {
             if self.is_premature(&alert.data, &health).await? {
                 continue;
             }
+
             // Serializing an alert cannot fail.
             let body = Bytes::from(serde_json::to_vec(&alert).unwrap_or_default());
-            // Another node may have emitted it first.
+            // If another node has emitted the same alert first, this one is a duplicate and is not logged.
             if self.emitter.emit(&body).await?.outcome == Outcome::Accepted {
                 tracing::info!(
                     target: "sekali::alerts",
@@ -161,7 +171,9 @@ impl Alerts {
         Ok(())
     }
 
-    /// Returns whether an alert would call failures resolved before their retry has succeeded, as after a redrive.
+    /// Returns whether an alert would report failures as resolved although their retry has not succeeded yet.
+    ///
+    /// That happens after a redrive: the events or messages no longer count as failing, but still wait for their next attempt.
     async fn is_premature(&self, alert: &AlertData, health: &Health) -> Result<bool> {
         let id = alert.subject.clone();
         let is_paused = health.facts.is_paused(&id);
@@ -176,7 +188,7 @@ impl Alerts {
     }
 }
 
-/// Returns whether an outage ended after the last alert of its kind. It is then raised, and resolved by the next check.
+/// Returns whether an outage that has ended still needs an alert, because it is newer than the last alert of its kind.
 fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
     match sent.get(&(outage.kind, outage.subject.clone())) {
         Some((_, Some(last))) => {
@@ -188,7 +200,8 @@ fn is_unreported(outage: &HealthProblem, sent: &SentAlerts) -> bool {
 
 /// Returns the entity type of a kind's alerts, if it is not the kind's name.
 ///
-/// Nodes of 0.1.1 know these two kinds without checking for them, and would resolve their alerts.
+/// Nodes of 0.1.1 know the names of these two kinds, but do not check for them. They would find the conditions inactive and resolve
+/// the alerts. Under another entity type, those nodes ignore the alerts.
 fn entity_type(kind: ProblemKind) -> Option<&'static str> {
     match kind {
         ProblemKind::Stalled => Some("source_stalled"),
@@ -222,13 +235,14 @@ fn is_active(sent: &SentAlerts, key: &(ProblemKind, String)) -> bool {
 /// Returns the alerts to emit now.
 fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64) -> Vec<Alert> {
     let mut alerts = Vec::new();
-    // Resolutions go first, so that the last alert about an expired secret says that it has expired.
+    // Resolutions go first. When a secret expires, "the warning is resolved" must come before "the secret has expired".
     let is_resolved =
         |key: &&(ProblemKind, String)| is_active(sent, key) && !active.contains_key(key);
     for key in sent.keys().filter(is_resolved) {
         let nothing = HealthProblem::new(key.0, &key.1, 0, now_ms, String::new());
         alerts.push(alert(key, AlertState::Resolved, &nothing, sent, now_ms));
     }
+
     for (key, condition) in active {
         let last = sent.get(key).and_then(|(_, alert)| alert.as_ref());
         let is_too_soon = |last: &Alert, cooldown_ms: i64| {
@@ -250,10 +264,11 @@ fn due(active: &ActiveConditions, sent: &SentAlerts, now_ms: i64, again_ms: i64)
 }
 
 /// Returns whether a condition has grown since its latest alert.
-fn has_grown(kind: ProblemKind, now: &HealthProblem, then: &AlertData) -> bool {
-    now.count > then.count || (!kind.spec().time_advances && time(now.at) > then.at)
+fn has_grown(kind: ProblemKind, current: &HealthProblem, alerted: &AlertData) -> bool {
+    current.count > alerted.count || (!kind.spec().time_advances && time(current.at) > alerted.at)
 }
 
+/// Builds the next alert for a condition.
 fn alert(
     key: &(ProblemKind, String),
     state: AlertState,
@@ -261,19 +276,23 @@ fn alert(
     sent: &SentAlerts,
     now_ms: i64,
 ) -> Alert {
-    let (kind, subject) = (key.0, key.1.clone());
+    let kind = key.0;
+    let subject = key.1.clone();
     let number = sent.get(key).map_or(1, |(number, _)| number + 1);
-    let word = |value: serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+
     // Both enums serialize as strings.
-    let name = word(serde_json::json!(kind));
-    let becomes = word(serde_json::json!(state));
+    let as_text = |value: serde_json::Value| value.as_str().unwrap_or_default().to_owned();
+    let name = as_text(serde_json::json!(kind));
+    let state_name = as_text(serde_json::json!(state));
+
     let text = match (state, sent.get(key)) {
         (AlertState::Resolved, Some((_, Some(last)))) => format!("resolved: {}", last.text),
         _ => condition.text.clone(),
     };
+
     Alert {
         id: format!("{name}:{subject}:{number}"),
-        event_type: format!("{name}.{becomes}"),
+        event_type: format!("{name}.{state_name}"),
         timestamp: time(now_ms),
         text,
         detail: condition.detail.clone(),

@@ -91,7 +91,7 @@ pub(crate) struct ServerConfig {
     internal_listen: OrVariable<ListenAddress>,
     /// The URL that senders call, if it is fixed.
     public_url: Option<OrVariable<PublicUrl>>,
-    /// The proxies whose `ForwardResult` and `X-Forwarded-*` headers are trusted.
+    /// The proxies whose `Forwarded` and `X-Forwarded-*` headers are trusted.
     pub(crate) trusted_proxies: Addresses,
     /// The largest body. Defaults to 5 MiB, or to the largest body that a source's provider sends.
     pub(crate) max_body: Option<Size>,
@@ -188,9 +188,9 @@ pub struct LogConfig {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// The defaults that the file has chosen.
+    /// The edition that the file has chosen, which selects its defaults.
     pub edition: Edition,
-    /// A file with the variables that this one names and the environment lacks.
+    /// A `.env` file. It supplies the variables that the configuration refers to and the environment lacks.
     env_file: Option<PathBuf>,
     pub(crate) server: ServerConfig,
     /// The database.
@@ -265,9 +265,11 @@ impl Config {
         let folder = path.as_ref().parent().unwrap_or(Path::new(""));
         let mut config =
             Self::from_toml(text).map_err(|error| anyhow::anyhow!(explain(&error, text, &name)))?;
+
         config.file = (name, text.to_owned());
         config.digest = digest_of(text);
         config.resolver = Resolver::new(folder, config.env_file.as_deref(), &config.document());
+
         config.read_variables();
         config.check()?;
         config.apply_edition();
@@ -287,7 +289,7 @@ impl Config {
             .transpose()
     }
 
-    /// Returns whether the file had no bytes at all.
+    /// Returns whether the file has no bytes at all.
     pub(crate) fn is_empty(&self) -> bool {
         self.file.1.is_empty()
     }
@@ -316,7 +318,8 @@ impl Config {
             .unwrap_or_else(|| Arc::new(former.clone()));
         let needs_restart = reload::needs_restart(&self, &startup);
         self.startup = Some(startup);
-        // The database sessions and the listeners were opened with these values.
+
+        // These settings keep their running values, because the database sessions and the listeners were opened with them.
         self.worker.lease = former.worker.lease;
         self.server.drain = former.server.drain;
         self.tls.clone_from(&former.tls);
@@ -327,6 +330,7 @@ impl Config {
     pub fn placed(&self, error: Error) -> Error {
         match error {
             Error::Config { field, problem } => {
+                // The built-in source of alerts is configured in `[alerts]`, so its errors name that table.
                 let field = field
                     .strip_prefix(&format!("source.{ALERTS}."))
                     .filter(|_| self.alerts.is_some())
@@ -352,9 +356,11 @@ impl Config {
                 ))
                 .into());
         }
+
         if self.server.max_head.0 < 8 << 10 {
             bail!("server.max_head: must be at least 8KiB");
         }
+
         let sandbox = self.worker.filter_sandbox();
         if sandbox.timeout.is_zero() {
             bail!("worker.filter_timeout: must be greater than 0");
@@ -362,6 +368,7 @@ impl Config {
         if sandbox.memory < 128 << 20 {
             bail!("worker.filter_memory: must be at least 128MiB");
         }
+
         if self.server.max_connections == 0 {
             bail!("server.max_connections: at least one connection is needed");
         }
@@ -380,6 +387,7 @@ impl Config {
                 source.with_provider_max_body()
             })
         });
+
         sources
             .chain(self.alerts_source().transpose())
             .map(|source| source?.with_apps(|id| self.is_app(id)))
@@ -401,14 +409,14 @@ impl Config {
             .map_err(|error| self.placed(error).into())
     }
 
-    /// Builds as much of one source as it takes to send events in its provider's place.
+    /// Builds a source for sending events as its provider would. It has no forward and no API URL, so needs none of their variables.
     pub fn sender(&self, id: Option<&str>) -> anyhow::Result<Source> {
         let mut source = self.source_or_only(id)?.clone();
         source.forward = None;
         self.without_api(source)
     }
 
-    /// Builds as much of one source as it takes to call its forward.
+    /// Builds a source for calling its forward. It has no API URL, so that URL's variable need not be set.
     pub fn with_forward(&self, id: &str) -> anyhow::Result<Source> {
         self.without_api(self.source_or_only(Some(id))?.clone())
     }
@@ -430,10 +438,8 @@ impl Config {
 
     /// Finds the source that `--source` names, or the only one.
     pub fn source_or_only(&self, id: Option<&str>) -> anyhow::Result<&SourceDefinition> {
-        let (name, ids) = (
-            &self.file.0,
-            Vec::from_iter(self.source.iter().map(|source| &*source.id)).join(", "),
-        );
+        let name = &self.file.0;
+        let ids = Vec::from_iter(self.source.iter().map(|source| &*source.id)).join(", ");
         match (id, &self.source[..]) {
             (_, []) => bail!("{name} has no source"),
             (None, [only]) => Ok(only),
@@ -461,8 +467,8 @@ impl Config {
         let fields = |source: &SourceDefinition| (source.id.clone(), source.body_secrets());
         let secrets: HashMap<_, _> = self.source.iter().map(fields).collect();
         move |source, body| {
-            let own = secrets.get(source).map(Vec::as_slice);
-            let body = hide_body_secret(body, own, secrets.values().flatten());
+            let source_secrets = secrets.get(source).map(Vec::as_slice);
+            let body = hide_body_secret(body, source_secrets, secrets.values().flatten());
             without_private(&body, self.private()).into_owned()
         }
     }
@@ -476,7 +482,8 @@ impl Config {
 
     /// Returns the receiver's options.
     pub fn receiver(&self, lock: Option<Lock>) -> anyhow::Result<ReceiverOptions> {
-        let (server, keys) = (&self.server, &self.keys);
+        let server = &self.server;
+        let keys = &self.keys;
         Ok(ReceiverOptions {
             public_url: self.public_url()?,
             trusted_proxies: server.trusted_proxies.clone(),
@@ -509,7 +516,8 @@ impl Config {
 
     /// Returns the engine's limits.
     pub fn limits(&self) -> Limits {
-        let (worker, default) = (&self.worker, Limits::default());
+        let worker = &self.worker;
+        let default = Limits::default();
         Limits {
             lease: worker.lease.map_or(default.lease, Into::into),
             apply_budget: worker.apply_budget.map_or(default.apply_budget, Into::into),

@@ -1,4 +1,4 @@
-//! The publishers for brokers, files and standard output. The HTTP publisher is in the `sekali` crate.
+//! The publishers for brokers, files and standard output. The HTTP publisher is in `sekali_engine::sources::outbox`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,6 +1,13 @@
 //! This process as a node: its report, its heartbeat, and its records of outages and handlers.
 //!
-//! It outlives reloads. What it cannot write during an outage stays in memory until the database is back.
+//! **Reports.** Each `serve` process writes a report to its row in `webhook_nodes`. It sends this heartbeat every ten seconds, and
+//! within a second if the report changes. `sekali_status::health` checks the reports of all nodes for problems.
+//!
+//! **Reloads.** `sekali reload` uses the same rows. It writes a request number there, which the node reads with its next heartbeat.
+//! The node answers in its report, as `run::reload` describes. The [`LocalNode`] itself outlives reloads.
+//!
+//! **Outages.** While the database is down, the node cannot record that it refuses deliveries. What it cannot write stays in memory
+//! until the database is back. These records are evidence for people, and no event depends on them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,22 +31,22 @@ use tokio::sync::watch;
 
 use crate::role::Role;
 
-/// How often the node looks for something new to report.
+/// How often the node checks whether it has something new to report.
 const TICK: Duration = Duration::from_secs(1);
 /// How long a node counts as active after traffic or a change.
 const ACTIVE_FOR: Duration = Duration::from_secs(60);
 
-/// An offset that differs less from the reported one is not news, and causes no heartbeat.
+/// A sender's clock offset is reported again only if it changes by more than this. Each change causes a heartbeat.
 const SAME_OFFSET_SECONDS: u64 = 5;
 
 const NO_ANSWER: &str = "the database did not answer in time";
 
-/// This process.
+/// This process, as a node of the cluster.
 pub(crate) struct LocalNode {
     report: watch::Sender<NodeReport>,
     /// The number of the latest `sekali reload`.
     reload_request: watch::Sender<i64>,
-    /// Whether the next tick sends a heartbeat, although nothing is new.
+    /// Whether the next tick sends a heartbeat even if the report has not changed.
     is_heartbeat_wanted: AtomicBool,
     has_traffic: AtomicBool,
     active_at: Mutex<Instant>,
@@ -47,12 +54,14 @@ pub(crate) struct LocalNode {
     handlers: HandlerLog,
 }
 
-/// The outages that the database does not know yet.
+/// The outages that are still going on, or that are not recorded in the database yet.
 #[derive(Default)]
 struct UnrecordedOutages {
-    /// The sources whose senders do not retry.
+    /// The sources whose senders do not retry, so that a refused delivery is lost.
     at_risk: HashSet<String>,
+    /// The lost deliveries, by source.
     lost: BTreeMap<String, Outage>,
+    /// The period in which the node could not write to the database.
     store: Option<Outage>,
 }
 
@@ -68,7 +77,7 @@ fn outage(kind: OutageKind, subject: &str, now_ms: i64) -> Outage {
 }
 
 impl UnrecordedOutages {
-    /// Begins or extends the failure to store.
+    /// Notes a failed write, which begins or extends the outage of the database. Without a `cause`, the previous one is kept.
     fn store_failed(&mut self, cause: Option<String>) -> &mut Outage {
         let now_ms = Clock::System.now_ms();
         let failure = self
@@ -79,6 +88,7 @@ impl UnrecordedOutages {
         failure
     }
 
+    /// Counts a delivery that was answered 503.
     fn refused(&mut self, source: &str, reason: Option<Reason>) {
         if reason == Some(Reason::StoreUnavailable) {
             self.store_failed(None).refused += 1;
@@ -87,14 +97,15 @@ impl UnrecordedOutages {
             let now_ms = Clock::System.now_ms();
             let lost = self.lost.entry(source.to_owned());
             let lost = lost.or_insert_with(|| outage(OutageKind::DeliveriesLost, source, now_ms));
-            (lost.last_at, lost.refused) = (now_ms, lost.refused + 1);
+            lost.last_at = now_ms;
+            lost.refused += 1;
             lost.cause = reason.map(|reason| reason.code().to_owned());
         }
     }
 }
 
 impl LocalNode {
-    /// Creates the node that listens at a port.
+    /// Creates the node. Its name consists of the host name and `port`.
     pub(crate) fn new(role: Role, port: u16) -> Self {
         let report = NodeReport {
             id: format!("{:016x}", fastrand::u64(..)),
@@ -119,17 +130,17 @@ impl LocalNode {
         }
     }
 
-    /// Returns a view of its current report.
+    /// Returns a receiver that always has the node's current report.
     pub(crate) fn report(&self) -> watch::Receiver<NodeReport> {
         self.report.subscribe()
     }
 
-    /// Returns a view of the number of the latest `sekali reload`.
+    /// Returns a receiver that always has the number of the latest `sekali reload` request.
     pub(crate) fn reload_requests(&self) -> watch::Receiver<i64> {
         self.reload_request.subscribe()
     }
 
-    /// Sets what it reports about its configuration.
+    /// Sets what the node reports about its configuration.
     pub(crate) fn set_config(&self, config: NodeConfig) {
         self.report.send_modify(|report| report.config = config);
     }
@@ -139,12 +150,12 @@ impl LocalNode {
         self.unrecorded().at_risk = sources;
     }
 
-    /// Looks for a reload request at the next tick, instead of at the next heartbeat.
+    /// Makes the next tick send a heartbeat, so that a reload request is seen without waiting for the regular heartbeat.
     pub(crate) fn expect_reload_request(&self) {
         self.is_heartbeat_wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns whether it has lately had traffic, or something new to report.
+    /// Returns whether the node had traffic, or a change in its report, within [`ACTIVE_FOR`].
     pub(crate) fn is_active(&self) -> bool {
         lock(&self.active_at).elapsed() < ACTIVE_FOR
     }
@@ -164,7 +175,7 @@ impl LocalNode {
         }
     }
 
-    /// Keeps reporting, until the future is dropped.
+    /// Sends heartbeats, and records outages and handler runs, until the future is dropped.
     pub(crate) async fn run(&self, store: &Store) {
         tokio::join!(
             self.keep_reporting(store),
@@ -172,7 +183,9 @@ impl LocalNode {
         );
     }
 
-    /// This has its own loop, so that a failure here is not taken for one that refuses deliveries.
+    /// Periodically records what handlers have done.
+    ///
+    /// This is separate from [`Self::keep_reporting`], so that a failure here does not count as an outage that refuses deliveries.
     async fn keep_recording_handlers(&self, store: &Store) {
         loop {
             tokio::time::sleep(timings::RECORD_HANDLERS.get()).await;
@@ -188,14 +201,18 @@ impl LocalNode {
     }
 
     async fn keep_reporting(&self, store: &Store) {
-        let (mut sent, mut sent_at) = (self.report.borrow().clone(), Instant::now());
+        let mut sent = self.report.borrow().clone();
+        let mut sent_at = Instant::now();
         loop {
             tokio::time::sleep(TICK).await;
             self.publish_failure();
+
             let report = self.report.borrow().clone();
             if self.has_traffic.swap(false, Ordering::Relaxed) || report != sent {
                 *lock(&self.active_at) = Instant::now();
             }
+
+            // During an outage every tick sends a heartbeat, so that the node soon notices when the database is back.
             let is_wanted = self.is_heartbeat_wanted.swap(false, Ordering::Relaxed)
                 || report.store_failure.is_some();
             let mut written = Ok(());
@@ -203,16 +220,21 @@ impl LocalNode {
                 || report != sent
                 || sent_at.elapsed() + TICK / 2 >= timings::HEARTBEAT.get()
             {
-                (sent, sent_at) = (report, Instant::now());
+                sent = report;
+                sent_at = Instant::now();
                 written = if_granted(self.try_heartbeat(store).await).map(drop);
             }
             if written.is_ok() {
                 written = within_timeout(self.record_outages(store, false)).await;
             }
-            // SQLite's one writer may be busy with a slow effect. If deliveries fail, they say so themselves.
+
+            // On SQLite, a timeout may only mean that the single writer is busy with a slow effect, which is not an outage. If
+            // deliveries really fail, the observer's methods record that.
             let is_only_slow = store.is_alone()
                 && matches!(written, Err(Error::Unreachable { .. } | Error::Busy { .. }));
-            if let (Err(error), false) = (written, is_only_slow) {
+            if let Err(error) = written
+                && !is_only_slow
+            {
                 let error = chain(&error);
                 tracing::warn!(
                     target: "sekali::node",
@@ -225,7 +247,7 @@ impl LocalNode {
         }
     }
 
-    /// Records what is still in memory, and that the node has stopped.
+    /// Records the outages and handler runs that are still in memory, and that the node has stopped.
     pub(crate) async fn leave(&self, store: &Store) {
         let left = async {
             self.record_outages(store, true).await?;
@@ -241,9 +263,12 @@ impl LocalNode {
                 "could not record the shutdown"
             );
         }
+
+        // If lost deliveries could not be recorded, the log is the last place to report them.
         self.unrecorded().lost.values().for_each(log_unrecorded);
     }
 
+    /// Writes the report, and reads the number of the latest reload request.
     async fn try_heartbeat(&self, store: &Store) -> Result<()> {
         let (report, known) = (self.report.borrow().clone(), *self.reload_request.borrow());
         let request = within_timeout(send_heartbeat(store, &report, known)).await?;
@@ -252,6 +277,7 @@ impl LocalNode {
         Ok(())
     }
 
+    /// Copies the current outage of the database into the report, or clears it there.
     fn publish_failure(&self) {
         let failure = self.unrecorded().store.as_ref().map(|outage| StoreFailure {
             since: outage.first_at,
@@ -262,7 +288,7 @@ impl LocalNode {
             .send_modify(|report| report.store_failure = failure);
     }
 
-    /// Records the lost deliveries, and the failure to store if it is over or the node stops.
+    /// Records the lost deliveries. Also records the outage of the database, once it is over or the node stops.
     async fn record_outages(&self, store: &Store, is_stopping: bool) -> Result<()> {
         let node_id = self.report.borrow().id.clone();
         let record = async |outage: &Outage| {
@@ -275,29 +301,41 @@ impl LocalNode {
         let is_calm = |outage: &Outage| {
             is_stopping || Clock::System.now_ms() - outage.last_at >= timings::CALM_AFTER.ms()
         };
+
         let all_lost: Vec<Outage> = self.unrecorded().lost.values().cloned().collect();
         for lost in all_lost {
             let is_recorded = record(&lost).await?.is_some();
-            // Until it is calm, later refusals are added to the same row.
-            let is_done = |_: &String, now: &mut Outage| {
-                now.subject == lost.subject && now.refused == lost.refused && is_calm(now)
+
+            // The entry stays in memory until the refusals have stopped, so that later ones are added to the same row. It also
+            // stays if a delivery was refused during the write above.
+            let is_done = |_: &String, current: &mut Outage| {
+                current.subject == lost.subject
+                    && current.refused == lost.refused
+                    && is_calm(current)
             };
             if self.unrecorded().lost.extract_if(.., is_done).count() > 0 && !is_recorded {
                 log_unrecorded(&lost);
             }
         }
+
+        // The outage is over once nothing has failed for a while and a probe succeeds. A heartbeat does not prove that
+        // deliveries can be stored, because a heartbeat needs no free disk space and uses different privileges.
         let Some(failure) = self.unrecorded().store.clone().filter(is_calm) else {
             return Ok(());
         };
         if !is_stopping {
             probe(store, &node_id).await?;
         }
+
+        // A short outage that refused no delivery is not worth a record.
         if failure.refused > 0 || failure.last_at - failure.first_at >= timings::MIN_OUTAGE.ms() {
             record(&failure).await?;
         }
+
+        // If another write has failed in the meantime, the outage goes on.
         self.unrecorded()
             .store
-            .take_if(|now| now.last_at == failure.last_at);
+            .take_if(|current| current.last_at == failure.last_at);
         Ok(())
     }
 
@@ -308,14 +346,14 @@ impl LocalNode {
     fn note_clock_offset(&self, source: &str, seconds: i64) {
         self.report.send_if_modified(|report| {
             let known = report.clock_offsets.get(source);
-            let is_news =
+            let has_changed =
                 known.is_none_or(|known| known.seconds.abs_diff(seconds) > SAME_OFFSET_SECONDS);
-            if is_news {
+            if has_changed {
                 let at = Clock::System.now_ms();
                 let offset = ClockOffset { seconds, at };
                 report.clock_offsets.insert(source.to_owned(), offset);
             }
-            is_news
+            has_changed
         });
     }
 
@@ -355,7 +393,9 @@ impl Observer for LocalNode {
     }
 }
 
-/// Probes the store, unless the role may not report. A missing privilege on the inbox is then not seen either.
+/// Fails if deliveries still cannot be stored.
+///
+/// The probe is skipped if the database role may not read the nodes' reports. A missing privilege on the inbox then goes unnoticed too.
 async fn probe(store: &Store, node_id: &str) -> Result<()> {
     if if_granted(store.read(sekali_status::nodes::ReadNodes).await)?.is_some() {
         probe_store(store, node_id).await?;
@@ -363,7 +403,7 @@ async fn probe(store: &Store, node_id: &str) -> Result<()> {
     Ok(())
 }
 
-/// Limits work that may wait for SQLite's writer or for a connection.
+/// Adds a timeout to work that may wait for SQLite's writer or for a connection.
 async fn within_timeout<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let no_answer = |_| Error::Unreachable {
         problem: NO_ANSWER.to_owned(),

@@ -69,7 +69,8 @@ impl Listeners {
     /// failure to bind is an error.
     pub async fn in_use(config: &Config) -> anyhow::Result<Vec<SocketAddr>> {
         let always = [config.internal_listen()?, config.listen()?];
-        let (mut in_use, mut held) = (Vec::new(), Vec::<(SocketAddr, TcpListener)>::new());
+        let mut in_use = Vec::new();
+        let mut held = Vec::<(SocketAddr, TcpListener)>::new();
         for address in config.admin_listen()?.into_iter().chain(always) {
             // The sockets stay open, to detect two listeners configured with the same address.
             let is_ours = held.iter().any(|(other, _)| other.port() == address.port());
@@ -109,13 +110,15 @@ impl Listeners {
 
 /// Opens the store for a command. Does not create a missing database.
 pub async fn open_store(config: &Config) -> anyhow::Result<Store> {
-    // First, because an interrupted restore explains a missing file.
+    // This comes before the check for the file, because its error about an interrupted restore explains a missing file better.
     let settings = config.store_settings(StoreSettings::beside)?;
     if let Database::Sqlite(path) = &settings.database
         && !path.exists()
     {
-        let (what, name) = ("database", path.display().to_string());
-        let missing = anyhow::Error::new(Error::NotFound { what, name });
+        let missing = anyhow::Error::new(Error::NotFound {
+            what: "database",
+            name: path.display().to_string(),
+        });
         return Err(
             missing.context("run `sekali serve` or `sekali migrate` to create the database")
         );
@@ -137,7 +140,7 @@ pub async fn migrate_store(config: &Config, exclusive: bool) -> anyhow::Result<S
     migrate_store_with(config, settings).await
 }
 
-/// Does the same with settings that the caller has adjusted.
+/// Like [`migrate_store`], with settings that the caller has adjusted.
 pub async fn migrate_store_with(
     config: &Config,
     mut settings: StoreSettings,
@@ -158,7 +161,9 @@ pub async fn migrate_store_with(
     Ok(store)
 }
 
-/// Opens the store, and says so if that has migrated it. A rollback to an earlier release would otherwise be undone in silence.
+/// Opens the store, and reports it if that has migrated the schema.
+///
+/// Otherwise, an operator who has rolled back to an earlier release would not notice that the rollback was undone.
 async fn open(settings: StoreSettings) -> anyhow::Result<Store> {
     let is_serving = settings.exclusive;
     let store = Store::open(settings).await?;
@@ -195,17 +200,19 @@ pub async fn run(
     role: Role,
     store: Store,
     listeners: Listeners,
-    orders: Signals<impl Future<Output = ()>>,
+    signals: Signals<impl Future<Output = ()>>,
 ) -> anyhow::Result<()> {
     let tls = config.tls()?.map(Arc::new);
     let process = ProcessState::new(&config, role, store, LocalNode::new(role, listeners.port()))?;
     let [public, internal, admin] = process.routes.clone();
     let mut serving = RunningServices::start(&process, &config, config.sources()?).await?;
-    let Signals { stop, reload } = orders;
+    let Signals { stop, reload } = signals;
     let mut reloader = Reloader::new(reload, config.clone(), &process).await;
     process.node.join(&process.store).await;
-    let (close, closing) = watch::channel(false);
-    let (end, ended) = watch::channel(false);
+
+    // There are two stop signals, because metrics and the console stay available until the public listener has drained.
+    let (stop_public, public_stopping) = watch::channel(false);
+    let (stop_internal, internal_stopping) = watch::channel(false);
     let limits = ConnectionLimits::of_process(config.server.max_connections);
     let supervisor = process.store.supervisor();
     serving.announce(listeners.addresses(), role);
@@ -219,17 +226,30 @@ pub async fn run(
         };
         socket.map(|socket| tokio::spawn(listener.serve(socket, stop)))
     };
-    let inside = [
+    let internal_listeners = [
         listen(
             listeners.internal,
             internal,
             None,
             limits.internal,
-            ended.clone(),
+            internal_stopping.clone(),
         ),
-        listen(listeners.admin, admin, tls.clone(), limits.internal, ended),
+        listen(
+            listeners.admin,
+            admin,
+            tls.clone(),
+            limits.internal,
+            internal_stopping,
+        ),
     ];
-    let public = listen(listeners.public, public, tls, limits.public, closing);
+    let public = listen(
+        listeners.public,
+        public,
+        tls,
+        limits.public,
+        public_stopping,
+    );
+
     let floods = tokio::spawn(
         supervisor
             .clone()
@@ -245,14 +265,17 @@ pub async fn run(
         (process.node.clone(), process.store.clone()),
         async |(node, store)| node.run(&store).await,
     );
+
+    // Serve until the stop signal. After each reload, the previous engine finishes its work in the background.
     tokio::pin!(stop);
-    let mut former = JoinSet::new();
+    let mut stopping_engines = JoinSet::new();
     loop {
         tokio::select! {
             () = &mut stop => break,
-            ending = reloader.next_change(&process, &mut serving) => drop(former.spawn(ending)),
+            ending = reloader.next_change(&process, &mut serving) => drop(stopping_engines.spawn(ending)),
         }
     }
+
     tracing::info!(
         target: "sekali::run",
         event = "server.stopping",
@@ -260,22 +283,25 @@ pub async fn run(
     );
     serving.refuse();
     tokio::time::sleep(GRACE).await;
-    let _ = close.send(true);
+    let _ = stop_public.send(true);
     if let Some(public) = public {
-        // It ends within `server.drain`.
+        // This needs no timeout, because the listener ends within `server.drain`.
         let _ = public.await;
     }
-    let _ = end.send(true);
-    for listener in inside.into_iter().flatten() {
+    let _ = stop_internal.send(true);
+    for listener in internal_listeners.into_iter().flatten() {
         let _ = tokio::time::timeout(Duration::from_secs(1), listener).await;
     }
+
     sampling.abort();
     floods.abort();
     telemetry::report_suppressed();
+
     // The routers hold the receiver, and the engine waits for it to be dropped.
     process.routes.iter().for_each(Routes::clear);
-    former.spawn(serving.end());
-    former.join_all().await;
+    stopping_engines.spawn(serving.end());
+    stopping_engines.join_all().await;
+
     heartbeat.abort();
     process.end().await;
     Ok(())

@@ -59,7 +59,8 @@ impl Tls {
             if modified != current.modified && !has_pipe {
                 match read(&self.certificate, &self.key) {
                     Ok(acceptor) => {
-                        (current.acceptor, current.modified) = (acceptor, modified);
+                        current.acceptor = acceptor;
+                        current.modified = modified;
                         tracing::info!(target: "sekali::http::tls", event = "tls.reloaded", "TLS certificate reloaded");
                     }
                     // Only one of the files may have been replaced so far. The next check tries again.

@@ -15,7 +15,9 @@ pub struct CheckConfig {
 }
 
 impl CheckConfig {
-    /// A guess is never accepted, because that would also hide the guesses of the next `init --add`.
+    /// Returns whether the user has accepted a warning.
+    ///
+    /// A warning about a guess is never accepted, because that would also hide the guesses of the next `init --add`.
     pub fn accepts(&self, warning: &Warning) -> bool {
         warning.code != WarningCode::Guess
             && self

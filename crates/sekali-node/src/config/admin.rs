@@ -11,7 +11,7 @@ use super::{Config, ListenAddress, OrVariable};
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct AdminConfig {
-    /// The address that serves them. It must not be public.
+    /// The address of the console and the API. It must not be public.
     pub(super) listen: OrVariable<ListenAddress>,
     /// Whether a proxy serves the console over HTTPS. If so, cookies are marked `Secure`.
     pub(crate) https: bool,

@@ -44,7 +44,7 @@ impl Default for AlertsConfig {
 }
 
 impl Config {
-    /// Returns what counts as a problem. Without `[alerts]`, the default thresholds apply.
+    /// Returns the settings of the health check. Without `[alerts]`, the default thresholds apply.
     pub fn health(&self) -> HealthSettings {
         let alerts = self.alerts.clone().unwrap_or_default();
         // `status` may run without the variable of a forward's URL, and must still see the source's effects.
@@ -72,6 +72,7 @@ impl Config {
         let Some(alerts) = &self.alerts else {
             return Ok(None);
         };
+
         for (name, span) in [("every", alerts.every), ("again", alerts.again)] {
             if span.0 < Duration::from_secs(1) {
                 return Err(Error::config(
@@ -80,10 +81,11 @@ impl Config {
                 ));
             }
         }
+
         let config = json!({
             "id": ALERTS,
             "unsigned": true,
-            // Two nodes that emit the same alert may have different times and counts.
+            // Two nodes that emit the same alert may have different times and counts. That must count as a duplicate, not a variant.
             "volatile": ["/timestamp", "/text", "/detail", "/data"],
             "map": {
                 "event_id": "/id",
@@ -96,7 +98,9 @@ impl Config {
         });
         let mut config = serde_json::from_value::<SourceDefinition>(config)
             .map_err(|error| Error::config("alerts", error.to_string()))?;
-        (config.effect, config.edition) = (alerts.effect.clone(), Some(self.edition));
+        config.effect = alerts.effect.clone();
+        config.edition = Some(self.edition);
+
         let no_secret = |_: &str| Err("alerts have no secrets".to_owned());
         Ok(Some(Source::from_definition(config, &no_secret)?.inside()))
     }

@@ -30,6 +30,7 @@ impl Config {
                 .map(|(id, _)| id.to_owned())
                 .collect(),
         });
+
         let forwards = self
             .source
             .iter()
@@ -40,6 +41,7 @@ impl Config {
                 id: ApplicationId::of_forward(&source.id),
                 sources: vec![source.id.clone()],
             });
+
         destinations.chain(forwards).collect()
     }
 
@@ -49,8 +51,8 @@ impl Config {
         application: ConfiguredApplication,
         sources: &Sources,
     ) -> anyhow::Result<AppClient> {
-        let (id, forwarder): (_, Arc<dyn Forwarder>) =
-            (&application.id, Arc::new(Applications::new()?));
+        let id = &application.id;
+        let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let (handlers, destination) = match &id.forward_of {
             Some(source) => (
                 sources
@@ -67,6 +69,7 @@ impl Config {
                 )
             }
         };
+
         Ok(AppClient {
             handlers: handlers.with_context(|| format!("{id} does not call handlers"))?,
             application,

@@ -17,7 +17,7 @@ pub struct ConfigArgs {
 }
 
 impl ConfigArgs {
-    /// Loads the configuration, and says once which variables came from its `env_file`.
+    /// Loads the configuration, and prints once which variables came from its `env_file`.
     pub fn load(&self) -> anyhow::Result<Config> {
         self.load_quietly().inspect(note_env_file)
     }
@@ -53,7 +53,7 @@ impl ConfigArgs {
     }
 }
 
-/// Says on standard error which variables came from `env_file`, once for each process.
+/// Prints to standard error which variables came from `env_file`, once for each process.
 pub fn note_env_file(config: &Config) {
     static NOTED: Once = Once::new();
     if let Some(note) = config.resolver.note() {

@@ -57,7 +57,7 @@ pub struct DestinationConfig {
     on_dead: OnDead,
     #[serde(default)]
     retry: RetryConfig,
-    // The keys of some kinds only. The types in `target` document them.
+    // Only some kinds of destination have the keys below. The types in `target` document them.
     url: Option<String>,
     secret: Option<String>,
     concurrency: Option<usize>,
@@ -80,7 +80,7 @@ impl DestinationConfig {
         self.target().ok()?.address(&config.resolver)
     }
 
-    /// Fails if its fixed headers cannot be read.
+    /// Fails if the values of the destination's `headers` cannot be read.
     pub fn check_headers(&self, config: &Config) -> Result<()> {
         if let Ok(DestinationTarget::App(http) | DestinationTarget::Http(http)) = self.target() {
             http.headers(&config.resolver)
@@ -89,7 +89,7 @@ impl DestinationConfig {
         Ok(())
     }
 
-    /// Returns whether it sends headers over HTTP, and does not say how to encode them.
+    /// Returns whether this is an HTTP destination without `header_encoding`.
     pub(super) fn lacks_header_encoding(&self) -> bool {
         matches!(self.target(), Ok(DestinationTarget::Http(http)) if http.header_encoding.is_none())
     }
@@ -101,7 +101,7 @@ impl DestinationConfig {
         }
     }
 
-    /// Lets the kind take its keys, and refuses those that are left.
+    /// Returns the settings of the destination's kind. Fails if a key is set that this kind does not have.
     fn target(&self) -> Result<DestinationTarget, InvalidKey> {
         let mut rest = self.clone();
         let target = DestinationTarget::take(self.kind, &mut rest);
@@ -114,7 +114,7 @@ impl DestinationConfig {
         }
     }
 
-    /// Names the first key that is set and that only some kinds have.
+    /// Returns the name of the first key that is set, among those that only some kinds have.
     fn first_kind_key(&self) -> Option<&'static str> {
         // No `..`, so that a new key cannot be forgotten here.
         let Self {
@@ -138,6 +138,7 @@ impl DestinationConfig {
             allow_private,
             path,
         } = self;
+
         let keys = [
             ("url", url.is_some()),
             ("secret", secret.is_some()),
@@ -179,6 +180,7 @@ impl DestinationConfig {
                 "\"block\" requires order = \"entity\"",
             ));
         }
+
         let defaults = target.destination(&self.id, &config.resolver, forwarder)?;
         let retry = &self.retry;
         Ok(Destination {
@@ -220,7 +222,7 @@ impl Config {
             .any(|to| to.id == id && matches!(to.kind, DestinationKind::App))
     }
 
-    /// Returns whether a destination answers each message after it has worked on it, unlike a broker or a file.
+    /// Returns whether a destination answers a message only after processing it, unlike a broker or a file.
     pub fn is_called(&self, id: &str) -> bool {
         self.destination.iter().any(|to| {
             to.id == id && matches!(to.kind, DestinationKind::App | DestinationKind::Http)
@@ -238,7 +240,8 @@ impl Config {
             what: "destination",
             name: id.to_owned(),
         })?;
-        // With this key, it would make a client of its own.
+
+        // `ca_file` is removed, because a destination with that key would create its own client and ignore the caller's.
         let ca_file = to.ca_file.take().map(|path| self.resolver.path(path));
         to.build(self, &client(ca_file))
             .map_err(|invalid| to.error(invalid))
@@ -277,18 +280,21 @@ impl Config {
     pub fn destinations(&self, forwarder: &Arc<dyn Forwarder>) -> anyhow::Result<Vec<Destination>> {
         for (index, destination) in self.destination.iter().enumerate() {
             let id = &destination.id;
-            let is_known = self.destination[..index]
+            let is_duplicate = self.destination[..index]
                 .iter()
                 .any(|other| other.id == *id);
-            let problem = match id.len() {
-                _ if is_known => format!("{id} is used twice"),
-                1..=255 => continue,
-                _ => "must be 1 to 255 bytes long".to_owned(),
+            let problem = if is_duplicate {
+                format!("{id} is used twice")
+            } else if !(1..=255).contains(&id.len()) {
+                "must be 1 to 255 bytes long".to_owned()
+            } else {
+                continue;
             };
             return Err(self
                 .placed(destination.error(InvalidKey::new("id", problem)))
                 .into());
         }
+
         self.destination
             .iter()
             .map(|destination| {

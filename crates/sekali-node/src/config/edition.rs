@@ -10,7 +10,7 @@ use sekali_verify::Preset;
 use super::Config;
 
 impl Config {
-    /// Fills in the defaults of the file's edition, so that nothing else has to know of it.
+    /// Fills in the defaults of the file's edition, so that the code that reads a setting does not depend on the edition.
     pub(super) fn apply_edition(&mut self) {
         if self.edition < Edition::Second {
             return;
@@ -30,21 +30,24 @@ impl Config {
         if self.edition >= edition {
             return Vec::new();
         }
+
         let mut changes = Vec::new();
         if self.metrics.negative_buckets.is_none() {
             changes.push("the histogram of timestamp drift loses its buckets below zero; negative_buckets = true under [metrics] keeps them".to_owned());
         }
+
         for source in sources.iter() {
             let definition = self
                 .source
                 .iter()
                 .find(|definition| *definition.id == *source.id);
-            let own = definition
+            let of_source = definition
                 .into_iter()
                 .flat_map(source_changes)
                 .chain(effect_changes(source));
-            changes.extend(own.map(|change| format!("source {}: {change}", source.id)));
+            changes.extend(of_source.map(|change| format!("source {}: {change}", source.id)));
         }
+
         for destination in self
             .destination
             .iter()
@@ -52,6 +55,7 @@ impl Config {
         {
             changes.push(format!("destination {}: {PERCENT}", destination.id));
         }
+
         changes.extend(sources.risks().into_iter().filter_map(|risk| {
             let keeps = match risk.code {
                 WarningCode::ImplicitOrder => "order = \"none\" keeps today's behaviour",
@@ -82,15 +86,16 @@ fn source_changes(source: &SourceDefinition) -> Vec<String> {
             "its preset gets revision 3{what}; revision = 1 keeps today's"
         ));
     }
+
     let Some(forward) = &source.forward else {
         return changes;
     };
-    let mut then = forward.clone();
-    then.apply_second_edition();
+    let mut upgraded = forward.clone();
+    upgraded.apply_second_edition();
     if forward.final_statuses.is_none() {
         changes.push("every 4xx answer of the application is retried; list those that stay permanent in forward.final, such as final = [400, 422]".to_owned());
     }
-    if then.idempotency_key != forward.idempotency_key {
+    if upgraded.idempotency_key != forward.idempotency_key {
         changes.push("new events get a scoped Idempotency-Key; forward.idempotency_key = \"event_id\" keeps today's".to_owned());
     }
     if forward.header_encoding.is_none() {
@@ -110,6 +115,7 @@ fn effect_changes(source: &Source) -> Vec<String> {
         changes.push("an upsert or update that violates a unique index waits before it becomes a dead letter; no key keeps today's behaviour".to_owned());
         changes.push("on SQLite, a datetime column gets a Unix time as text; unix_time = \"number\" on the column keeps the number".to_owned());
     }
+
     if source
         .effects
         .iter()
@@ -117,6 +123,7 @@ fn effect_changes(source: &Source) -> Vec<String> {
     {
         changes.push("the ids of new messages are derived from their events, so stop all nodes of 0.1.1 first; no key keeps today's behaviour".to_owned());
     }
+
     for effect in source
         .effects
         .iter()

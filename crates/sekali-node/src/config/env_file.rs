@@ -1,7 +1,7 @@
 //! Parses a `.env` file.
 //!
 //! The file often belongs to an application too, so a line that cannot be read is an error only for its own variable. No
-//! error quotes a value. `dotenvy` does neither, and silently drops the `$word` in a password.
+//! error quotes a value. The `dotenvy` crate is not used, because it guarantees neither, and silently drops the `$word` in a password.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -69,7 +69,10 @@ fn value(text: &str) -> Result<(String, &str), &'static str> {
     Ok((value, next))
 }
 
-/// A `$` within a password is meant as it is. `$OTHER` alone is not, and would be a secret that anyone can guess.
+/// Returns whether a value looks as if its author expects shell expansion.
+///
+/// A `$` within a password is literal. But a value of only `$OTHER` is meant as a reference. Taken literally, it would be a secret
+/// that anyone can guess.
 fn needs_expansion(value: &str) -> bool {
     let is_name = |name: &str| {
         name.bytes()
@@ -106,7 +109,7 @@ fn split_line(text: &str) -> (&str, &str) {
     text.split_once('\n').unwrap_or((text, ""))
 }
 
-/// Cuts a line at a `#` that follows whitespace. Any other may be part of a password.
+/// Cuts a line at a `#` that follows whitespace. Any other `#` may be part of a password.
 fn without_comment(line: &str) -> &str {
     let start = [" #", "\t#"]
         .iter()

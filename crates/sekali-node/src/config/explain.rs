@@ -2,7 +2,7 @@
 
 use sekali_model::text::spelling::nearest_within;
 
-/// Describes a character that comes with text from a web page or a word processor.
+/// Describes a character and its fix, if it is one that is typically pasted from a web page or a word processor.
 pub(super) fn pasted(character: char) -> Option<&'static str> {
     match character {
         '“' | '”' | '„' | '‘' | '’' | '‚' | '«' | '»' => {
@@ -47,10 +47,9 @@ fn plural_table(text: &str) -> Option<(usize, String)> {
 /// Returns advice on writing what the parser expected. `line` is the faulty line of the file.
 fn remedy(message: &str, line: &str) -> String {
     let (key, value) = line.split_once('=').unwrap_or_default();
-    let (key, value) = (
-        key.trim(),
-        value.split('#').next().unwrap_or_default().trim(),
-    );
+    let key = key.trim();
+    let value = value.split('#').next().unwrap_or_default().trim();
+
     if message.starts_with("invalid type: map, expected a sequence") {
         "; write its name in two brackets, as in [[source]] and [[source.effect]]".to_owned()
     } else if message.ends_with("expected a sequence") {
@@ -81,16 +80,18 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
     if let Some((line, problem)) = plural_table(text) {
         return format!("{name}:{line}: {problem}");
     }
-    let line = error
+
+    let line_number = error
         .span()
         .map(|span| text[..span.start.min(text.len())].matches('\n').count() + 1);
-    let location = line.map_or_else(|| name.to_owned(), |line| format!("{name}:{line}"));
-    let line = line
-        .and_then(|line| text.lines().nth(line - 1))
+    let location = line_number.map_or_else(|| name.to_owned(), |number| format!("{name}:{number}"));
+    let line = line_number
+        .and_then(|number| text.lines().nth(number - 1))
         .unwrap_or_default();
     if let Some(problem) = pasting_mistake(line) {
         return format!("{location}: {problem}");
     }
+
     let message = error.message();
     // The parser would quote the value, which may be a whole header with its token.
     if line.contains("headers") && message.ends_with("expected a map") {
@@ -98,6 +99,8 @@ pub(super) fn explain(error: &toml::de::Error, text: &str, name: &str) -> String
             "{location}: expected a table, as in headers = {{ Authorization = \"env:NAME\" }}"
         );
     }
+
+    // serde puts the unknown name in backticks, and then each name that it expected.
     let words: Vec<&str> = message.split('`').skip(1).step_by(2).collect();
     match words.split_first() {
         Some((&"env_file", _)) if message.starts_with("unknown field") => {

@@ -1,6 +1,7 @@
-//! The marks by which `init` says that a setting is a guess.
+//! Finds the marks with which `sekali init` flags a setting as a guess.
 //!
-//! A mark is a comment on a line of its own. So it changes nothing about its effect, and nodes of earlier releases can read the file.
+//! A mark is a comment on a separate line. So it does not change the effect that it is in, and nodes of earlier releases can read
+//! the file.
 
 use std::ops::Range;
 
@@ -27,11 +28,13 @@ impl Config {
         (1..).zip(text.lines()).filter_map(guess).collect()
     }
 
-    /// Returns the numbers of the lines from a source to the next one.
+    /// Returns the line numbers from the start of a source to the start of the next source.
     fn lines_of_source(&self, id: &str) -> Range<usize> {
         let from_here = self.source.iter().skip_while(|source| source.id != id);
         let mut starts =
             from_here.map(|source| line_of(&self.file.1, &format!("source.{}", source.id)));
-        starts.next().flatten().unwrap_or(0)..starts.next().flatten().unwrap_or(usize::MAX)
+        let first = starts.next().flatten().unwrap_or(0);
+        let end = starts.next().flatten().unwrap_or(usize::MAX);
+        first..end
     }
 }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::Config;
 
-/// An address as it is written. Hosting platforms name only a port.
+/// An address as it is written in the file. It may be a bare port, because that is all that hosting platforms provide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListenAddress {
     Port(u16),
@@ -43,19 +43,19 @@ impl FromStr for ListenAddress {
 }
 
 impl Config {
-    /// Returns the address that receives webhooks. A bare port is open to all, since a platform's proxy is on another host.
+    /// Returns the address that receives webhooks. A bare port listens on all interfaces, since a platform's proxy is on another host.
     pub fn listen(&self) -> anyhow::Result<SocketAddr> {
         let listen = self.value("server.listen", &self.server.listen)?;
         Ok(listen.or_on(Ipv4Addr::UNSPECIFIED))
     }
 
-    /// Returns the address that serves metrics. A bare port stays private.
+    /// Returns the address that serves metrics. A bare port listens only on localhost.
     pub(crate) fn internal_listen(&self) -> anyhow::Result<SocketAddr> {
         let listen = self.value("server.internal_listen", &self.server.internal_listen)?;
         Ok(listen.or_on(Ipv4Addr::LOCALHOST))
     }
 
-    /// Returns the address of the console and the API, if they are enabled. A bare port stays private.
+    /// Returns the address of the console and the API, if they are enabled. A bare port listens only on localhost.
     pub(crate) fn admin_listen(&self) -> anyhow::Result<Option<SocketAddr>> {
         let Some(admin) = &self.admin else {
             return Ok(None);

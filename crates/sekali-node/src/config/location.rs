@@ -12,6 +12,7 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
         "source" | "destination" => named(root.get_ref().get(kind)?, rest)?,
         _ => return None,
     };
+
     for step in steps(rest) {
         let next = match step.parse::<usize>() {
             Ok(index) => found.get_ref().as_array().and_then(|all| all.get(index)),
@@ -20,6 +21,7 @@ pub(super) fn line_of(text: &str, field: &str) -> Option<usize> {
         let Some(next) = next else { break };
         found = next;
     }
+
     let before = text.get(..found.span().start)?;
     Some(before.matches('\n').count() + 1)
 }

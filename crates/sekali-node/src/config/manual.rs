@@ -14,7 +14,7 @@ const PAGE: &str = concat!(
     "/../../docs/reference/configuration.md"
 );
 
-/// The keys whose values describe a provider. That language has its own page.
+/// The keys whose values describe a provider. A separate page documents the keys inside those values.
 const DESCRIPTIONS: [&str; 4] = ["scheme", "handshake", "batch_when", "description"];
 
 /// Lists the template's headers and the settings that have a comment, each as TOML and its comment.
@@ -33,13 +33,14 @@ fn rows(name: &str) -> String {
     let mut rows = String::new();
     for (code, comment) in lines() {
         let Some((key, value)) = code.split_once(" = ") else {
-            // The fourth part of `source.effect.columns.total` is the user's.
+            // Only three parts name the table. The fourth, as in `source.effect.columns.total`, is a name that the user chooses.
             table = Vec::from_iter(code.trim_matches(['[', ']']).split('.').take(3)).join(".");
             continue;
         };
         if table != name.trim_end_matches('.') {
             continue;
         }
+
         rows += &match comment
             .strip_prefix('(')
             .and_then(|rest| rest.split_once(") "))
@@ -73,6 +74,7 @@ fn the_reference_has_the_keys_of_the_template() {
             generated += &format!("| key | default | meaning |\n| --- | --- | --- |\n{rows}");
         }
     }
+
     assert_eq!(unlisted, 0, "a table lacks its <!-- keys: NAME --> line");
     if environment("SEKALI_WRITE_DOCS").is_some() {
         std::fs::write(PAGE, generated).unwrap();
@@ -84,7 +86,7 @@ fn the_reference_has_the_keys_of_the_template() {
     }
 }
 
-/// Asks the parser which keys it takes where `document` has the key `?`.
+/// Returns the keys that the parser accepts in the table that has the key `?`. They are read from the parser's error.
 fn expected_keys(document: Value) -> Vec<String> {
     let error = serde_json::from_value::<Config>(document).err();
     let error = error.map(|error| error.to_string()).unwrap_or_default();
@@ -97,10 +99,12 @@ fn expected_keys(document: Value) -> Vec<String> {
         .collect()
 }
 
-/// For each kind of table, known by the keys that the parser takes, the keys that the template shows.
+/// The keys that the template shows for each kind of table. A kind is identified by the keys that the parser accepts in it.
 type ShownKeys = BTreeMap<Vec<String>, BTreeSet<String>>;
 
-/// Visits a value of the template and all below it. `place` builds a document that has only its argument, in the value's place.
+/// Collects the keys in a value of the template, and in all values below it.
+///
+/// `place` builds a document that contains only its argument, at the position that `value` has in the template.
 fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut ShownKeys) {
     let keys = shown
         .entry(expected_keys(place(json!({ "?": 0 }))))
@@ -115,7 +119,7 @@ fn visit(value: &Value, place: &dyn Fn(Value) -> Value, shown: &mut ShownKeys) {
             }
         }
         Value::Array(items) => {
-            // An empty list may take tables too.
+            // A list that is empty in the template may accept tables too.
             for item in items.iter().chain([&Value::Null]) {
                 visit(item, &|inner| place(json!([inner])), shown);
             }
@@ -133,6 +137,7 @@ fn the_template_explains_every_key_that_the_parser_takes() {
         &|document| document,
         &mut shown,
     );
+
     let missing: Vec<&String> = shown
         .iter()
         .flat_map(|(taken, shown)| taken.iter().filter(|key| !shown.contains(*key)))

@@ -1,4 +1,4 @@
-//! Builds what asks the sources' providers: reconcilers, importers, fetchers and the checks of endpoints.
+//! Builds the components that call the providers' APIs: reconcilers, importers, fetchers and endpoint checks.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,17 +19,17 @@ use sekali_status::findings::ProviderJob;
 
 use super::Config;
 
-/// One source, with its settings.
+/// A source together with its settings, from which the components that call its provider are built.
 pub struct ProviderSource<'c> {
     config: &'c Config,
     sources: &'c Sources,
-    /// The source as it runs.
+    /// The built source.
     pub source: &'c Arc<Source>,
-    /// Its table in the file.
+    /// The source's table in the config file.
     pub settings: &'c SourceDefinition,
 }
 
-/// Something that a server asks a provider again and again.
+/// A job in which a server calls a provider's API periodically.
 #[derive(Clone)]
 pub enum ProviderSchedule {
     /// Compares the stored events with the provider's log.
@@ -41,7 +41,7 @@ pub enum ProviderSchedule {
 }
 
 impl ProviderSchedule {
-    /// Returns the name of its task.
+    /// Returns the name of the background task that runs this schedule.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Reconcile(_) => "reconciling",
@@ -122,7 +122,7 @@ impl ProviderSource<'_> {
         self.settings.reconcile.as_ref()?.start
     }
 
-    /// Builds what compares the source with its provider's log.
+    /// Builds the reconciler, which compares the source's events with its provider's log.
     pub fn reconciler(&self) -> Result<Reconciler> {
         let keys_ms = self.config.retention_of(&self.settings.id).keys_ms;
         Reconciler::from_definition(
@@ -134,11 +134,15 @@ impl ProviderSource<'_> {
         .map_err(|error| self.config.placed(error))
     }
 
-    /// Builds the importer. It needs no key unless it `asks` the provider, and no `destinations` unless it runs handlers.
-    pub fn importer(&self, asks: bool, destinations: Vec<Destination>) -> Result<Importer> {
-        let asks = asks && !self.source.objects.objects.is_empty();
-        let api = asks.then(|| self.api()).transpose()?;
-        let reconciler = (asks && self.source.has_log())
+    /// Builds the importer. It needs an API key only if it `calls_provider`, and `destinations` only if it runs handlers.
+    pub fn importer(
+        &self,
+        calls_provider: bool,
+        destinations: Vec<Destination>,
+    ) -> Result<Importer> {
+        let needs_api = calls_provider && !self.source.objects.objects.is_empty();
+        let api = needs_api.then(|| self.api()).transpose()?;
+        let reconciler = (needs_api && self.source.has_log())
             .then(|| self.reconciler())
             .transpose()?;
         let engine = EngineOptions {
@@ -150,23 +154,23 @@ impl ProviderSource<'_> {
             .map_err(|error| self.config.placed(error))
     }
 
-    /// Builds the check of the endpoint, if the source has a key and its provider shows endpoints.
+    /// Builds the endpoint check, if the source has an `api` table and the provider's API can show webhook endpoints.
     pub fn endpoint_check(&self) -> anyhow::Result<Option<EndpointCheck>> {
         if self.settings.api.is_none() || self.source.objects.endpoint.is_none() {
             return Ok(None);
         }
-        let usual = self
+        let default_url = self
             .config
             .public_url()?
             .map(|url| format!("{url}/hooks/{}", self.source.path));
         Ok(EndpointCheck::new(
             self.source.clone(),
             self.api()?,
-            self.source.public_url.clone().or(usual),
+            self.source.public_url.clone().or(default_url),
         ))
     }
 
-    /// Builds its schedules. A server needs no API key for a source without any.
+    /// Builds the source's schedules. If a source has none, this reads no API key.
     pub fn schedules(&self) -> anyhow::Result<Vec<ProviderSchedule>> {
         let mut schedules = Vec::new();
         if self
@@ -177,6 +181,7 @@ impl ProviderSource<'_> {
         {
             schedules.push(ProviderSchedule::Reconcile(self.reconciler()?.into()));
         }
+
         for (job, every) in ProviderJob::scheduled_by(self.settings) {
             schedules.extend(match job {
                 ProviderJob::Endpoint => self
@@ -192,16 +197,16 @@ impl ProviderSource<'_> {
         Ok(schedules)
     }
 
-    /// Validates its `api`, `reconcile` and `import` tables.
+    /// Validates the source's `api`, `reconcile` and `import` tables, by building everything that uses them.
     pub fn check(&self) -> anyhow::Result<()> {
         let SourceDefinition { api, reconcile, .. } = self.settings;
         let objects = &self.source.objects;
-        let has_other_uses = !objects.objects.is_empty() || objects.endpoint.is_some();
-        if (api.is_some() || reconcile.is_some())
-            && (self.source.has_log() || api.is_none() || !has_other_uses)
-        {
+        let api_has_other_uses = !objects.objects.is_empty() || objects.endpoint.is_some();
+        let is_configured = api.is_some() || reconcile.is_some();
+        if is_configured && (self.source.has_log() || api.is_none() || !api_has_other_uses) {
             self.reconciler()?;
         }
+
         self.importer(api.is_some() || self.settings.fetches(), Vec::new())?;
         self.schedules().map(drop)
     }

@@ -19,7 +19,7 @@ const USUAL_FILES: [&str; 2] = [".env", ".env.local"];
 const PASTED_SECRET: &str = "the variable after `env:` is not set. Its name is not shown, because it looks like a secret; \
     put the secret into a variable, and write that variable's name, such as \"env:API_KEY\"";
 
-/// Resolves the references of one config file. The default resolves those of the command line.
+/// Resolves the references of one config file. `Resolver::default()` resolves those in command-line options.
 #[derive(Clone, Default)]
 pub(crate) struct Resolver {
     /// The config file's folder.
@@ -30,7 +30,7 @@ pub(crate) struct Resolver {
 #[derive(Clone)]
 struct EnvFile {
     path: PathBuf,
-    /// Its variables that the configuration names and the environment lacks, or why it could not be read.
+    /// The file's variables that the configuration names and the environment lacks, or why the file could not be read.
     supplied: Result<EnvEntries, String>,
 }
 
@@ -54,7 +54,7 @@ impl Resolver {
         }
     }
 
-    /// Says which variables came from `env_file`, if any did.
+    /// Returns a note that lists the variables that came from `env_file`, if any did.
     pub(crate) fn note(&self) -> Option<String> {
         let file = self.env_file.as_ref()?;
         let entries = file.supplied.iter().flatten();
@@ -66,10 +66,12 @@ impl Resolver {
             .then(|| format!("read {} from {}", names.join(", "), file.path.display()))
     }
 
+    /// Reads a variable from the environment, or else from `env_file`. The error says where it was looked for.
     pub(super) fn variable(&self, name: &str) -> Result<String, String> {
         if let Some(value) = environment(name) {
             return Ok(value);
         }
+
         let mut problem = format!("the variable {name} is not set");
         if let Some(EnvFile { path, supplied }) = &self.env_file {
             let path = path.display();
@@ -80,13 +82,14 @@ impl Resolver {
                 Err(error) => format!(", and {path} could not be read: {error}"),
             };
         }
+
         if looks_like_secret(name) {
             return Err(PASTED_SECRET.to_owned());
         }
         Err(problem + &self.hint(name).unwrap_or_default())
     }
 
-    /// Points to a usual file that has the variable, beside the config file or in the current folder.
+    /// Returns a hint if one of [`USUAL_FILES`] has the variable, beside the config file or in the current folder.
     fn hint(&self, name: &str) -> Option<String> {
         let folder = self.folder.as_ref()?;
         let current = std::env::current_dir().unwrap_or_default();
@@ -104,7 +107,7 @@ impl Resolver {
         ))
     }
 
-    /// Returns a text, or the one that `env:NAME` refers to.
+    /// Returns the variable's value if `written` is `env:NAME`, and otherwise `written` itself.
     pub(super) fn text(&self, written: &str) -> Result<String, String> {
         match written.strip_prefix("env:") {
             Some(name) => self.variable(name),
@@ -170,7 +173,9 @@ fn read_missing(path: &Path, document: &Value) -> io::Result<EnvEntries> {
     Ok(entries)
 }
 
-/// Lists what follows `prefix` in each text of a document. Searching all of it covers every setting that takes a reference.
+/// Lists what follows `prefix` in each string of a document that starts with it.
+///
+/// Searching the whole document covers every setting that takes a reference.
 pub(super) fn references<'v>(prefix: &str, value: &'v Value) -> Vec<&'v str> {
     let inner = |value| references(prefix, value);
     match value {
@@ -186,7 +191,7 @@ pub fn resolve_secret(reference: &str) -> Result<Vec<u8>, String> {
     Resolver::default().secret(reference)
 }
 
-/// Returns the URL that an option of the command line has or refers to.
+/// Returns the URL in an option of the command line, which may be given as `env:NAME`.
 pub fn resolve_url(option: &str, url: &str) -> anyhow::Result<String> {
     Resolver::default().url(option, url)
 }

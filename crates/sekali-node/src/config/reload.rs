@@ -1,4 +1,4 @@
-//! Compares config files for a reload: whether they differ, and whether in settings that a reload cannot change.
+//! Compares two config files for a reload: whether they differ at all, and whether they differ in settings that need a restart.
 
 use sha2::{Digest as _, Sha256};
 use toml::{Table, Value};
@@ -27,7 +27,7 @@ const STARTUP_ONLY: &[&str] = &[
 /// Lists the settings that differ between two configurations and need a restart.
 pub(super) fn needs_restart(new: &Config, former: &Config) -> Vec<&'static str> {
     let documents = [new, former].map(Config::document);
-    // `env_file` can give a variable another value.
+    // A setting with the same text may still have changed, because `env_file` can give its variable another value.
     let has_changed =
         |name: &str| new.resolver.variable(name).ok() != former.resolver.variable(name).ok();
     let differs = |setting: &&str| {
@@ -60,9 +60,12 @@ fn digest_without(text: &str, settings: &[&str]) -> String {
                 None => table.remove(*setting),
             };
         }
+
+        // A table that had only removed settings must give the same digest as a file without that table.
         table.retain(|_, value| {
             settings.is_empty() || !value.as_table().is_some_and(Table::is_empty)
         });
+
         let mut json = serde_json::json!(table);
         json.sort_all_objects();
         json.to_string()

@@ -48,16 +48,17 @@ impl Default for RetentionConfig {
 impl Config {
     /// Fails if event keys would be pruned while they are still needed to detect duplicates.
     pub(super) fn check_retention(&self) -> anyhow::Result<()> {
-        let own = &self.retention.source;
+        let overrides = &self.retention.source;
         let is_alerts = |id: &String| self.alerts.is_some() && id == ALERTS;
         let is_source =
             |id: &String| is_alerts(id) || self.source.iter().any(|source| source.id == *id);
-        if let Some(id) = own.keys().find(|id| !is_source(id)) {
+        if let Some(id) = overrides.keys().find(|id| !is_source(id)) {
             bail!("retention.source.{id}: no source has this id");
         }
+
         let defaults = [(String::new(), self.retention())];
-        let of = |id: &String| (format!("source.{id}."), self.retention_of(id));
-        for (prefix, kept) in own.keys().map(of).chain(defaults) {
+        let of_source = |id: &String| (format!("source.{id}."), self.retention_of(id));
+        for (prefix, kept) in overrides.keys().map(of_source).chain(defaults) {
             let outlives = |keys| kept.payloads_ms.is_some_and(|payloads| keys >= payloads);
             if !kept.keys_ms.is_none_or(outlives) {
                 bail!(
@@ -65,13 +66,16 @@ impl Config {
                 );
             }
         }
+
+        // A signed time may be `tolerance` in the past and, by default, as far in the future. So a captured request verifies for
+        // twice the tolerance, and only the event's key shows that it is a duplicate.
         for source in &self.source {
             let tolerance = source
                 .tolerance
                 .map_or(Duration::from_secs(300), Duration::from);
-            let least = i64::try_from(tolerance.as_millis()).unwrap_or(i64::MAX);
-            let keys = self.retention_of(&source.id).keys_ms;
-            if keys.is_some_and(|keys| keys < least.saturating_mul(2)) {
+            let tolerance_ms = i64::try_from(tolerance.as_millis()).unwrap_or(i64::MAX);
+            let keys_ms = self.retention_of(&source.id).keys_ms;
+            if keys_ms.is_some_and(|keys_ms| keys_ms < tolerance_ms.saturating_mul(2)) {
                 let id = &source.id;
                 bail!("retention.keys: keys must outlive twice the tolerance of source {id}");
             }
@@ -81,13 +85,19 @@ impl Config {
 
     /// Returns a source's retention periods.
     pub(crate) fn retention_of(&self, source: &str) -> Retention {
-        let own = self.retention.source.get(source).copied();
-        let (own, defaults) = (own.unwrap_or_default(), self.retention());
-        let ms = |own: Option<KeepDuration>, defaults| own.map_or(defaults, KeepDuration::ms);
+        let overrides = self
+            .retention
+            .source
+            .get(source)
+            .copied()
+            .unwrap_or_default();
+        let defaults = self.retention();
+        let ms =
+            |period: Option<KeepDuration>, default_ms| period.map_or(default_ms, KeepDuration::ms);
         Retention {
-            payloads_ms: ms(own.payloads, defaults.payloads_ms),
-            audit_ms: ms(own.audit, defaults.audit_ms),
-            keys_ms: ms(own.keys, defaults.keys_ms),
+            payloads_ms: ms(overrides.payloads, defaults.payloads_ms),
+            audit_ms: ms(overrides.audit, defaults.audit_ms),
+            keys_ms: ms(overrides.keys, defaults.keys_ms),
         }
     }
 

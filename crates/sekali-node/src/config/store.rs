@@ -37,7 +37,7 @@ pub struct StoreConfig {
     pub(crate) compression: Compression,
 }
 
-/// The SQLite files that this process may have open. Inspecting one again would drop its locks.
+/// The SQLite files that this process has inspected, and may have open. Inspecting a file again would drop the process's locks on it.
 static INSPECTED: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 impl Config {
@@ -70,6 +70,7 @@ impl Config {
         {
             sekali_db::inspect(path, settings.exclusive)?;
         }
+
         settings.lease = self.limits().lease;
         settings.allow_unsafe_durability = self.store.allow_unsafe_durability;
         settings
@@ -104,7 +105,7 @@ impl Config {
         let path = self.resolver.path(path);
         let sql = files::read_to_string(&path)
             .with_context(|| format!("store.setup: could not read {}", path.display()));
-        // Windows editors begin a file with a byte order mark, which databases take for SQL.
+        // Windows editors begin a file with a byte order mark, which databases would try to parse as SQL.
         Ok(Some(sql?.trim_start_matches('\u{feff}').to_owned()))
     }
 }

@@ -57,9 +57,11 @@ impl TraceConfig {
             let problem = "expected a URL like http://127.0.0.1:4318/v1/traces";
             return Err(error("endpoint", problem.to_owned()));
         }
+
         if !(0.0..=1.0).contains(&self.sample) {
             return Err(error("sample", "must be between 0 and 1".to_owned()));
         }
+
         self.headers
             .iter()
             .map(|(name, reference)| {

@@ -1,4 +1,4 @@
-//! The settings that are no secrets and may be written as `env:NAME`: addresses, URLs and a source's `environment`.
+//! The settings that are not secret but may be written as `env:NAME`: addresses, URLs and a source's `environment`.
 //!
 //! An unset variable is an error only for a command that needs its value.
 
@@ -42,7 +42,10 @@ impl<'de, T: FromStr<Err: Display>> Deserialize<'de> for OrVariable<T> {
 }
 
 impl Config {
-    /// Parses a config file. Each `environment = "env:NAME"` is set aside first, because the released type of that key cannot hold a name.
+    /// Parses a config file.
+    ///
+    /// Each `environment = "env:NAME"` is first moved to `environment_variables`. The type of that key is part of the released API,
+    /// and cannot hold a variable's name.
     pub(super) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         let mut document = DeTable::parse(text)?;
         let mut environment_variables = BTreeMap::new();
@@ -113,21 +116,21 @@ impl Config {
             .map_err(|_| invalid(format!("the variable {name} must be live, test or any")))
     }
 
-    /// Lists why the environments of sources are unknown.
+    /// Returns an error for each source whose `environment` refers to a variable that is unset or invalid.
     pub fn unknown_environments(&self) -> impl Iterator<Item = Error> {
         self.source
             .iter()
             .filter_map(|source| self.environment_of(source).err())
     }
 
-    /// Lets every source run the events of all environments.
+    /// Makes every source handle the events of all environments.
     pub fn ignore_environments(&mut self) {
         for source in &mut self.source {
             source.environment = Some(EnvironmentSetting::Any);
         }
     }
 
-    /// Returns a source if it has all its variables.
+    /// Returns a copy of a source with its variables resolved. Fails if one is not set.
     pub(super) fn with_variables(
         &self,
         source: &SourceDefinition,
@@ -143,8 +146,9 @@ impl Config {
         Ok(copy)
     }
 
-    /// Returns a source in which a name that is never resolved takes the place of each missing URL. The environment has no
-    /// placeholder, since it decides which events run.
+    /// Like [`Self::with_variables`], but replaces each URL whose variable is unset with a host name that never resolves.
+    ///
+    /// `environment` gets no placeholder, because it decides which events are applied.
     pub(super) fn with_placeholders(
         &self,
         source: &SourceDefinition,

@@ -1,4 +1,4 @@
-//! The warnings that need only the file, for settings that are valid but probably unintended.
+//! Warnings about settings that are valid but probably unintended. They need only the config file, and no database.
 
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ impl Config {
         let compares_effects = command.runs(WarningSearch::Effects);
         let limits = self.limits();
         let workers = self.worker.count.unwrap_or(2);
+
         let mut warnings: Vec<_> = self
             .missing_event_ids()
             .chain(self.implicit_finals())
@@ -35,15 +36,18 @@ impl Config {
             warnings.extend(sources.risks());
         }
         warnings.extend(self.guesses(None));
+
         if sources.received().next().is_none() {
             warnings.push(Warning::new(
                 WarningCode::NoSource,
                 "no source is configured: every webhook will be answered 404",
             ));
         }
+
         for source in sources.iter() {
             warnings.extend(repeating_types(source));
             warnings.extend(handlers_on_old_revision(source));
+
             let longest = source
                 .effects
                 .iter()
@@ -54,14 +58,16 @@ impl Config {
             // A lease is renewed after a third of its duration, and once more if that fails.
             if !source.effects.is_empty() && longest > limits.lease / 2 {
                 let message = format!(
-                    "source {}: an effect may take {longest:?}, but a lease lasts {:?}, so one failed renewal can make a \
-                     running worker lose it; set worker.lease to at least {:?}",
+                    "source {}: an effect may take {longest:?}, but a lease lasts {:?}, so \
+                     one failed renewal can make a running worker lose it; set worker.lease \
+                     to at least {:?}",
                     source.id,
                     limits.lease,
                     longest.saturating_mul(2)
                 );
                 warnings.push(Warning::new(WarningCode::ShortLease, message));
             }
+
             if compares_effects {
                 warnings.extend(source.effects.iter().flat_map(|effect| {
                     races(&source.id, effect).map(|race| {
@@ -69,6 +75,7 @@ impl Config {
                     })
                 }));
             }
+
             if source
                 .work
                 .concurrency
@@ -81,6 +88,7 @@ impl Config {
                 warnings.push(Warning::new(WarningCode::UnusedConcurrency, message));
             }
         }
+
         if limits.apply_budget > Duration::from_secs(1) {
             let message = format!(
                 "worker.apply_budget: on SQLite, deliveries may wait up to {:?} for an answer",
@@ -102,8 +110,9 @@ impl Config {
             .filter(|source| source.preset.is_none() && source.map.event_id.is_none());
         without_id.map(|source| {
             let message = format!(
-                "source {}: map.event_id is not set, so an event that is sent twice is applied twice; write where the id is, \
-                 such as event_id = \"/id\", or event_id = \"none\" if the sender has no ids",
+                "source {}: map.event_id is not set, so an event that is sent twice is \
+                 applied twice; write where the id is, such as event_id = \"/id\", or \
+                 event_id = \"none\" if the sender has no ids",
                 source.id
             );
             Warning::new(WarningCode::MissingEventId, message)
@@ -119,15 +128,17 @@ impl Config {
         });
         without_list.map(|source| {
             let message = format!(
-                "source {}: forward.final is not set, so a 400 caused by a bug in the application is stored permanently, and \
-                 resends never reach it; write final = [], or list the statuses that are permanent, such as final = [422]",
+                "source {}: forward.final is not set, so a 400 caused by a bug in the \
+                 application is stored permanently, and resends never reach it; write \
+                 final = [], or list the statuses that are permanent, such as final = \
+                 [422]",
                 source.id
             );
             Warning::new(WarningCode::ImplicitFinal, message)
         })
     }
 
-    /// Warns of forwards whose keys can collide. URLs with the same host and port count as one application.
+    /// Warns of forwards whose idempotency keys can collide. URLs with the same host and port count as one application.
     fn shared_keys(&self) -> impl Iterator<Item = Warning> {
         let unscoped = self.source.iter().filter_map(|source| {
             let forward = source.forward.as_ref()?;
@@ -135,6 +146,7 @@ impl Config {
             (forward.idempotency_key == IdempotencyKey::EventId)
                 .then(|| (source, url.into_parts().authority))
         });
+
         unscoped.clone().filter_map(move |(source, application)| {
             let preset = source.preset.as_deref().and_then(Preset::find);
             let scope = source
@@ -142,17 +154,19 @@ impl Config {
                 .scope
                 .as_ref()
                 .or_else(|| preset?.map.scope.as_ref());
-            let rival = if scope.is_some_and(|paths| !paths.0.is_empty()) {
+            let other_user = if scope.is_some_and(|paths| !paths.0.is_empty()) {
                 "another tenant".to_owned()
             } else {
-                let (other, _) = unscoped
-                    .clone()
-                    .find(|(other, at)| other.id != source.id && *at == application)?;
+                let (other, _) = unscoped.clone().find(|(other, authority)| {
+                    other.id != source.id && *authority == application
+                })?;
                 format!("source {}", other.id)
             };
+
             let message = format!(
-                "source {}: if {rival} uses the same event id, the application gets the same \
-                 Idempotency-Key and drops an event; write forward.idempotency_key = \"scoped\"",
+                "source {}: if {other_user} uses the same event id, the application gets \
+                 the same Idempotency-Key and drops an event; write \
+                 forward.idempotency_key = \"scoped\"",
                 source.id
             );
             Some(Warning::new(WarningCode::SharedIdempotencyKey, message))
@@ -167,8 +181,10 @@ impl Config {
         with_several.filter_map(move |source| {
             let place = source.map.scope.as_ref()?.all().find(is_in_url)?;
             let message = format!(
-                "each of its secrets is valid for every tenant, because the tenant comes from the URL ({place}). So any tenant can \
-                 sign for another; give each tenant a source of its own, or accept this if one sender holds all secrets"
+                "each of its secrets is valid for every tenant, because the tenant comes \
+                 from the URL ({place}). So any tenant can sign for another; give each \
+                 tenant a source of its own, or accept this if one sender holds all \
+                 secrets"
             );
             Some(Warning::new(WarningCode::TenantFromUrl, message).of_source(&source.id))
         })
@@ -200,30 +216,39 @@ impl Config {
     }
 
     fn old_revisions(&self) -> impl Iterator<Item = Warning> {
-        self.source.iter().filter(|source| source.revision.is_none()).filter_map(|source| {
-            let changes = Preset::find(source.preset.as_deref()?)?.rules().revision_2.as_ref()?;
-            let message = format!(
-                "source {}: revision = 2 of its preset is recommended: {changes}. Check the keys and routes that use \
-                 event:entity_id or types before you switch, or write revision = 1 to keep them",
-                source.id
-            );
-            Some(Warning::new(WarningCode::OldRevision, message))
-        })
+        self.source
+            .iter()
+            .filter(|source| source.revision.is_none())
+            .filter_map(|source| {
+                let changes = Preset::find(source.preset.as_deref()?)?
+                    .rules()
+                    .revision_2
+                    .as_ref()?;
+                let message = format!(
+                    "source {}: revision = 2 of its preset is recommended: {changes}. Check \
+                 the keys and routes that use event:entity_id or types before you switch, \
+                 or write revision = 1 to keep them",
+                    source.id
+                );
+                Some(Warning::new(WarningCode::OldRevision, message))
+            })
     }
 
+    /// Warns of optional columns that do not say what a missing field means.
     fn implicit_missing(&self) -> Vec<Warning> {
         let mut warnings = Vec::new();
         for source in &self.source {
             for effect in &source.effect {
-                let open: Vec<&str> = effect
+                let undecided: Vec<&str> = effect
                     .columns()
                     .iter()
                     .filter(|(_, column)| column.value.optional && column.missing.is_none())
                     .map(|(name, _)| &**name)
                     .collect();
-                if open.is_empty() {
+                if undecided.is_empty() {
                     continue;
                 }
+
                 let usual = source
                     .preset
                     .as_deref()
@@ -236,11 +261,12 @@ impl Config {
                         )
                     });
                 let message = format!(
-                    "source {}: an event that lacks a field erases its value in {} ({}); in place of optional = true, write \
-                     missing = \"keep\" if the value is unchanged, or missing = \"null\" if it was removed{}",
+                    "source {}: an event that lacks a field erases its value in {} ({}); in \
+                     place of optional = true, write missing = \"keep\" if the value is \
+                     unchanged, or missing = \"null\" if it was removed{}",
                     source.id,
                     effect.table().unwrap_or_default(),
-                    open.join(", "),
+                    undecided.join(", "),
                     usual.unwrap_or_default()
                 );
                 warnings.push(Warning::new(WarningCode::ImplicitMissing, message));
@@ -249,7 +275,7 @@ impl Config {
         warnings
     }
 
-    /// Warns of types that were pasted with characters that no event has. They would never match.
+    /// Warns of event types with stray characters from pasting. No event has such a type, so they would never match.
     fn odd_event_types(&self) -> impl Iterator<Item = Warning> {
         let is_odd = |text: &&String| {
             text.trim() != *text || text.chars().any(|character| pasted(character).is_some())
@@ -276,8 +302,9 @@ impl Config {
             let needed = max_body.saturating_add(max_body / 2);
             (needed > max_packet).then(|| {
                 let message = format!(
-                    "source {}: bodies may have {max_body} bytes, which the database would refuse with max_allowed_packet = \
-                     {max_packet}; lower server.max_body, or run: set global max_allowed_packet = {needed};",
+                    "source {}: bodies may have {max_body} bytes, which the database would \
+                     refuse with max_allowed_packet = {max_packet}; lower server.max_body, or \
+                     run: set global max_allowed_packet = {needed};",
                     source.id
                 );
                 Warning::new(WarningCode::PacketTooSmall, message)
@@ -321,29 +348,39 @@ fn repeating_types(source: &Source) -> impl Iterator<Item = Warning> {
         .filter_map(|effect| {
             let types = source.repeating_types(effect);
             let message = format!(
-                "source {}: {} may run twice for {}, because different events of these types have equal bodies, so a repeated or \
-                 replayed delivery can count as new; make it safe to repeat, or leave these types out of `when`",
-                source.id, effect.map_or("the forward", Effect::name), types.join(", ")
+                "source {}: {} may run twice for {}, because different events of these \
+                 types have equal bodies, so a repeated or replayed delivery can count as \
+                 new; make it safe to repeat, or leave these types out of `when`",
+                source.id,
+                effect.map_or("the forward", Effect::name),
+                types.join(", ")
             );
             let warning = Warning::new(WarningCode::RepeatingType, message);
-(!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
+            (!types.is_empty()).then(|| warning.about(effect.map_or("forward", Effect::name)))
         })
 }
 
 /// Describes each pair of transitions whose arrival order decides the entity's final state.
 fn races(source: &str, effect: &Effect) -> impl Iterator<Item = String> {
-    effect.machine().map(Machine::races).unwrap_or_default().into_iter().map(move |race| {
-        let ([one, other], [first, second]) = (race.to, race.ends);
-        format!(
-            "source {source}: {}: from {}, {one} and {other} end in {first} or in {second}, whichever arrives first; add a \
-             transition between them if one of them should win",
-            effect.name(),
-            race.from
-        )
-    })
+    effect
+        .machine()
+        .map(Machine::races)
+        .unwrap_or_default()
+        .into_iter()
+        .map(move |race| {
+            let [one, other] = race.to;
+            let [first, second] = race.ends;
+            format!(
+                "source {source}: {}: from {}, {one} and {other} end in {first} or in \
+             {second}, whichever arrives first; add a transition between them if one \
+             of them should win",
+                effect.name(),
+                race.from
+            )
+        })
 }
 
-/// Warns that an application would lose the order of entities that a later revision renames.
+/// Warns if handlers run on an old revision of a preset. A later revision renames the entities, which loses the handlers' order.
 fn handlers_on_old_revision(source: &Source) -> Option<Warning> {
     let message = "handlers keep their order under the entities of an old revision, so after a later switch one late event \
         could overwrite a newer one; write edition = 2 or revision = 3 before the handlers get their first event";

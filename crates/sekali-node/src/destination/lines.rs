@@ -50,8 +50,10 @@ impl JsonLines {
             Ok(line) => line,
             Err(error) => return Answer::refused(error.to_string()),
         };
+
         // Locking before the spawn means that a hung disk blocks one thread, not one per message.
-        let (to, write_lock) = (self.to.clone(), self.write_lock.clone().lock_owned().await);
+        let to = self.to.clone();
+        let write_lock = self.write_lock.clone().lock_owned().await;
         let written = tokio::task::spawn_blocking(move || {
             let _guard = write_lock;
             match to {
@@ -60,6 +62,7 @@ impl JsonLines {
                     .map_err(|error| std::io::Error::other(format!("{}: {error}", path.display()))),
             }
         });
+
         match written.await {
             Ok(Ok(())) => Answer::taken(None),
             Ok(Err(error)) => Answer::unavailable(error.to_string()),
@@ -79,12 +82,14 @@ fn append(path: &Path, line: &[u8]) -> std::io::Result<()> {
     let mut options = OpenOptions::new();
     let mut file = options.read(true).append(true).create(true).open(path)?;
     let len = file.metadata()?.len();
+
     let mut last = [b'\n'];
     if len > 0 {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)?;
     }
-    // The process may have died in the middle of the line before.
+
+    // If the process died in the middle of the previous line, that line is ended first.
     let begin: &[u8] = if last == [b'\n'] { b"" } else { b"\n" };
     let written = file.write_all(&[begin, line].concat());
     // A message counts as delivered only once it is on disk.

@@ -16,7 +16,7 @@ use super::{CaFile, decoded, metadata, with_timeout};
 /// Publishes to streams.
 pub(crate) struct Nats {
     servers: Vec<ServerAddr>,
-    /// A user and a password, or a token alone. Kept apart from the addresses, which the client writes into its log.
+    /// A user and a password, or only a token. The login is removed from `servers`, because the client logs those addresses.
     login: Option<(String, Option<String>)>,
     ca: Option<CaFile>,
     timeout: Duration,
@@ -31,6 +31,7 @@ impl Nats {
             .map(str::parse::<ServerAddr>)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|_| "expected a URL like nats://user:password@host:4222".to_owned())?;
+
         let login = servers
             .iter()
             .find_map(|server| Some((decoded(server.username()?), server.password().map(decoded))));
@@ -40,6 +41,7 @@ impl Nats {
                 *server = ServerAddr::from_url(address).map_err(|error| error.to_string())?;
             }
         }
+
         Ok(Self {
             servers,
             login,
@@ -76,10 +78,12 @@ impl Nats {
             let problem = "the topic is not a valid NATS subject; remove whitespace, wildcards and empty segments";
             return Answer::refused(problem);
         }
+
         let context = match self.context.get_or_try_init(|| self.connect()).await {
             Ok(context) => context,
             Err(error) => return Answer::unavailable(error.to_string()),
         };
+
         let mut headers = HeaderMap::new();
         for (name, value) in metadata(message) {
             headers.insert(name, value);
@@ -88,6 +92,7 @@ impl Nats {
             .headers(headers)
             .message_id(&message.id)
             .payload(message.body.clone());
+
         let stored = async {
             context
                 .send_publish(subject.to_owned(), publish)

@@ -29,7 +29,7 @@ use super::{CaFile, decoded, metadata};
 const MAX_KEY_BYTES: usize = 255;
 /// RabbitMQ advises against shorter heartbeats, which end healthy connections under load.
 const MIN_HEARTBEAT_SECONDS: u16 = 5;
-/// A channel that owes a confirmation for this long is replaced, at the price of duplicates.
+/// If a confirmation is outstanding for this long, the channel is replaced. Its messages may then be delivered twice.
 const MAX_SILENCE: Duration = Duration::from_secs(3600);
 /// Nothing more is published while this many confirmations are overdue.
 const MAX_OVERDUE: usize = 1024;
@@ -44,7 +44,7 @@ pub(crate) struct RabbitMq {
     exchange: String,
     timeout: Duration,
     open: tokio::sync::Mutex<Option<OpenChannel>>,
-    /// The confirmations that outlasted an attempt, by message id.
+    /// The confirmations that had not arrived when their attempt timed out, by message id.
     overdue: Mutex<HashMap<String, OverdueConfirm>>,
 }
 
@@ -110,21 +110,25 @@ impl RabbitMq {
         // amqprs panics on a parameter without a value.
         let (url, query) = url.split_once('?').unwrap_or((url, ""));
         let mut literal = OpenConnectionArguments::try_from(url).map_err(|_| HINT)?;
+
         let (_, rest) = url.split_once("://").ok_or(HINT)?;
         let (authority, vhost) = rest.split_once('/').unwrap_or((rest, ""));
         let (login, address) = authority.split_once('@').unwrap_or(("guest", authority));
         let (user, password) = login.split_once(':').unwrap_or((login, "guest"));
+
         let seconds = u16::try_from(timeout.as_secs()).unwrap_or(u16::MAX);
         let heartbeat = query
             .split('&')
             .find_map(|pair| pair.strip_prefix("heartbeat=")?.parse().ok())
             .unwrap_or(seconds.max(MIN_HEARTBEAT_SECONDS));
         literal.connection_name("sekali").heartbeat(heartbeat);
+
         if let Some(ca) = ca {
             let address: http::uri::Authority = address.parse().map_err(|_| HINT)?;
             let tls = TlsAdaptor::without_client_auth(Some(&ca.path), address.host().to_owned());
             literal.tls_adaptor(tls.map_err(|error| error.to_string())?);
         }
+
         let mut broker = literal.clone();
         broker.credentials(SecurityCredentials::new_plain(
             &decoded(user),
@@ -133,6 +137,7 @@ impl RabbitMq {
         if vhost.contains('%') {
             broker.virtual_host(&decoded(vhost));
         }
+
         Ok(Self {
             broker,
             literal: url.contains('%').then_some(literal),
@@ -148,6 +153,7 @@ impl RabbitMq {
             (Err(error), Some(literal)) => Connection::open(literal).await.map_err(|_| error)?,
             (opened, _) => opened?,
         };
+
         let channel = connection.open_channel(None).await?;
         let unconfirmed = Arc::new(UnconfirmedMessages::default());
         channel
@@ -156,6 +162,7 @@ impl RabbitMq {
         channel
             .confirm_select(ConfirmSelectArguments::default())
             .await?;
+
         let left = unconfirmed.clone();
         let watch = tokio::spawn(async move {
             connection.listen_network_io_failure().await;
@@ -173,16 +180,19 @@ impl RabbitMq {
         self.overdue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns whether more may be published. Forgets late confirmations if they pile up because no retry collects them.
+    /// Returns whether few enough confirmations are overdue to publish another message.
+    ///
+    /// Confirmations that arrived late pile up if no retry collects them. Above a limit, this drops them.
     fn make_room(&self) -> bool {
         let mut all = self.overdue();
-        let is_owed = |one: &OverdueConfirm| one.confirmation.is_empty();
+        let is_outstanding = |overdue: &OverdueConfirm| overdue.confirmation.is_empty();
         if all.len() > 4 * MAX_OVERDUE {
-            all.retain(|_, one| is_owed(one));
+            all.retain(|_, overdue| is_outstanding(overdue));
         }
-        let owed = all.values().filter(|one| is_owed(one));
-        owed.clone().count() < MAX_OVERDUE
-            && owed.map(|one| one.len).sum::<usize>() < MAX_OVERDUE_BYTES
+
+        let outstanding = all.values().filter(|overdue| is_outstanding(overdue));
+        outstanding.clone().count() < MAX_OVERDUE
+            && outstanding.map(|overdue| overdue.len).sum::<usize>() < MAX_OVERDUE_BYTES
     }
 
     /// Publishes a message, and returns the receiver for its confirmation.
@@ -192,6 +202,7 @@ impl RabbitMq {
             Some(open) => open,
             None => self.connect().await?,
         };
+
         let (sender, confirmation) = oneshot::channel();
         let waiting = PendingConfirm {
             id: message.id.clone(),
@@ -202,9 +213,11 @@ impl RabbitMq {
         };
         open.unconfirmed.all().insert(open.next, waiting);
         open.next += 1;
+
         let key = message.topic.as_deref().unwrap_or(&message.event_type);
         let mut to = BasicPublishArguments::new(&self.exchange, key);
-        let (properties, body) = (properties(message), message.body.to_vec());
+        let properties = properties(message);
+        let body = message.body.to_vec();
         open.channel
             .basic_publish(properties, body, to.mandatory(true).finish())
             .await?;
@@ -217,11 +230,14 @@ impl RabbitMq {
         if key.len() > MAX_KEY_BYTES {
             return Answer::refused("the topic is longer than the 255 bytes of a routing key");
         }
+
+        // If an earlier attempt timed out, its copy may still be confirmed. This attempt waits for that before it sends another.
         let mut pending = self
             .overdue()
             .remove(&message.id)
             .map(|overdue| overdue.confirmation);
         let sent = async {
+            // Dropping an unusable channel fails its unconfirmed messages, which ends the wait below.
             self.open.lock().await.take_if(|open| !open.is_usable());
             if let Some(earlier) = &mut pending
                 && let Ok(answer) = earlier.await
@@ -230,6 +246,7 @@ impl RabbitMq {
                 return answer;
             }
             pending = None;
+
             if !self.make_room() {
                 return self.silence();
             }
@@ -241,9 +258,12 @@ impl RabbitMq {
                 Err(error) => Answer::unavailable(error.to_string()),
             }
         };
+
         if let Ok(answer) = tokio::time::timeout(self.timeout, sent).await {
             return answer;
         }
+
+        // The attempt has timed out. If the message was published, its confirmation is kept for the retry.
         let Some(confirmation) = pending else {
             return Answer::unavailable(format!(
                 "the broker was not reached within {:?}",
@@ -285,6 +305,7 @@ fn properties(message: &Message) -> BasicProperties {
         .with_app_id("sekali")
         .with_headers(headers)
         .with_timestamp(u64::try_from(message.received_at / 1000).unwrap_or(0));
+
     if message.event_type.len() <= MAX_KEY_BYTES {
         properties.with_message_type(&message.event_type);
     }
@@ -340,7 +361,8 @@ impl ChannelCallback for ChannelListener {
         if close.reply_code() == NOT_FOUND {
             detail.push_str("; the login works, but Sekali declares nothing: declare the exchange and bind a queue to it");
         }
-        // Only an oversized message is itself at fault. The reply text contains its length, which identifies it.
+
+        // A message is itself at fault only if it is too large. The reply text then contains its length, which identifies it.
         let mut words = close
             .reply_text()
             .split(|character: char| !character.is_ascii_digit());
@@ -351,7 +373,9 @@ impl ChannelCallback for ChannelListener {
                 .find(|(_, waiting)| is_length(word, waiting.len))
                 .map(|(number, _)| *number)
         });
-        if let Some(number) = culprit.filter(|_| detail.contains("message size")) {
+        if let Some(number) = culprit
+            && detail.contains("message size")
+        {
             self.0
                 .confirm(number, false, &Answer::refused(detail.clone()));
         }

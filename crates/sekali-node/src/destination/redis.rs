@@ -74,7 +74,7 @@ impl Redis {
         if self.replicas == 0 {
             return Ok(0);
         }
-        // The count has to arrive before the attempt ends, and 0 would wait forever.
+        // Half of the timeout, so that the answer arrives before the attempt ends. At least 1, because 0 would wait forever.
         let ms = (self.timeout / 2).as_millis().max(1);
         redis::cmd("WAIT")
             .arg(self.replicas)
@@ -95,6 +95,7 @@ impl Redis {
             add.arg(name.trim_start_matches("x-sekali-")).arg(value);
         }
         add.arg("body").arg(&message.body[..]);
+
         let added = async {
             let mut connection = self.connection().await?;
             add.query_async::<String>(&mut connection).await?;
@@ -103,7 +104,7 @@ impl Redis {
         match added.await {
             Ok(copies) if copies >= self.replicas => Answer::taken(None),
             Ok(copies) => {
-                // The waits of other messages would block this connection, one after the other.
+                // Drop the connection. The `WAIT` commands of other messages would block it, one after the other.
                 *self.connection.lock().await = None;
                 Answer::unavailable(format!(
                     "only {copies} of {} replicas confirmed the entry",

@@ -66,6 +66,7 @@ impl Sqs {
                 "write the queue's URL: https://sqs.eu-west-1.amazonaws.com/123456789012/orders"
                     .to_owned()
             })?;
+
         let mut roots = TrustStore::default();
         if let Some(ca) = ca {
             roots.add_pem_certificate(ca.pem);
@@ -107,6 +108,8 @@ impl Sqs {
             return Answer::refused("the body is empty, and SQS does not accept empty messages");
         }
         let client = self.client.get_or_init(|| self.connect()).await;
+
+        // SQS accepts only text with certain characters. Any other body is sent as base64, and an attribute says so.
         let text = std::str::from_utf8(&message.body)
             .ok()
             .filter(|text| text.chars().all(is_allowed));
@@ -116,6 +119,7 @@ impl Sqs {
             .send_message()
             .queue_url(&self.queue)
             .message_body(text);
+
         let known = [("idempotency-key", message.id.as_str())];
         for (name, value) in metadata(message).chain(known).chain(encoding) {
             let value = MessageAttributeValue::builder()
@@ -126,11 +130,13 @@ impl Sqs {
                 Err(error) => return Answer::refused(error.to_string()),
             }
         }
+
         if self.queue.ends_with(".fifo") {
             send = send
                 .message_group_id(group(message))
                 .message_deduplication_id(&message.id);
         }
+
         match send.send().await {
             Ok(_) => Answer::taken(None),
             Err(error) => classify_error(&error),

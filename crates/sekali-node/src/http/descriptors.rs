@@ -29,6 +29,7 @@ impl ConnectionLimits {
                 },
             );
         }
+
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(needed);
         let limits = Self::within(usize::try_from(descriptors).unwrap_or(usize::MAX), wanted);
         if limits.public < wanted {
@@ -43,6 +44,9 @@ impl ConnectionLimits {
         limits
     }
 
+    /// Divides the descriptors. A quarter of them, from 64 to [`RESERVE`], is kept back, and the three listeners share the rest.
+    ///
+    /// Example: of 1024 descriptors, 256 are kept back. The internal listener and the console get 96 each, and webhooks get 576.
     fn within(descriptors: usize, wanted: usize) -> Self {
         let spare = descriptors.saturating_sub((descriptors / 4).clamp(64, RESERVE));
         let internal = (spare / 8)

@@ -11,10 +11,11 @@ use std::task::{Context, Poll};
 use sekali_http::receive::{MemoryBudget, MemoryShare};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Every connection has a buffer of this size. Providers' heads fit into it, so they pass even if the budget is used up.
+/// How much of a head is not counted, because every connection has a buffer of this size anyway. Providers' heads are smaller, so
+/// they are read even if the budget is used up.
 const FREE_BYTES: usize = 8 << 10;
 
-/// Measures the heads of one connection. Like the buffer, its part of the budget is held until the connection ends.
+/// Measures the heads of one connection. The connection holds its share of the budget until it ends, as it does its buffer.
 #[derive(Clone)]
 pub(super) struct HeadMeter(Arc<Mutex<MeterState>>);
 
@@ -39,7 +40,7 @@ impl HeadMeter {
         }
     }
 
-    /// Stops counting until the result is dropped.
+    /// Stops counting until the returned guard is dropped.
     pub(super) fn pause(&self) -> MeterPause {
         self.state().read = None;
         MeterPause(self.clone())
@@ -58,7 +59,7 @@ impl Drop for MeterPause {
     }
 }
 
-/// A stream that fails if the budget has no room for its head.
+/// A stream whose reads fail if the memory budget has no room for the head that is being read.
 pub(super) struct MeteredStream<S> {
     stream: S,
     meter: HeadMeter,

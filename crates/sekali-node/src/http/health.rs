@@ -29,12 +29,13 @@ pub(crate) async fn ready(State(app): State<Arc<ServerState>>) -> Response {
 
 /// Renders all metrics.
 pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
-    // The depth is read separately, so that it does not depend on every table that health reads.
+    // The queue depth is read separately, so that it is still reported if the health check cannot read one of its tables.
     let (depth, health) = tokio::join!(
         app.store.read(ReadDepth),
         Health::read_all(&app.store, &app.health)
     );
     let depth = depth.unwrap_or_default();
+
     let stalls = match health {
         Ok(health) => {
             app.metrics.set_problems(&health.problems);
@@ -53,12 +54,14 @@ pub(crate) async fn metrics(State(app): State<Arc<ServerState>>) -> Response {
             }
         }
     };
+
     app.metrics
         .set_stalls(&app.sources, |source| match &stalls {
             Ok(stalls) => stalls.iter().any(|stall| stall.source == source),
-            // Workers then cannot read the queue either. An unavailable or slow database has its own alerts.
+            // If a table cannot be read, workers cannot read the queue either. An unavailable or slow database has other alerts.
             Err(error) => is_unreadable(error),
         });
+
     let text = app.metrics.render(&app.sources, &depth, app.clock.now_ms());
     (
         [(

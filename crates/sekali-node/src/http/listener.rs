@@ -64,6 +64,7 @@ impl Listener {
             () = listener.supervisor.clone().keep("listener", || listener.accept(&socket, &slots, &graceful)) => {}
             _ = stop.wait_for(|stop| *stop) => {}
         }
+
         drop(socket);
         let drain = Duration::from(listener.config.drain);
         if tokio::time::timeout(drain, graceful.shutdown())
@@ -111,12 +112,13 @@ impl Listener {
 
     async fn open(&self, stream: TcpStream, remote: SocketAddr, watcher: Watcher) {
         let within = self.config.header_timeout.into();
-        // Small answers must not wait for the acknowledgement of the one before.
+        // Without this, a small answer would wait until the previous one is acknowledged (Nagle's algorithm).
         let _ = stream.set_nodelay(true);
         // A client that never reads its answers loses its connection.
         let mut stream = TimeoutStream::new(stream);
         stream.set_write_timeout(Some(within));
         let stream = Box::pin(stream);
+
         let Some(tls) = &self.tls else {
             return self.serve_connection(stream, remote, watcher).await;
         };
@@ -138,12 +140,14 @@ impl Listener {
         let stream = TokioIo::new(meter.around(stream));
         let service = service_fn(move |mut request: Request<Incoming>| {
             request.extensions_mut().insert(remote);
-            let (paused, mut router) = (meter.pause(), routes.current().0.clone());
+            let paused = meter.pause();
+            let mut router = routes.current().0.clone();
             async move {
                 let _paused = paused;
                 tower::Service::call(&mut router, request).await
             }
         });
+
         let connection = http1::Builder::new()
             .timer(TokioTimer::new())
             .header_read_timeout(Duration::from(self.config.header_timeout))

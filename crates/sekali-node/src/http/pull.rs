@@ -33,6 +33,7 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_BODY_BYTES: usize = 64 << 10;
 /// The most messages that one request leases.
 const MAX_MESSAGES: usize = 256;
+/// The durations for which a worker may hold a lease.
 const HOLD: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(12 * 3600);
 const RETRY_AFTER: RangeInclusive<Duration> = Duration::ZERO..=Duration::from_secs(30 * 24 * 3600);
 const MAX_WAIT: Duration = Duration::from_secs(60);
@@ -180,6 +181,7 @@ impl PullApi {
             let problem = format!("no destination of kind = \"pull\" is called {destination}");
             PullError(StatusCode::NOT_FOUND, "unknown_destination", problem)
         })?;
+
         let token = headers
             .get(header::AUTHORIZATION)
             .and_then(|value| value.as_bytes().strip_prefix(b"Bearer "));
@@ -192,6 +194,7 @@ impl PullApi {
                 problem.into(),
             ));
         }
+
         self.pull.as_ref().ok_or_else(|| {
             let problem = "this process only receives webhooks; connect to one that runs workers";
             PullError(
@@ -233,6 +236,7 @@ impl FromRequest<Arc<ServerState>> for PullClient {
             .authorize(&destination, &parts.headers)
             .map_err(IntoResponse::into_response)?
             .clone();
+
         let body = Bytes::from_request(Request::from_parts(parts, body), app);
         let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
         let late = |_| invalid("timed out reading the request body".to_owned()).into_response();
@@ -255,6 +259,7 @@ async fn lease(worker: PullClient) -> Result<Response, PullError> {
         lease: within("hold", request.hold.0, &HOLD)?,
         wait: within("wait", request.wait.0, &(Duration::ZERO..=MAX_WAIT))?,
     };
+
     let leased = worker.pull.fetch(&worker.destination, options).await?;
     let messages: Vec<LeasedJson<'_>> = leased
         .iter()

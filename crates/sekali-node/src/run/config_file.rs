@@ -1,4 +1,4 @@
-//! Watches the config file of a running server for changes. It never loads the file, and never reads a pipe.
+//! Watches the config file of a running server for changes. It only computes the file's digest, and never reads a pipe.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -6,16 +6,16 @@ use std::time::{Duration, Instant, SystemTime};
 
 use crate::config::digest_of;
 
-/// How long a deploy may take from writing the file to reloading it.
+/// How long a deploy may take from writing the file to reloading it. After that, the node reports that the file has changed.
 const RELOAD_WITHIN: Duration = Duration::from_secs(15);
 
-/// What tells one version of a file from the next without reading it: its inode, its size and its time.
+/// A file's inode, size and modification time. They show a change without reading the file.
 type FileStamp = (u64, u64, SystemTime);
 
 /// The config file as it was last seen.
 pub(super) struct ConfigFile {
     path: PathBuf,
-    /// `None` if it is not a regular file, or cannot be read.
+    /// The file's stamp and digest. `None` if it is not a regular file, or cannot be read.
     seen: Option<(FileStamp, String)>,
     changed_at: Instant,
 }
@@ -31,7 +31,8 @@ impl ConfigFile {
 
     /// Reads the file again if it has changed.
     pub(super) async fn look(&mut self) {
-        let (path, known) = (self.path.clone(), self.seen.clone());
+        let path = self.path.clone();
+        let known = self.seen.clone();
         let read = move || {
             let file = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
             let stamp = (file.ino(), file.len(), file.modified().ok()?);
@@ -41,18 +42,19 @@ impl ConfigFile {
             })
         };
         let seen = tokio::task::spawn_blocking(read).await.unwrap_or_default();
+
         if seen.as_ref().map(|(_, digest)| &**digest) != self.digest() {
             self.changed_at = Instant::now();
         }
         self.seen = seen;
     }
 
-    /// Returns the digest of its settings, if it can be read.
+    /// Returns the digest of the file's settings, if the file can be read.
     pub(super) fn digest(&self) -> Option<&str> {
         self.seen.as_ref().map(|(_, digest)| &**digest)
     }
 
-    /// Returns whether its last change should have been reloaded by now.
+    /// Returns whether the file's last change should have been reloaded by now.
     pub(super) fn is_reload_overdue(&self) -> bool {
         self.changed_at.elapsed() >= RELOAD_WITHIN
     }

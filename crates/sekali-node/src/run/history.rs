@@ -1,4 +1,4 @@
-//! Records the history that charts and the verdict need.
+//! Records the history that charts and the health check need.
 
 use std::time::Duration;
 
@@ -11,12 +11,13 @@ use sekali_status::watch::traffic::TrafficRecorder;
 
 use crate::config::Config;
 
-/// The time between two rounds. It is half of a chart's bar, so that each bar has a sample of the backlog.
+/// The time between two rounds. It is half of the minute that a chart's bar covers, so that each bar has a sample of the backlog.
 const INTERVAL: Duration = Duration::from_secs(30);
-/// With more new rows than this, rounds follow each other sooner, since every page has to count those rows itself.
+/// If this many rows are left to record, the next round starts sooner. Until they are recorded, every page of the console has to
+/// count those rows itself.
 const BUSY_ROWS: i64 = 1_000;
 
-/// Records until the future is dropped. Returns if the database role lacks the tables.
+/// Records until the future is dropped. Returns if the database role has no privileges on the history's tables.
 pub(super) async fn record(store: Store, sources: Sources, config: Config) {
     let interval = config
         .alerts
@@ -36,6 +37,7 @@ pub(super) async fn record(store: Store, sources: Sources, config: Config) {
             watch_fields(&store, &sources).await?;
             count_event_types(&store, &sources).await.map(|()| left)
         };
+
         let pause = match round.await {
             Ok(BUSY_ROWS..) => interval.min(TrafficRecorder::SETTLE_TIME),
             Ok(_) => interval,

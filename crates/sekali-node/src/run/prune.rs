@@ -20,15 +20,18 @@ const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 /// The most rows per table that one transaction deletes. It is small so that deliveries barely wait.
 const BATCH_LEN: i64 = 500;
 
-/// Prunes periodically, starting after `first`. Returns if the database role may not delete rows.
-pub(super) async fn prune(store: Store, config: Config, first: Duration) {
-    let mut ticks = tokio::time::interval_at(Instant::now() + first, INTERVAL);
-    let (mut from, mut began) = (Cursor::default(), Instant::now());
+/// Prunes periodically, starting after `first_delay`. Returns if the database role may not delete rows.
+pub(super) async fn prune(store: Store, config: Config, first_delay: Duration) {
+    let mut ticks = tokio::time::interval_at(Instant::now() + first_delay, INTERVAL);
+    let mut from = Cursor::default();
+    let mut scan_began = Instant::now();
     loop {
         ticks.tick().await;
-        if began.elapsed() >= FULL_SCAN_INTERVAL {
-            (from, began) = (Cursor::default(), Instant::now());
+        if scan_began.elapsed() >= FULL_SCAN_INTERVAL {
+            from = Cursor::default();
+            scan_began = Instant::now();
         }
+
         match prune_all(&store, &config, from).await {
             Ok((pruned, end)) => {
                 from = end.go_on();
@@ -73,6 +76,7 @@ pub async fn prune_all(
         .keys()
         .map(|id| (id.clone(), config.retention_of(id)));
     let of_sources = Arc::new(of_sources.collect());
+
     while !from.is_done() {
         let step = Prune {
             retention: config.retention(),

@@ -1,7 +1,12 @@
 //! Reloads the configuration on SIGHUP or `sekali reload`.
 //!
-//! If the new file is invalid, the old configuration stays. If it only does not fit the database yet, it is loaded as soon as
-//! it does. No request is lost: connections stay open, and each request uses the configuration that is active when it arrives.
+//! `sekali reload` reaches a node through its row in `webhook_nodes`, so it needs no process id and works across machines. The
+//! command writes a request number, which the node reads with its next heartbeat. The node then answers in its report: `answered`
+//! is the number of the request, and `lag` says why the file is not in effect, if it is not.
+//!
+//! If the new file is invalid, the old configuration stays. If the file is valid but its effects do not match their tables yet, it
+//! waits, and is loaded as soon as they do. No request is lost: connections stay open, and each request uses the configuration that
+//! is active when it arrives.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +26,7 @@ use super::config_file::ConfigFile;
 use super::serving::{ProcessState, RunningServices};
 use crate::config::Config;
 
-/// How often the file is compared with the running configuration, and a waiting one with the database.
+/// How often the file is compared with the running configuration, and a waiting configuration is checked against the database.
 const TICK: Duration = Duration::from_secs(1);
 
 /// The SIGHUP handler, and the function that reads the configuration.
@@ -45,11 +50,13 @@ impl Reload {
         })
     }
 
-    /// Waits for SIGHUP or a request, and reads the configuration. `taken` gets the number of the last request that this answers.
+    /// Waits for SIGHUP or a request, and reads the configuration. Sets `request_number` to the last request that this read answers.
+    ///
+    /// The caller cancels this at every tick. The next call then goes on waiting for the same read.
     async fn next(
         &mut self,
         requests: &mut watch::Receiver<i64>,
-        taken: &mut i64,
+        request_number: &mut i64,
     ) -> anyhow::Result<Config> {
         let reading = if let Some(reading) = &mut self.reading {
             reading
@@ -58,12 +65,13 @@ impl Reload {
                 _ = self.hangup.recv() => {}
                 Ok(()) = requests.changed() => {}
             }
-            *taken = *requests.borrow_and_update();
+            *request_number = *requests.borrow_and_update();
             let (done, reading) = oneshot::channel();
             let read = self.read.clone();
             std::thread::Builder::new().spawn(move || drop(done.send(read())))?;
             self.reading.insert(reading)
         };
+
         let config = reading.await;
         self.reading = None;
         config.context("reading the configuration panicked")?
@@ -84,16 +92,17 @@ pub(super) struct Reloader {
     file: ConfigFile,
     requests: watch::Receiver<i64>,
     /// The number of the request that is being answered.
-    taken: i64,
+    request_number: i64,
     report: NodeConfig,
     needs_restart: Vec<&'static str>,
     /// Why the last reload did not succeed, and the digest that the file had then.
     refused: Option<(ConfigLag, Option<String>)>,
+    /// A valid configuration whose effects have not passed the schema check yet.
     waiting: Option<CandidateConfig>,
 }
 
 impl Reloader {
-    /// Takes over the configuration that the process has started with.
+    /// Creates the reloader for the configuration that the process has started with.
     pub(super) async fn new(
         reload: Option<Reload>,
         config: Config,
@@ -103,7 +112,7 @@ impl Reloader {
             reload,
             file: ConfigFile::new(config.path()),
             requests: process.node.reload_requests(),
-            taken: 0,
+            request_number: 0,
             report: NodeConfig {
                 path: config.path().display().to_string(),
                 digest: config.shared_digest(),
@@ -128,11 +137,15 @@ impl Reloader {
             let Some(reload) = &mut self.reload else {
                 return std::future::pending().await;
             };
-            let read =
-                tokio::time::timeout(TICK, reload.next(&mut self.requests, &mut self.taken)).await;
+            let read = tokio::time::timeout(
+                TICK,
+                reload.next(&mut self.requests, &mut self.request_number),
+            )
+            .await;
             if let Ok(read) = read {
                 self.take(process, read).await;
             }
+
             let ending = self.try_waiting(process, serving).await;
             self.report(process).await;
             if let Some(ending) = ending {
@@ -141,10 +154,13 @@ impl Reloader {
         }
     }
 
-    /// Makes a configuration that was just read the waiting one, if it is valid.
+    /// Validates a configuration that was just read. If it is valid, it becomes the waiting configuration.
     async fn take(&mut self, process: &ProcessState, read: anyhow::Result<Config>) {
         self.file.look().await;
-        (self.report.answered, self.refused, self.waiting) = (self.taken, None, None);
+        self.report.answered = self.request_number;
+        self.refused = None;
+        self.waiting = None;
+
         let candidate = read.and_then(|read| {
             let (config, needs_restart) = read.replacing(&self.config);
             process.role.check(&config)?;
@@ -160,7 +176,7 @@ impl Reloader {
         }
     }
 
-    /// Switches to the waiting configuration if it fits the database.
+    /// Switches to the waiting configuration if its effects match their tables. Returns a future that shuts down the old engine.
     async fn try_waiting(
         &mut self,
         process: &ProcessState,
@@ -173,6 +189,7 @@ impl Reloader {
             self.wait(config.placed(error));
             return None;
         }
+
         let CandidateConfig {
             config,
             sources,
@@ -182,6 +199,7 @@ impl Reloader {
             .await
             .inspect_err(|error| self.fail(error))
             .ok()?;
+
         if !needs_restart.is_empty() {
             let settings = needs_restart.join(" ");
             tracing::warn!(
@@ -192,14 +210,19 @@ impl Reloader {
             );
         }
         tracing::info!(target: "sekali::run::reload", event = "config.reloaded", "configuration reloaded");
+
+        // The check for orphaned work runs after the old engine has ended, because that engine may add work until then.
         let ended = std::mem::replace(serving, next).end();
         let orphans = serving.report_orphaned_work(process, &config);
-        (self.report.digest, self.report.reloaded_at) =
-            (config.shared_digest(), Some(Clock::System.now_ms()));
-        (self.config, self.needs_restart, self.refused) = (config, needs_restart, None);
+        self.report.digest = config.shared_digest();
+        self.report.reloaded_at = Some(Clock::System.now_ms());
+        self.config = config;
+        self.needs_restart = needs_restart;
+        self.refused = None;
         Some(ended.then(|()| orphans).boxed())
     }
 
+    /// Logs and records that a reload has failed.
     fn fail(&mut self, error: &anyhow::Error) {
         let error = storable(&format!("{error:#}"));
         tracing::error!(
@@ -214,6 +237,7 @@ impl Reloader {
         ));
     }
 
+    /// Records why the waiting configuration cannot be loaded yet. This runs at every tick, but logs only the first time.
     fn wait(&mut self, error: Error) {
         let error = storable(&format!("{:#}", anyhow::Error::new(error)));
         if self.refused.is_none() {
@@ -231,11 +255,11 @@ impl Reloader {
         self.refused = Some((ConfigLag::Waiting { error }, digest));
     }
 
-    /// Compares the file with what runs, and updates the node's report.
+    /// Compares the file with the running configuration, and updates the node's report.
     async fn report(&mut self, process: &ProcessState) {
         self.file.look().await;
         let on_disk = self.file.digest();
-        // What was refused is no longer the file, which may have been rolled back.
+        // If the file has changed since it was refused, as after a rollback, forget the failure and the waiting configuration.
         if on_disk.is_some()
             && self
                 .refused
@@ -244,11 +268,14 @@ impl Reloader {
         {
             self.waiting = None;
         }
+
         let has_changed = on_disk.is_some_and(|digest| digest != self.config.digest());
         let is_overdue = has_changed && self.file.is_reload_overdue();
+        // A file that has just changed is probably about to be reloaded.
         if has_changed && !is_overdue {
             process.node.expect_reload_request();
         }
+
         let settings = Vec::from_iter(self.needs_restart.iter().map(ToString::to_string));
         self.report.is_comparable = on_disk.is_some();
         self.report.lag = match &self.refused {

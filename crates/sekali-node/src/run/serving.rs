@@ -27,7 +27,7 @@ use tokio::task::JoinHandle;
 
 use super::{history, prune};
 use crate::alerts::Alerts;
-use crate::config::Config;
+use crate::config::{Config, ProviderSchedule};
 use crate::http::{self, PullApi, Routes, ServerState};
 use crate::node::LocalNode;
 use crate::role::Role;
@@ -129,10 +129,8 @@ impl RunningServices {
         config: &Config,
         sources: Sources,
     ) -> anyhow::Result<Self> {
-        let (receiver, tokens) = (
-            config.receiver(process.lock.clone())?,
-            config.pull_tokens()?,
-        );
+        let receiver_options = config.receiver(process.lock.clone())?;
+        let tokens = config.pull_tokens()?;
         let forwarder: Arc<dyn Forwarder> = Arc::new(Applications::new()?);
         let destinations = config.destinations(&forwarder)?;
         let mut schedules = Vec::new();
@@ -143,9 +141,12 @@ impl RunningServices {
         }
         let mut warnings = config.warnings(&sources, WarningCommand::Serve);
         warnings.sort_by_key(|warning| warning.code as usize);
-        let engine = engine(process, config, sources, forwarder, destinations.clone()).await?;
-        let receiver = Receiver::new(&engine, receiver)?;
-        // Nothing below can fail, so shared state may change from here on.
+
+        let engine =
+            start_engine(process, config, sources, forwarder, destinations.clone()).await?;
+        let receiver = Receiver::new(&engine, receiver_options)?;
+
+        // Nothing below can fail. Shared state changes only from here on, so that a failed reload leaves it as it was.
         process.register_metrics(config, &destinations);
         let at_risk = config.source.iter().filter(|source| source.loses_refused());
         process
@@ -158,6 +159,7 @@ impl RunningServices {
         for warning in warnings {
             tracing::warn!(target: "sekali::run::serving", event = "config.warning", "{warning}");
         }
+
         let pull_api = PullApi::new(engine.pull().cloned(), tokens);
         let app = ServerState::new(
             &engine,
@@ -177,41 +179,9 @@ impl RunningServices {
                     settings,
                 )
             });
-        let mut background_tasks = Vec::new();
-        let supervisor = process.store.supervisor();
-        if let Some((settings, emitter)) = config.alerts.clone().zip(engine.emitter(ALERTS)) {
-            let (store, node) = (process.store.clone(), process.node.clone());
-            let alerts = Alerts {
-                store,
-                node,
-                emitter,
-                health,
-                settings,
-            };
-            background_tasks.push(supervisor.spawn("alerts", alerts, Alerts::watch));
-        }
-        if process.role.applies() {
-            let state = (process.store.clone(), config.clone());
-            background_tasks.push(supervisor.spawn("pruning", state, |(store, config)| {
-                prune::prune(store, config, prune::FIRST_DELAY)
-            }));
-        }
-        background_tasks.push(supervisor.spawn(
-            "history",
-            (
-                process.store.clone(),
-                engine.sources().clone(),
-                config.clone(),
-            ),
-            |(store, sources, config)| history::record(store, sources, config),
-        ));
-        background_tasks.extend(schedules.into_iter().map(|schedule| {
-            supervisor.spawn(
-                schedule.name(),
-                (schedule, process.store.clone()),
-                |(schedule, store)| schedule.run(store),
-            )
-        }));
+
+        let background_tasks = spawn_background_tasks(process, config, &engine, health, schedules);
+
         let routers = [http::public(app.clone()), http::internal(app), admin];
         for (routes, router) in process.routes.iter().zip(routers) {
             routes.replace(router, Some(receiver.memory().clone()));
@@ -225,7 +195,7 @@ impl RunningServices {
         })
     }
 
-    /// Fails if another configuration does not fit the database, so that it cannot replace this one yet.
+    /// Fails if the new or changed effects of another configuration do not match their tables, so that it cannot replace this one yet.
     pub(super) async fn check_successor(
         &self,
         process: &ProcessState,
@@ -312,7 +282,55 @@ impl RunningServices {
     }
 }
 
-async fn engine(
+/// Starts the background tasks of one configuration: alerts, pruning, the history, and the schedules that call providers.
+fn spawn_background_tasks(
+    process: &ProcessState,
+    config: &Config,
+    engine: &Engine,
+    health: HealthSettings,
+    schedules: Vec<ProviderSchedule>,
+) -> Vec<JoinHandle<()>> {
+    let mut tasks = Vec::new();
+    let supervisor = process.store.supervisor();
+    if let Some((settings, emitter)) = config.alerts.clone().zip(engine.emitter(ALERTS)) {
+        let alerts = Alerts {
+            store: process.store.clone(),
+            node: process.node.clone(),
+            emitter,
+            health,
+            settings,
+        };
+        tasks.push(supervisor.spawn("alerts", alerts, Alerts::watch));
+    }
+
+    if process.role.applies() {
+        let state = (process.store.clone(), config.clone());
+        tasks.push(supervisor.spawn("pruning", state, |(store, config)| {
+            prune::prune(store, config, prune::FIRST_DELAY)
+        }));
+    }
+
+    tasks.push(supervisor.spawn(
+        "history",
+        (
+            process.store.clone(),
+            engine.sources().clone(),
+            config.clone(),
+        ),
+        |(store, sources, config)| history::record(store, sources, config),
+    ));
+
+    tasks.extend(schedules.into_iter().map(|schedule| {
+        supervisor.spawn(
+            schedule.name(),
+            (schedule, process.store.clone()),
+            |(schedule, store)| schedule.run(store),
+        )
+    }));
+    tasks
+}
+
+async fn start_engine(
     process: &ProcessState,
     config: &Config,
     sources: Sources,
@@ -331,6 +349,7 @@ async fn engine(
         Some(traces) => Arc::new((always, traces.clone())),
         None => always,
     };
+
     if sources.iter().any(|source| source.fetch().is_some()) {
         store.read(RequireNewNodes("fetch = true")).await?;
     }
@@ -340,6 +359,7 @@ async fn engine(
     } else {
         Arc::default()
     };
+
     let options = EngineOptions {
         sources,
         destinations,

@@ -1,6 +1,6 @@
 //! Runs `store.setup` as `serve` starts. Neither a missing privilege nor a locked table keeps the server from starting.
 //!
-//! In both cases, the check of the effects reports any table that is missing.
+//! In both cases, the schema check of the effects reports any table that is missing.
 
 use std::time::Duration;
 
@@ -12,12 +12,12 @@ use sekali_model::error::chain;
 
 use crate::config::Config;
 
-/// How often postponed statements look whether the lock is released.
+/// How often postponed statements check whether the lock is released.
 const RECHECK: Duration = Duration::from_secs(2);
 
-/// Runs the statements, or postpones them if they wait while an effect's table is locked.
+/// Runs the statements. If an effect's table is locked and the statements would wait for a lock, it postpones them.
 pub(super) async fn run_before_serving(store: &Store, config: &Config, sql: String) -> Result<()> {
-    // The start reports an error in the sources.
+    // An error in the sources is ignored here, because the start of the engine reports it.
     if !store.is_alone()
         && let Ok(sources) = config.sources()
         && find_table_lock(store, &sources).await?.is_some()

@@ -47,7 +47,7 @@ pub(super) fn should_log(about: &str, what: &str) -> bool {
     FLOODS.should_log(about, what)
 }
 
-/// Drops a warning or an error that repeats the `error` of earlier lines from the same place, as all do during an outage.
+/// Rate-limits warnings and errors that have the same `event` and `error` fields. During an outage, the same error repeats endlessly.
 pub(super) struct RepeatedErrors;
 
 impl<S: Subscriber> Layer<S> for RepeatedErrors {

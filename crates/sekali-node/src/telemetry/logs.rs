@@ -24,7 +24,7 @@ pub fn log_filter(config: &LogConfig) -> anyhow::Result<EnvFilter> {
         .with_context(|| format!("log.level: {level} is not a valid level or filter"))
 }
 
-/// Starts writing log lines to standard error. Dropping the result waits a moment for the last ones.
+/// Starts writing log lines to standard error. Dropping the returned guard waits a moment for the last lines.
 pub fn start_logs(config: &LogConfig) -> anyhow::Result<FlushGuard> {
     let queue = LogQueue::start(config.format).context("could not start the log")?;
     let lines = tracing_subscriber::fmt()
@@ -32,7 +32,8 @@ pub fn start_logs(config: &LogConfig) -> anyhow::Result<FlushGuard> {
         .with_ansi(std::io::stderr().is_terminal())
         .log_internal_errors(false)
         .with_writer(queue.clone());
-    // A second start in one process (a test) keeps the first.
+
+    // If logging is started twice in one process, as in tests, the first subscriber stays.
     let _ = match config.format {
         LogFormat::Human => lines
             .with_target(false)
@@ -46,6 +47,7 @@ pub fn start_logs(config: &LogConfig) -> anyhow::Result<FlushGuard> {
             .with(RepeatedErrors)
             .try_init(),
     };
+
     // The default hook would block on standard error.
     std::panic::set_hook(Box::new(
         |panic| tracing::error!(target: "sekali::telemetry::logs", event = "thread.panicked", %panic, backtrace = %Backtrace::capture(), "a thread panicked"),

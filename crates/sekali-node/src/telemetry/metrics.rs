@@ -64,6 +64,7 @@ pub(crate) struct Metrics {
     types: TypeLabels,
     /// The earliest expiry among each source's secrets, if any.
     secret_ends: Family<LabelSet<1>, Gauge>,
+    /// The cached handles, by source. They spare each delivery the lookups by label.
     hot: RwLock<HashMap<Box<str>, Arc<SourceMetrics>>>,
 }
 
@@ -92,6 +93,7 @@ impl Metrics {
         } else {
             (unsigned, 0.0)
         };
+
         let mut metrics = Self {
             registry: Registry::with_prefix("sekali"),
             deliveries: Family::default(),
@@ -126,6 +128,7 @@ impl Metrics {
             secret_ends: Family::default(),
             hot: RwLock::default(),
         };
+
         if let Some(lock) = lock {
             let collector = LockCollector(lock.clone());
             metrics.registry.register_collector(Box::new(collector));
@@ -157,6 +160,7 @@ impl Metrics {
             "Finished attempts to deliver a message, by destination, status and reason",
             self.messages.clone(),
         );
+
         registry.register(
             "worker_retries",
             "Failed attempts that will be retried",
@@ -177,6 +181,7 @@ impl Metrics {
             "Events with the same version, time and rank as their entity's last event, by tie-breaking rule",
             self.ties.clone(),
         );
+
         registry.register(
             "store_errors",
             "Database errors by operation",
@@ -211,6 +216,7 @@ impl Metrics {
             "Receiver's clock minus the signed timestamp of a delivery",
             self.drift.clone(),
         );
+
         registry.register(
             "admission_batch_len",
             "Deliveries stored per transaction",
@@ -226,6 +232,7 @@ impl Metrics {
             "Time that due events waited for a worker",
             self.due_to_claimed.clone(),
         );
+
         registry.register(
             "message_seconds",
             "Duration of attempts to deliver a message",
@@ -236,6 +243,7 @@ impl Metrics {
             "Time from receiving an event until the destination accepted its message",
             self.received_to_sent.clone(),
         );
+
         self.inbox.register(registry, "inbox", "event");
         registry.register(
             "inbox_stalled",
@@ -262,6 +270,7 @@ impl Metrics {
         for id in configured.chain(depth.sources.keys().map(String::as_str)) {
             self.inbox.set("source", id, depth.sources.get(id), now_ms);
         }
+
         // `depth` omits a destination whose queue is empty, but its gauges must return to 0.
         let known = depth.destinations.keys().map(String::as_str);
         let mut destinations = self
@@ -273,6 +282,7 @@ impl Metrics {
             let depth = depth.destinations.get(&**id);
             self.outbox.set("destination", id, depth, now_ms);
         }
+
         let mut text = String::new();
         // Writing into a string cannot fail.
         let _ = prometheus_client::encoding::text::encode(&mut text, &self.registry);
@@ -345,6 +355,7 @@ impl Metrics {
         {
             return hot.clone();
         }
+
         let label = LabelSet([("source", Arc::from(source))]);
         let hot = Arc::new(SourceMetrics {
             outcomes: Mutex::default(),
@@ -352,7 +363,8 @@ impl Metrics {
             drift: self.drift.get_or_create(&label).clone(),
             claimed: self.due_to_claimed.get_or_create(&label).clone(),
         });
-        // If another thread was faster, its entry stays, because it may already hold a counter.
+
+        // If another thread has inserted an entry in the meantime, that entry stays, because it may already hold a counter.
         self.hot
             .write()
             .unwrap_or_else(PoisonError::into_inner)

@@ -1,4 +1,4 @@
-//! The gauges of reconciling. They are read from the database, so every node reports the same values.
+//! The gauges for reconciliation. Their values come from the database, so every node reports the same ones.
 
 use std::collections::BTreeMap;
 

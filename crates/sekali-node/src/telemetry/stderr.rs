@@ -14,7 +14,7 @@ use crate::config::LogFormat;
 const MAX_QUEUED: usize = 4 << 20;
 const FLUSH_WITHIN: Duration = Duration::from_secs(1);
 
-/// Takes whole lines, and never blocks or fails.
+/// The queue of the log's thread. Each write is a whole line, and never blocks or fails.
 pub(super) struct LogQueue {
     lines: mpsc::Sender<Vec<u8>>,
     queued_bytes: AtomicUsize,
@@ -29,10 +29,10 @@ impl LogQueue {
             queued_bytes: 0.into(),
             lost_lines: 0.into(),
         });
-        let own = queue.clone();
+        let for_thread = queue.clone();
         std::thread::Builder::new()
             .name("sekali-log".into())
-            .spawn(move || own.write_out(queued, format))?;
+            .spawn(move || for_thread.write_out(queued, format))?;
         Ok(queue)
     }
 
@@ -106,7 +106,7 @@ fn escaped(line: &[u8], has_colours: bool) -> String {
     }
 }
 
-/// Waits a moment for the queued lines when it is dropped.
+/// A guard that waits a moment for the queued lines to be written when it is dropped.
 #[must_use]
 pub struct FlushGuard(pub(super) Arc<LogQueue>);
 

@@ -79,8 +79,8 @@ impl Traces {
 
     /// Queues a finished span, if its trace is sampled.
     fn add(&self, span: TraceSpan<'_>) {
-        let (context, parent) = match span.own {
-            Some(own) => (own, span.parent),
+        let (context, parent) = match span.context {
+            Some(context) => (context, span.parent),
             None => {
                 let Some(parent) = span.parent else { return };
                 let id = SpanId::from(fastrand::u64(1..));
@@ -90,13 +90,15 @@ impl Traces {
         if !context.flags.is_sampled() {
             return;
         }
+
         let now = Duration::from_millis(Clock::System.now_ms().try_into().unwrap_or(0));
-        let end = SystemTime::UNIX_EPOCH + now - seconds(span.ended_before);
+        let end = SystemTime::UNIX_EPOCH + now - seconds(span.ended_secs_ago);
         let attributes = span
             .attributes
             .into_iter()
             .filter(|(_, value)| !value.is_empty())
             .map(|(key, value)| KeyValue::new(key, value.into_owned()));
+
         self.processor.on_end(SpanData {
             span_context: SpanContext::new(
                 context.trace,
@@ -106,10 +108,10 @@ impl Traces {
                 TraceState::NONE,
             ),
             parent_span_id: parent.map_or(SpanId::INVALID, |parent| parent.span),
-            parent_span_is_remote: span.own.is_some(),
+            parent_span_is_remote: span.context.is_some(),
             span_kind: span.kind,
             name: span.name.into(),
-            start_time: end - seconds(span.took),
+            start_time: end - seconds(span.duration_secs),
             end_time: end,
             attributes: attributes.collect(),
             dropped_attributes_count: 0,
@@ -133,11 +135,11 @@ struct TraceSpan<'s> {
     name: String,
     kind: SpanKind,
     /// The span's context, if it was already assigned. Otherwise one is derived from `parent`.
-    own: Option<TraceContext>,
+    context: Option<TraceContext>,
     parent: Option<TraceContext>,
     attributes: Vec<(&'static str, Cow<'s, str>)>,
-    took: f64,
-    ended_before: f64,
+    duration_secs: f64,
+    ended_secs_ago: f64,
     problem: Option<&'s str>,
 }
 
@@ -183,22 +185,22 @@ impl Observer for Traces {
                 TraceFlags::NOT_SAMPLED
             },
         };
-        let own = TraceContext {
+        let context = TraceContext {
             span: SpanId::from(fastrand::u64(1..)),
             ..caller.unwrap_or_else(new_trace)
         };
-        Some(own.to_string())
+        Some(context.to_string())
     }
 
     fn received(&self, received: Received<'_>) {
-        let Some(own) = TraceContext::read(received.traceparent) else {
+        let Some(context) = TraceContext::read(received.traceparent) else {
             return;
         };
         let text = |text: Option<&'static str>| Cow::Borrowed(text.unwrap_or_default());
         self.add(TraceSpan {
             name: format!("receive {}", received.source),
             kind: SpanKind::Server,
-            own: Some(own),
+            context: Some(context),
             parent: TraceContext::read(received.caller),
             attributes: vec![
                 ("event_id", received.event_id.unwrap_or_default().into()),
@@ -207,8 +209,8 @@ impl Observer for Traces {
                 ("outcome", received.outcome.code().into()),
                 ("reason", text(received.reason.map(|reason| reason.code()))),
             ],
-            took: received.seconds,
-            ended_before: 0.0,
+            duration_secs: received.seconds,
+            ended_secs_ago: 0.0,
             problem: None,
         });
     }
@@ -223,17 +225,20 @@ impl Observer for Traces {
                 ("attempt", settled.attempt.to_string().into()),
             ]
         };
+
+        // Each attempt has two spans: the wait for a worker, and then the work.
         let kind = SpanKind::Internal;
         self.add(TraceSpan {
             name: "wait".to_owned(),
             kind: kind.clone(),
-            own: None,
+            context: None,
             parent,
             attributes: attributes(),
-            took: settled.waited_seconds,
-            ended_before: settled.seconds,
+            duration_secs: settled.waited_seconds,
+            ended_secs_ago: settled.seconds,
             problem: None,
         });
+
         let mut attributes = attributes();
         attributes.push(("status", settled.status.code().into()));
         let reason = settled.reason.map_or("", |reason| reason.code());
@@ -242,11 +247,11 @@ impl Observer for Traces {
         self.add(TraceSpan {
             name: format!("apply {}", settled.source),
             kind,
-            own: None,
+            context: None,
             parent,
             attributes,
-            took: settled.seconds,
-            ended_before: 0.0,
+            duration_secs: settled.seconds,
+            ended_secs_ago: 0.0,
             problem: has_failed.then_some(reason),
         });
     }
@@ -256,7 +261,7 @@ impl Observer for Traces {
         self.add(TraceSpan {
             name: format!("send {}", attempt.destination),
             kind: SpanKind::Producer,
-            own: None,
+            context: None,
             parent: TraceContext::read(attempt.traceparent),
             attributes: vec![
                 ("event_id", attempt.event_id.into()),
@@ -267,8 +272,8 @@ impl Observer for Traces {
                 ("status", attempt.status.code().into()),
                 ("reason", reason.into()),
             ],
-            took: attempt.seconds,
-            ended_before: 0.0,
+            duration_secs: attempt.seconds,
+            ended_secs_ago: 0.0,
             problem: (attempt.status != Status::Processed).then_some(reason),
         });
     }

@@ -1,7 +1,7 @@
 //! The kinds of destination, each with its own settings and its publisher.
 //!
-//! To add a kind, write its publisher in `crate::destination` and add a variant to [`DestinationKind`]. The compiler
-//! then asks for the rest. A new key also needs a field in [`DestinationConfig`].
+//! To add a kind, write its publisher in `crate::destination` and add a variant to [`DestinationKind`]. Compile errors
+//! then show what else is needed. A new key also needs a field in [`DestinationConfig`].
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -121,7 +121,7 @@ struct Schemes {
     ports: (u16, u16),
 }
 
-/// The settings of every kind to which Sekali sends by itself.
+/// The settings of every kind that Sekali pushes messages to, which is all but `pull`.
 #[derive(Clone, Copy)]
 pub(super) struct SendSettings {
     /// The most messages in flight (16, or 256 for a broker).
@@ -178,7 +178,7 @@ impl DestinationTarget {
         }
     }
 
-    /// Returns the host and port, if it is reached over the network.
+    /// Returns the host and port, if the destination is reached over the network.
     pub(super) fn address(&self, resolver: &Resolver) -> Option<String> {
         match self {
             Self::App(HttpConfig { connection, .. })
@@ -269,6 +269,7 @@ impl HttpConfig {
             None => forwarder.clone(),
         };
         let forwarder = self.headers(resolver)?.added_to(forwarder);
+
         let url = self.connection.url(resolver)?;
         let reference = self.secret.clone().ok_or_else(|| {
             InvalidKey::new("secret", "required to sign requests; write env:NAME")
@@ -282,7 +283,9 @@ impl HttpConfig {
             timeout,
             allow_private: self.allow_private,
         };
+
         let publisher = publisher(&forward, secret, forwarder).map_err(|error| {
+            // A problem of the form "key: problem" names its key. Any other is attributed to `url`.
             let whole = invalid("url", error);
             match whole.problem.split_once(": ") {
                 Some((key, problem)) => InvalidKey::new(key, problem),

@@ -30,10 +30,12 @@ impl Observer for Metrics {
             .entry(outcome)
             .or_insert_with(count)
             .inc();
+
         hot.answered.observe(received.seconds);
         if let Some(drift) = received.drift_seconds {
             hot.drift.observe(drift.max(self.min_drift));
         }
+
         if let (Outcome::Accepted, Some(event_type)) = (outcome, received.event_type) {
             let source: Arc<str> = received.source.into();
             let event_type = self.types.name(&source, event_type);
@@ -41,6 +43,7 @@ impl Observer for Metrics {
                 .get_or_create(&LabelSet([("source", source), ("type", event_type)]))
                 .inc();
         }
+
         log_delivery(&received);
     }
 
@@ -60,6 +63,7 @@ impl Observer for Metrics {
             ),
         ];
         self.settled.get_or_create(&LabelSet(labels)).inc();
+
         let of_source = LabelSet([("source", source)]);
         if settled.status == Status::Failed {
             self.retries.get_or_create(&of_source).inc();
@@ -77,12 +81,14 @@ impl Observer for Metrics {
             ];
             self.ties.get_or_create(&LabelSet(labels)).inc();
         }
+
         if let (Status::Processed, Some(seconds)) = (settled.status, settled.since_occurred_seconds)
         {
             self.occurred_to_processed
                 .get_or_create(&of_source)
                 .observe(seconds);
         }
+
         log_attempt(&settled);
     }
 
@@ -97,6 +103,7 @@ impl Observer for Metrics {
             ),
         ];
         self.messages.get_or_create(&LabelSet(labels)).inc();
+
         let destination = LabelSet([("destination", destination)]);
         let sending = self.sending.get_or_create(&destination);
         sending.observe(attempt.seconds);
@@ -106,6 +113,7 @@ impl Observer for Metrics {
                 .get_or_create(&destination)
                 .observe(attempt.since_received_seconds);
         }
+
         log_message(&attempt);
     }
 
