@@ -1,6 +1,6 @@
 //! Command output: text and tables for people, JSON for scripts.
 //!
-//! Lines, notes and cells stay on one line whatever they contain, so a sender's text or an error cannot forge another.
+//! Line feeds in lines, notes and table cells are escaped, so a sender's text or an error cannot forge a line of output.
 //!
 //! A failed write does not interrupt a command in the middle of a change. It is recorded, and fails the command when it
 //! finishes. Commands that run indefinitely poll [`check`] or [`is_closed`].
@@ -57,7 +57,7 @@ pub async fn reader_gone() {
     }
 }
 
-/// Writes one line to standard output. Line feeds at its start give empty lines, and others are escaped.
+/// Writes one line to standard output. Line feeds at the start of `text` become empty lines. All other line feeds are escaped.
 pub fn line(text: &str) {
     lines(&one_line(text));
 }
@@ -67,7 +67,7 @@ fn one_line(text: &str) -> String {
     format!("{gap}{}", escape_line(rest))
 }
 
-/// Writes a text of several lines to standard output. That is for Sekali's own texts, and for a document under its heading.
+/// Writes a text of several lines to standard output. Use it only for Sekali's own texts, and for a document under a heading.
 pub fn lines(text: &str) {
     write(|out| writeln!(out, "{}", escape(text)));
 }

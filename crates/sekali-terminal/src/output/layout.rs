@@ -1,6 +1,6 @@
-//! Fits a table to a width: first with shorter times, then with wrapped prose, and at last as stacked records.
+//! Fits a table to a width. It first shortens the times, then wraps prose, and finally prints each row as a record of labelled values.
 //!
-//! Only the columns named here are changed. Any other value may be an id that someone copies, so it stays whole, even
+//! Only the columns in [`TIMES`] and [`PROSE`] are changed. Any other value may be an id that someone copies, so it stays whole, even
 //! if it is wider than the terminal.
 
 use comfy_table::{ContentArrangement, Table, presets};
@@ -26,7 +26,7 @@ const PROSE: &[&str] = &[
 const MIN_PROSE_WIDTH: usize = 16;
 /// The spaces between two columns.
 const GAP: usize = 2;
-/// Starts the further lines of a record's value, so that they cannot be taken for a label.
+/// Indents the continuation lines of a record's value, so that they cannot be mistaken for a label.
 const INDENT: &str = " ";
 
 pub(super) fn fit(head: &[&str], mut rows: Vec<Vec<String>>, width: usize) -> String {
@@ -37,6 +37,8 @@ pub(super) fn fit(head: &[&str], mut rows: Vec<Vec<String>>, width: usize) -> St
     if rows.is_empty() {
         return "no entries".to_owned();
     }
+
+    // Drop the fractions of seconds.
     for (cell, name) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(head)) {
         if TIMES.contains(name)
             && let Some((seconds, _)) = cell.split_once('.')
@@ -44,6 +46,7 @@ pub(super) fn fit(head: &[&str], mut rows: Vec<Vec<String>>, width: usize) -> St
             *cell = format!("{seconds}Z");
         }
     }
+
     let Some(widths) = column_widths(head, &rows, width) else {
         let records: Vec<String> = rows.iter().map(|row| record(head, row, width)).collect();
         return records.join("\n\n");
@@ -74,7 +77,8 @@ fn widest(text: &str) -> usize {
 
 /// Narrows the widest prose until the columns fit. Returns `None` if they cannot.
 fn column_widths(head: &[&str], rows: &[Vec<String>], width: usize) -> Option<Vec<usize>> {
-    let (mut widths, mut minimums) = (Vec::<usize>::new(), Vec::<usize>::new());
+    let mut widths = Vec::<usize>::new();
+    let mut minimums = Vec::<usize>::new();
     for (index, name) in head.iter().enumerate() {
         let cells = rows
             .iter()
@@ -91,6 +95,7 @@ fn column_widths(head: &[&str], rows: &[Vec<String>], width: usize) -> Option<Ve
             full
         });
     }
+
     while widths.iter().sum::<usize>() + GAP * head.len() > width {
         let index = (0..head.len())
             .filter(|&index| widths[index] > minimums[index])

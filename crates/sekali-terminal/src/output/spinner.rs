@@ -1,18 +1,18 @@
-//! Shows what a run of unknown length is doing.
+//! Shows the progress of a command whose duration is unknown.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use indicatif::ProgressBar;
 
-/// A line on standard error that is cleared when this is dropped. Without a terminal, it prints a line every five seconds.
+/// A status line on standard error, which is cleared on drop. Without a terminal, it prints a changed text every five seconds.
 pub struct Spinner {
     bar: ProgressBar,
     last_period: AtomicU64,
 }
 
 impl Spinner {
-    /// Starts to show the text.
+    /// Creates a spinner that shows `text`.
     pub fn new(text: &'static str) -> Self {
         let bar = ProgressBar::new_spinner().with_message(text);
         bar.enable_steady_tick(Duration::from_millis(120));
@@ -22,7 +22,7 @@ impl Spinner {
         }
     }
 
-    /// Shows a text. The reason of a wait is printed at once.
+    /// Replaces the text. `is_wait` marks a text that explains a wait, which is printed at once even without a terminal.
     pub fn show(&self, text: String, is_wait: bool) {
         let period = self.bar.elapsed().as_secs() / 5;
         let is_due = self.last_period.swap(period, Ordering::Relaxed) != period;
@@ -32,7 +32,7 @@ impl Spinner {
         self.bar.set_message(text);
     }
 
-    /// Prints a line of the result above it.
+    /// Prints a line of the command's result above the spinner.
     pub fn print(&self, text: &str) {
         self.bar.suspend(|| super::line(text));
     }
