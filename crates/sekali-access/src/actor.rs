@@ -1,9 +1,10 @@
 //! Attributes actions to users, and records them in the audit log.
 //!
-//! The console, the API and the commands all write their entries here. A change and its entry commit together.
+//! Every audit entry is written through [`Actor`], whether the action comes from the console, the API or a command. A change
+//! and its entry commit together.
 //!
 //! Every viewer can read an entry's subject. Build it from ids and names, never from a URL, SQL or a jq filter. A new
-//! action code also needs its plain words on the console's audit page.
+//! action code also needs a description on the console's audit page.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -120,7 +121,7 @@ impl Actor {
         store.read(FindRequest { request, of }).await
     }
 
-    /// Adds the audit entry to a change. Ignores the idempotency key, so the change can be one of a request's many.
+    /// Adds the audit entry to a change. Ignores the idempotency key, so that one request can commit several changes.
     pub fn audited<T>(&self, action: &'static str, subject: &str, change: T) -> Audited<T> {
         let entry = self.entry(action, subject);
         Audited { entry, change }
@@ -144,7 +145,7 @@ impl Actor {
     }
 }
 
-/// Writes an audit entry by the rule of its interface.
+/// Writes an audit entry. Its [`Interface`] decides whether a missing grant is an error.
 struct WriteEntry {
     entry: AuditEntry,
     interface: Interface,

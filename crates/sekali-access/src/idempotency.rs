@@ -33,11 +33,12 @@ impl RequestKey {
         const STEP: &str = "find a request";
         const FIND: &str = "select request_hash, outcome from webhook_requests \
             where token_id = ? and request_key = ? and at_ms >= ?";
-        let since = retention_cutoff(conn).await.step(STEP)?;
+
+        let since_ms = retention_cutoff(conn).await.step(STEP)?;
         let values = [
             Value::Text(&self.token_id),
             Value::Text(&self.key),
-            since.into(),
+            since_ms.into(),
         ];
         let found = conn.query_one(FIND, &values, |row| {
             Ok((
@@ -49,12 +50,14 @@ impl RequestKey {
         let Some((hash, outcome)) = found.await.step(STEP)? else {
             return Ok(None);
         };
+
         if hash != self.request_hash {
             let problem = "this Idempotency-Key was used for a different request; use a new key";
             return Err(Error::Conflict {
                 problem: problem.into(),
             });
         }
+
         let outcome = serde_json::from_str(&outcome);
         outcome.map(Some).map_err(|error| Error::Conflict {
             problem: format!("another version of Sekali already completed this request, and its result cannot be read: {error}"),
@@ -66,13 +69,13 @@ impl RequestKey {
         const DELETE_EXPIRED: &str = "delete from webhook_requests where at_ms < ?";
         const INSERT: &str = "insert into webhook_requests (token_id, request_key, request_hash, outcome, at_ms) \
             values (?, ?, ?, ?, ?)";
-        let (now, since) = (
-            conn.now_ms().await.step(STEP)?,
-            retention_cutoff(conn).await,
-        );
-        conn.execute(DELETE_EXPIRED, &[since.step(STEP)?.into()])
+
+        let now_ms = conn.now_ms().await.step(STEP)?;
+        let since_ms = retention_cutoff(conn).await.step(STEP)?;
+        conn.execute(DELETE_EXPIRED, &[since_ms.into()])
             .await
             .step(STEP)?;
+
         // The results of changes always serialize to JSON.
         let outcome = serde_json::to_string(outcome).unwrap_or_default();
         let values = [
@@ -80,7 +83,7 @@ impl RequestKey {
             Value::Text(&self.key),
             Value::Bytes(&self.request_hash),
             Value::Text(&outcome),
-            now.into(),
+            now_ms.into(),
         ];
         match conn.execute(INSERT, &values).await {
             Err(error) if error.kind() == DbErrorKind::Constraint => Err(Error::Conflict {
@@ -91,7 +94,7 @@ impl RequestKey {
     }
 }
 
-/// Returns the time before which stored results have expired.
+/// Returns the time before which stored results have expired, in milliseconds UTC.
 async fn retention_cutoff(conn: &mut Conn<'_>) -> Result<i64, DbError> {
     let retention_ms = i64::try_from(RETENTION.as_millis()).unwrap_or(i64::MAX);
     Ok(conn.now_ms().await? - retention_ms)

@@ -70,14 +70,14 @@ impl Transaction for AddToken {
     const STEP: &'static str = "add a token";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
         let values = [
             Value::Text(&self.id),
             Value::Text(&self.name),
             Value::Text(self.role.code()),
             Value::Bytes(&self.secret_hash),
-            now.into(),
-            self.good_for.map(|span| after(now, span)).into(),
+            now_ms.into(),
+            self.good_for.map(|span| after(now_ms, span)).into(),
         ];
         conn.execute(ADD_TOKEN, &values)
             .await
@@ -155,14 +155,14 @@ impl Transaction for FindPerson {
     const STEP: &'static str = "look up a token or session";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Option<Person>> {
-        let now = Value::Int(conn.now_ms().await.step(Self::STEP)?);
+        let now_ms = Value::Int(conn.now_ms().await.step(Self::STEP)?);
         let found = match &self.0 {
             Credential::Token(hash) => {
-                let values = [Value::Bytes(hash), now];
+                let values = [Value::Bytes(hash), now_ms];
                 conn.query_one(BY_TOKEN, &values, person).await
             }
             Credential::Session(hash) => {
-                let values = [Value::Bytes(hash), now, now];
+                let values = [Value::Bytes(hash), now_ms, now_ms];
                 conn.query_one(BY_SESSION, &values, person).await
             }
         };
@@ -172,7 +172,8 @@ impl Transaction for FindPerson {
 
 /// Decodes a user. A role that this version does not know grants no access.
 fn person(row: &NamedRow<'_>) -> Result<Option<Person>, DbError> {
-    let (token_id, name) = (row.get("id")?, row.get("name")?);
+    let token_id = row.get("id")?;
+    let name = row.get("name")?;
     let role = Role::from_code(&row.get::<String>("role")?);
     Ok(role.map(|role| Person {
         token_id,
@@ -200,14 +201,14 @@ impl Transaction for OpenSession {
         const DELETE_EXPIRED: &str = "delete from webhook_sessions where ends_at <= ?";
         const OPEN: &str =
             "insert into webhook_sessions (secret_hash, token_id, ends_at) values (?, ?, ?)";
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        conn.execute(DELETE_EXPIRED, &[now.into()])
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        conn.execute(DELETE_EXPIRED, &[now_ms.into()])
             .await
             .step(Self::STEP)?;
         let values = [
             Value::Bytes(&self.secret_hash),
             Value::Text(&self.token_id),
-            after(now, self.good_for).into(),
+            after(now_ms, self.good_for).into(),
         ];
         conn.execute(OPEN, &values).await.step(Self::STEP).map(drop)
     }
@@ -233,6 +234,7 @@ impl Transaction for CloseSession {
     }
 }
 
+/// Returns the time that is `span` after `now_ms`, in milliseconds UTC.
 fn after(now_ms: i64, span: Duration) -> i64 {
     now_ms.saturating_add(i64::try_from(span.as_millis()).unwrap_or(i64::MAX))
 }
@@ -258,10 +260,11 @@ impl Transaction for AuditEntry {
     const STEP: &'static str = "write to the audit log";
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<()> {
-        let now = conn.now_ms().await.step(Self::STEP)?;
-        let (subject, why) = (storable(&self.subject), self.why.as_deref().map(storable));
+        let now_ms = conn.now_ms().await.step(Self::STEP)?;
+        let subject = storable(&self.subject);
+        let why = self.why.as_deref().map(storable);
         let values = [
-            now.into(),
+            now_ms.into(),
             Value::Text(&self.person.name),
             Value::Text(self.person.role.code()),
             Value::Text(self.action),
@@ -284,11 +287,13 @@ impl AuditEntry {
         if needs_savepoint {
             conn.savepoint(true).await.step(Self::STEP)?;
         }
+
         match self.run(conn).await {
             Ok(()) => return Ok(true),
             Err(Error::Store { source, .. }) if source.kind() == DbErrorKind::Forbidden => {}
             Err(error) => return Err(error),
         }
+
         if needs_savepoint {
             conn.roll_back_to_savepoint().await.step(Self::STEP)?;
         }
