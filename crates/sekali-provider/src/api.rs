@@ -1,9 +1,9 @@
 //! Calls a provider's API, for `reconcile`, `import`, `fetch` and `endpoint`. Only the configured host ever gets the key.
 //!
-//! `client` sends requests, `pages` reads lists, `objects` reads objects, and `envelope` makes events of them. `state` is what nodes share.
+//! `client` sends requests, `pages` reads lists, `objects` reads objects, and `envelope` turns objects into events. `state` has
+//! the leases and rate limit pauses that nodes share.
 
 use std::collections::BTreeMap;
-
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -90,29 +90,35 @@ pub struct ProviderApi {
 }
 
 impl ProviderApi {
-    /// Validates what it takes to read objects and endpoints, without calling the provider.
+    /// Validates the settings for reading objects and endpoints, without calling the provider.
     pub fn for_objects(
         source: &Source,
         config: &SourceDefinition,
         read_secret: ReadSecret,
     ) -> Result<Self> {
-        let own = &source.objects;
+        // What the description of the objects leaves out is taken from that of the log.
+        let objects = &source.objects;
         let log = config.log_api().map(ApiAccess::of_log).unwrap_or_default();
         let access = ApiAccess {
-            url: own.url.clone().unwrap_or(log.url),
-            auth: own.auth.clone().unwrap_or(log.auth),
-            permission: if own.permission.is_empty() {
+            url: objects.url.clone().unwrap_or(log.url),
+            auth: objects.auth.clone().unwrap_or(log.auth),
+            permission: if objects.permission.is_empty() {
                 "the right to read".to_owned()
             } else {
-                own.permission.clone()
+                objects.permission.clone()
             },
-            headers: log.headers.into_iter().chain(own.headers.clone()).collect(),
-            interval: own.interval.or(log.interval),
-            tenant_header: own.tenant_header.clone().or(log.tenant_header),
+            headers: log
+                .headers
+                .into_iter()
+                .chain(objects.headers.clone())
+                .collect(),
+            interval: objects.interval.or(log.interval),
+            tenant_header: objects.tenant_header.clone().or(log.tenant_header),
             ..log
         };
         let api = Self::new(source, config, access, read_secret)?;
-        let calls = own.objects.iter().flat_map(|object| {
+
+        let calls = objects.objects.iter().flat_map(|object| {
             object
                 .list
                 .iter()
@@ -138,6 +144,7 @@ impl ProviderApi {
                 ),
             )
         })?;
+
         let base_url = settings
             .url
             .as_ref()
@@ -153,10 +160,13 @@ impl ProviderApi {
         let host = host_of(&base_url)
             .filter(|_| !base_url.contains(['?', '#']))
             .ok_or_else(bad_url)?;
+
+        // Requests go only to this host. It may have a private address only if the user chose it, and not a preset.
         let mut policy = FetchPolicy::hosts([&*host]).map_err(|_| bad_url())?;
         if settings.url.is_some() || is_described(settings) {
             policy = policy.allow_private();
         }
+
         let roots = settings
             .ca_file
             .as_ref()
@@ -166,6 +176,7 @@ impl ProviderApi {
             })
             .transpose()
             .map_err(|problem| config.error("api.ca_file", problem))?;
+
         let api = Self {
             source: source.id.clone(),
             values: template_values(
@@ -182,12 +193,13 @@ impl ProviderApi {
             read_secret,
             next_request_at: Mutex::new(Instant::now()),
         };
+
         // This only checks the key, so the time does not matter.
         auth::credential(&api, 0)?;
         Ok(api)
     }
 
-    /// Returns whether each tenant has to be asked for separately.
+    /// Returns whether each tenant needs its own requests.
     pub(crate) fn has_tenants(&self) -> bool {
         self.access.tenant_header.is_some()
     }
@@ -198,9 +210,9 @@ impl ProviderApi {
             .next_request_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let own = Instant::now().max(*next);
-        *next = own + self.access.interval.map_or(Duration::ZERO, Into::into);
-        own
+        let send_at = Instant::now().max(*next);
+        *next = send_at + self.access.interval.map_or(Duration::ZERO, Into::into);
+        send_at
     }
 
     /// Creates an error about the provider. `problem` must not quote a response, which may repeat the key.
@@ -269,6 +281,7 @@ pub(crate) fn require_settings<'t, E>(
     Err(config.error(&format!("api.settings.{name}"), problem))
 }
 
+/// Finds a setting that the templates use, and that has no value. A name that starts with `/` points into an item instead.
 pub(crate) fn first_unset<'t>(
     templates: impl Iterator<Item = &'t str>,
     values: &Settings,
@@ -278,6 +291,7 @@ pub(crate) fn first_unset<'t>(
         .find(|name| !name.starts_with('/') && values.get(name).is_none())
 }
 
+/// Lists the templates in a request's query, path and body.
 pub(crate) fn templates_of(call: &Call) -> impl Iterator<Item = &str> {
     fn strings(value: &serde_json::Value) -> Vec<&str> {
         match value {
@@ -286,6 +300,7 @@ pub(crate) fn templates_of(call: &Call) -> impl Iterator<Item = &str> {
             other => Vec::from_iter(other.as_str()),
         }
     }
+
     let body = call
         .body
         .iter()

@@ -1,4 +1,6 @@
-//! Checks a source's webhook endpoint at its provider. It only reads, since tools that register endpoints have deleted those of others.
+//! Checks how a source's webhook endpoint is set up at its provider.
+//!
+//! It only reads, and admits nothing. Tools that register endpoints have been known to delete those of other applications.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +24,8 @@ use crate::api::pages::Pager;
 use crate::api::received::{ReadReceived, SourceSample};
 use crate::api::state::{FinishRun, RunLease, RunStart};
 
-/// An endpoint rarely changes, and reads cost quota. So a sound one is checked only at every tenth turn, or after this time.
+/// The longest time between two checks. An endpoint rarely changes, and reads cost quota, so one without problems is checked
+/// only at every tenth scheduled run, or after this time.
 const LONGEST_PAUSE: Duration = Duration::from_hours(1);
 
 /// The check of one source's endpoint.
@@ -30,13 +33,13 @@ pub struct EndpointCheck {
     source: Arc<Source>,
     api: ProviderApi,
     described: EndpointsApi,
-    /// What the provider's types have before the source's.
+    /// The prefix that the provider's event types have, and that the source's lack.
     type_prefix: String,
     public_url: Option<String>,
 }
 
 impl EndpointCheck {
-    /// Returns `None` if the provider does not show its endpoints. Without a `public_url`, an endpoint is known by its path.
+    /// Creates the check, or returns `None` if the API does not show endpoints. Without a `public_url`, the path identifies ours.
     pub fn new(source: Arc<Source>, api: ProviderApi, public_url: Option<String>) -> Option<Self> {
         let (described, type_prefix) = match source.fetch() {
             Some(FetchRules::Thin(thin)) => (thin.endpoint.clone()?, thin.type_prefix.clone()),
@@ -51,7 +54,7 @@ impl EndpointCheck {
         })
     }
 
-    /// Asks the provider. Each cause has its remedy. If the provider does not answer, there is only a note.
+    /// Asks the provider, and returns each problem with its remedy. If the provider does not answer, there is only a note.
     pub async fn run(&self, store: &Store) -> Result<JobFindings> {
         let read = tokio::time::timeout(Duration::from_secs(15), self.read(store)).await;
         let all = match read.unwrap_or_else(|_| Err(self.api.error("did not answer in time"))) {
@@ -68,6 +71,7 @@ impl EndpointCheck {
                 });
             }
         };
+
         let of_effects = self
             .source
             .effects
@@ -78,10 +82,11 @@ impl EndpointCheck {
             .await?
             .into_iter()
             .flat_map(|(_, handler)| handler.types);
-        let named = of_effects.chain(of_handlers).collect();
-        let causes = self.judge(
+        let needed_types = of_effects.chain(of_handlers).collect();
+
+        let causes = self.find_problems(
             &all,
-            &named,
+            &needed_types,
             &store.read(ReadReceived(self.source.clone())).await?,
         );
         Ok(JobFindings {
@@ -90,7 +95,7 @@ impl EndpointCheck {
         })
     }
 
-    /// Replaces what the schedule has found, so that a mended endpoint leaves the verdict at once.
+    /// Replaces the findings of the scheduled check, so that `status` stops reporting a repaired endpoint at once.
     pub async fn record(&self, store: &Store, findings: JobFindings) -> Result<()> {
         store
             .write(SaveFindings(
@@ -101,7 +106,7 @@ impl EndpointCheck {
             .map(drop)
     }
 
-    /// Runs beside a schedule whose turns are `every` apart, and takes turns with other nodes. Never returns.
+    /// Checks the endpoint at the pace of a schedule whose runs are `every` apart, taking turns with other nodes. Never returns.
     pub async fn run_on_schedule(&self, store: &Store, every: Duration) {
         let every = every.min(LONGEST_PAUSE);
         loop {
@@ -120,8 +125,10 @@ impl EndpointCheck {
         } else {
             every
         };
+
         if let RunStart::Leased(leased) = lease.take(store, &self.api.host, pause).await? {
             let mut findings = lease.during(store, self.run(store)).await?;
+            // If the provider did not answer, the problems that were known still count.
             if findings.note.is_some() {
                 findings.causes = last.causes;
             }
@@ -138,7 +145,7 @@ impl EndpointCheck {
         Ok(())
     }
 
-    /// The answer may have signing secrets, so it is never stored.
+    /// Reads the provider's endpoints. The answer may contain signing secrets, so it is never stored.
     async fn read(&self, store: &Store) -> Result<Vec<Box<RawValue>>> {
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
@@ -146,6 +153,7 @@ impl EndpointCheck {
         let request = ResponseItem::NONE
             .request(&self.described.request, &self.api.values)
             .ok_or_else(|| self.api.error("needs a value in api.settings"))?;
+
         let Some(listing) = &self.described.pages else {
             let response = client.call(&request).await?;
             return Ok(vec![client.json(&response)?.0.to_owned()]);
@@ -158,6 +166,7 @@ impl EndpointCheck {
         Ok(all)
     }
 
+    /// Returns whether an endpoint is the one that delivers to this source.
     fn is_own(&self, endpoint: ResponseItem<'_>) -> bool {
         let url = endpoint
             .at(&self.described.url)
@@ -169,7 +178,7 @@ impl EndpointCheck {
             .unwrap_or_default()
             .trim_end_matches('/');
         match &self.public_url {
-            Some(own) => own.trim_end_matches('/').eq_ignore_ascii_case(url),
+            Some(public_url) => public_url.trim_end_matches('/').eq_ignore_ascii_case(url),
             None => {
                 self.described.pages.is_none()
                     || url.ends_with(&format!("/hooks/{}", self.source.path))
@@ -177,10 +186,11 @@ impl EndpointCheck {
         }
     }
 
-    fn judge(
+    /// Finds this source's endpoints among `all`, and describes each of their problems with its remedy.
+    fn find_problems(
         &self,
         all: &[Box<RawValue>],
-        named: &BTreeSet<String>,
+        needed_types: &BTreeSet<String>,
         received: &SourceSample,
     ) -> Vec<String> {
         let EndpointsApi { place, .. } = &self.described;
@@ -190,14 +200,14 @@ impl EndpointCheck {
             format!("reconcile {} --fill", self.source.id)
         };
         let catch_up = format!("That resends nothing, so then run `sekali {command}`");
-        let own = all
+
+        // Disabled endpoints are examined only if none is enabled.
+        let (mut endpoints, disabled): (Vec<_>, Vec<_>) = all
             .iter()
             .map(|json| ResponseItem(json))
-            .filter(|endpoint| self.is_own(*endpoint));
-        let (mut own, disabled): (Vec<_>, Vec<_>) =
-            own.partition(|endpoint| endpoint.has_values(&self.described.enabled));
-        let mut causes = Vec::new();
-        if own.is_empty() && disabled.is_empty() {
+            .filter(|endpoint| self.is_own(*endpoint))
+            .partition(|endpoint| endpoint.has_values(&self.described.enabled));
+        if endpoints.is_empty() && disabled.is_empty() {
             let url = self
                 .public_url
                 .clone()
@@ -205,15 +215,20 @@ impl EndpointCheck {
             return vec![format!(
                 "the provider has no endpoint with the URL {url}; check public_url and the mode of api.key, or add it in {place}. {catch_up}"
             )];
-        } else if own.is_empty() {
+        }
+
+        let mut causes = Vec::new();
+        if endpoints.is_empty() {
             causes.push(format!(
                 "the endpoint is disabled; enable it in {place}. {catch_up}"
             ));
-            own = disabled;
+            endpoints = disabled;
         }
+
         let values = |at: &Option<_>| {
             BTreeSet::from_iter(
-                own.iter()
+                endpoints
+                    .iter()
                     .filter_map(|endpoint| Some(endpoint.at(at.as_ref()?)?.text())),
             )
         };
@@ -223,16 +238,29 @@ impl EndpointCheck {
             } else {
                 Environment::Test
             };
-            causes.extend(received.environment_unlike(mode).map(|wanted| format!("the endpoint is in {mode} mode, but this source has {wanted} events; use a {wanted} key, and add the endpoint in that mode")));
+            if let Some(wanted) = received.environment_unlike(mode) {
+                causes.push(format!(
+                    "the endpoint is in {mode} mode, but this source has {wanted} events; \
+                     use a {wanted} key, and add the endpoint in that mode"
+                ));
+            }
         }
+
         let versions = values(&self.described.api_version);
         if let Some(had) = &received.api_version
             && let Some(version) = versions.iter().find(|version| *version != had)
         {
-            causes.push(format!("the endpoint has the API version {}, but the newest event had {}; check the paths of your effects against it, or create the endpoint again with the other in {place}", version.escape_debug(), had.escape_debug()));
+            causes.push(format!(
+                "the endpoint has the API version {}, but the newest event had {}; \
+                 check the paths of your effects against it, \
+                 or create the endpoint again with the other in {place}",
+                version.escape_debug(),
+                had.escape_debug()
+            ));
         }
+
         for (at, needed) in &self.described.needs {
-            let mut found = own
+            let mut found = endpoints
                 .iter()
                 .filter_map(|endpoint| Some(endpoint.find(at)?.text()));
             if let Some(other) = found.find(|value| value != needed) {
@@ -243,7 +271,8 @@ impl EndpointCheck {
                 ));
             }
         }
-        let lacking = self.lacking(&own, named);
+
+        let lacking = self.unsubscribed_types(&endpoints, needed_types);
         if !lacking.is_empty() {
             causes.push(format!(
                 "the endpoint does not subscribe to {}; add that in {place}. {catch_up}",
@@ -253,8 +282,12 @@ impl EndpointCheck {
         causes
     }
 
-    /// Lists the named types that no endpoint gets. For a pattern, one of its types is enough.
-    fn lacking(&self, endpoints: &[ResponseItem<'_>], named: &BTreeSet<String>) -> Vec<String> {
+    /// Lists the needed types to which no endpoint subscribes. For a pattern, one of its types is enough.
+    fn unsubscribed_types(
+        &self,
+        endpoints: &[ResponseItem<'_>],
+        needed_types: &BTreeSet<String>,
+    ) -> Vec<String> {
         let EndpointsApi {
             types,
             type_name,
@@ -276,20 +309,25 @@ impl EndpointCheck {
                 .chain(always_sent.iter().cloned()),
         );
         let subscribed = self.source.mapping.rules.with_actions(&subscribed);
+
         let is_implied = |pattern: &str| {
             pattern
                 .strip_suffix(".*")
-                .is_some_and(|name| named.contains(name))
+                .is_some_and(|name| needed_types.contains(name))
         };
-        named
+        needed_types
             .iter()
             .filter(|pattern| !is_implied(pattern))
             .map(|pattern| self.at_provider(pattern))
-            .filter(|pattern| !subscribed.iter().any(|own| patterns_overlap(own, pattern)))
+            .filter(|pattern| {
+                !subscribed
+                    .iter()
+                    .any(|name| patterns_overlap(name, pattern))
+            })
             .collect()
     }
 
-    /// Returns the provider's name for a type. One that begins with a version, such as `v2.core.account.updated`, has no other.
+    /// Returns the provider's name for a type. One that begins with a version, such as `v2.core.account.updated`, gets no prefix.
     fn at_provider(&self, pattern: &str) -> String {
         if matches!(pattern.as_bytes(), [b'v', b'0'..=b'9', b'.', ..]) {
             pattern.to_owned()

@@ -1,8 +1,10 @@
-//! Reads the objects of notices, and admits the events that they announce. Workers call this, and settle the notices.
+//! Reads the objects of notices, and admits the events that they announce.
 //!
-//! | module    | a notice is                        | and gives                                                     |
+//! A notice is a delivery that runs no effects itself. The worker that holds it calls this module, and then updates its status.
+//!
+//! | module    | a notice is                        | and results in                                                |
 //! | --------- | ---------------------------------- | ------------------------------------------------------------- |
-//! | `thin`    | an event without its object        | that event, with the object of now                            |
+//! | `thin`    | an event without its object        | that event, with the object's current state                   |
 //! | `bare`    | only an id                         | an event for each fact about the object that is not stored    |
 //! | `confirm` | an event that is not wholly signed | itself if the API agrees, and an event for a newer state      |
 
@@ -33,10 +35,10 @@ mod bare;
 mod confirm;
 mod thin;
 
-/// After this time the notices wait in the database, so that `status` can say why.
+/// How long a fetch may take. After that the notices go back to the database to wait, where `status` can say why.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Fetches for one source.
+/// Fetches the objects of one source's notices.
 pub struct NoticeFetcher {
     sources: Sources,
     source: Arc<Source>,
@@ -59,7 +61,7 @@ struct ObjectFetch<'f> {
 type ClaimedNotices<'n> = [&'n (ClaimedEvent, Notice)];
 
 impl NoticeFetcher {
-    /// Creates the fetcher of one of `sources`. What happened before `start` only writes rows.
+    /// Creates the fetcher for one of `sources`. What happened before `start` only writes rows, and runs no other effects.
     pub fn new(
         sources: Sources,
         source: Arc<Source>,
@@ -75,6 +77,7 @@ impl NoticeFetcher {
         }
     }
 
+    /// Returns one result for each notice, in their order. All of them name the same object.
     async fn fetch_all(
         &self,
         store: &Store,
@@ -92,6 +95,7 @@ impl NoticeFetcher {
                 notices.len()
             ]);
         };
+
         let mut client = Client::new(&self.api, store, &|_| {});
         client.max_retries = 1;
         client.tenant.clone_from(&first.scope);
@@ -102,13 +106,18 @@ impl NoticeFetcher {
             kind: SourceObjectKind::new(&self.source, object.clone()),
             reader: ObjectReader::new(client, &self.source, store, Duration::ZERO).await?,
         };
+
+        // First decide the notices that need no request. The others share one read.
         let mut outcomes = Vec::new();
         let mut open = Vec::new();
-        for one in notices {
-            let outcome = fetching.without_read(fetch, one).await?;
-            open.extend(outcome.is_none().then_some(one));
+        for claimed in notices {
+            let outcome = fetching.without_read(fetch, claimed).await?;
+            if outcome.is_none() {
+                open.push(claimed);
+            }
             outcomes.push(outcome);
         }
+
         let mut fetched = match fetch {
             _ if open.is_empty() => Vec::new(),
             FetchRules::Thin(thin) => fetching.thin(thin, &open).await?,
@@ -144,10 +153,13 @@ impl ObjectFetch<'_> {
         (event, notice): &(ClaimedEvent, Notice),
     ) -> Result<Option<FetchResult>> {
         let source = self.source;
-        if let Some((only, own)) = source.only_environment().zip(source.environment_of(event))
-            && only != own
+        if let Some((only, environment)) =
+            source.only_environment().zip(source.environment_of(event))
+            && only != environment
         {
-            return Ok(Some(FetchResult::Done(source.explain_exclusion(own))));
+            return Ok(Some(FetchResult::Done(
+                source.explain_exclusion(environment),
+            )));
         }
         let is_stored = notice.is_stored(source, &event.scope);
         match fetch {
@@ -176,7 +188,9 @@ impl ObjectFetch<'_> {
             .collect())
     }
 
-    /// Returns whether an event's entity or customer was erased after a time. The time of the read would always be later.
+    /// Returns whether an event's entity or customer was erased at or after `since_ms`.
+    ///
+    /// The event's own time cannot decide that. It is the time of the read, which is later than any erasure.
     async fn is_erased(&self, event: &NewEvent, since_ms: Option<i64>) -> Result<bool> {
         let erased = self
             .store
@@ -192,24 +206,25 @@ impl ObjectFetch<'_> {
     /// Admits an object as an imported one, if that changes a row.
     async fn write_rows(&self, read: &FetchedObject) -> Result<FetchResult> {
         let unchanged = FetchResult::Done("the API has nothing new".to_owned());
-        let has_rows = |own: &String| {
+        let has_rows = |event_type: &String| {
             self.source
                 .importing_effects()
-                .any(|effect| effect.matches(own))
+                .any(|effect| effect.matches(event_type))
         };
         let Some(event_type) = self.kind.types(read.item()).into_iter().find(has_rows) else {
             return Ok(unchanged);
         };
+
         let sources = self.fetcher.sources.clone();
-        let own = read.clone();
+        let object = read.clone();
         let plan = move || {
-            let event = own.event(&own.as_import(&event_type), own.at, None)?;
+            let event = object.event(&object.as_import(&event_type), object.at, None)?;
             let candidate = Candidate::plan(
                 &sources,
-                &own.kind.source.id,
+                &object.kind.source.id,
                 &event,
-                own.form(),
-                own.at / 1_000_000,
+                object.form(),
+                object.at / 1_000_000,
             )?;
             Ok((event, CompareRows(sources, vec![candidate])))
         };
@@ -220,6 +235,7 @@ impl ObjectFetch<'_> {
             Ok(planned) => planned,
             Err(problem) => return Ok(FetchResult::Refused(problem)),
         };
+
         let mut narrowing = ImportWriteMask::default();
         let mut has_changes = false;
         let rows = self.store.read(compare).await?.concat();
@@ -238,6 +254,7 @@ impl ObjectFetch<'_> {
         if !has_changes || self.is_erased(&event, read.created_ms()).await? {
             return Ok(unchanged);
         }
+
         event.context = narrowing.to_context();
         self.admit(vec![event]).await?;
         Ok(FetchResult::Done(
@@ -246,8 +263,8 @@ impl ObjectFetch<'_> {
     }
 }
 
-/// Returns the outcome of a notice that has given events of these types.
-fn gave(types: &[String]) -> FetchResult {
+/// Returns the result of a notice for which new events of these types were admitted.
+fn admitted(types: &[String]) -> FetchResult {
     FetchResult::Done(match types {
         [] => "its event is stored already".to_owned(),
         _ => format!("fetched its object, and stored {}", types.join(" and ")),

@@ -88,22 +88,24 @@ impl Reconciler {
                 progress(Progress::WaitingForOtherRun)
             })
             .await?;
+
         let since = options.since_ms.max(leased.now_ms - millis(self.api.keeps));
         let until = options.until_ms.unwrap_or(i64::MAX).min(leased.now_ms);
-        let rest = ReconcileCheckpoint::decode(leased.manual_rest.as_deref())
-            .filter(|rest| rest.is_asked_for(since, until, options.fill));
+        let checkpoint = ReconcileCheckpoint::decode(leased.manual_rest.as_deref())
+            .filter(|checkpoint| checkpoint.is_asked_for(since, until, options.fill));
         let result = lease
             .during(
                 store,
-                compare::run(self, store, options, &leased, rest, progress),
+                compare::run(self, store, options, &leased, checkpoint, progress),
             )
             .await;
+
         store
             .write(FinishRun {
                 lease,
                 checked_until: None,
                 problem: None,
-                rest: rest_of(&result),
+                rest: encode_checkpoint(&result),
             })
             .await?;
         result.map(|(report, _)| report)
@@ -136,35 +138,41 @@ impl Reconciler {
         }
     }
 
-    /// Returns how long to wait before the next try.
+    /// Makes a scheduled run if one is due and no other node holds the lease. Returns how long to wait before the next try.
     async fn run_if_due(&self, store: &Store, every: Duration) -> Result<Duration> {
         let lease = RunLease::new(self.source.id.clone());
         let leased = match lease.take(store, &self.provider.host, every).await? {
             RunStart::Leased(leased) => leased,
             RunStart::Wait(wait) => return Ok(wait),
         };
-        let (now_ms, overlap) = (leased.now_ms, millis(self.settings.overlap));
+
+        // The window overlaps the last one. It ends before now, because the newest events may not have been delivered or listed yet.
+        let now_ms = leased.now_ms;
+        let overlap_ms = millis(self.settings.overlap);
         let first_since = now_ms - millis(FIRST_WINDOW.min(self.api.keeps.0));
         let checked_until = leased
             .checked_until
-            .unwrap_or(first_since.saturating_add(overlap));
+            .unwrap_or(first_since.saturating_add(overlap_ms));
         let until_ms = now_ms - self.settings.margin.or(self.api.lag).map_or(0, millis);
         let options = RunOptions {
-            since_ms: (checked_until - overlap).min(until_ms),
+            since_ms: (checked_until - overlap_ms).min(until_ms),
             until_ms: Some(until_ms),
             fill: self.settings.fill,
             ..RunOptions::default()
         };
-        let rest = ReconcileCheckpoint::decode(leased.scheduled_rest.as_deref());
+
+        let checkpoint = ReconcileCheckpoint::decode(leased.scheduled_rest.as_deref());
         let progress = |progress| {
             tracing::debug!(target: "sekali::reconcile", event = "reconcile.progress", source = &*self.source.id, "{progress}");
         };
         let result = lease
             .during(
                 store,
-                compare::run(self, store, &options, &leased, rest, &progress),
+                compare::run(self, store, &options, &leased, checkpoint, &progress),
             )
             .await;
+
+        // The schedule moves on only if the whole window was compared.
         let (checked_until, problem) = match &result {
             Ok((report, None)) => (report.until.min(until_ms), report.gap.clone()),
             Ok((report, Some(_))) => (checked_until, report.unknown.clone()),
@@ -175,7 +183,7 @@ impl Reconciler {
                 lease,
                 checked_until: Some(checked_until),
                 problem,
-                rest: rest_of(&result),
+                rest: encode_checkpoint(&result),
             })
             .await?;
         result?.0.log();
@@ -192,6 +200,6 @@ impl Reconciler {
 }
 
 /// Encodes where the next run continues. After a failure it starts from the beginning, since the provider's cursor may have expired.
-fn rest_of(result: &Result<(Report, Option<ReconcileCheckpoint>)>) -> Option<String> {
+fn encode_checkpoint(result: &Result<(Report, Option<ReconcileCheckpoint>)>) -> Option<String> {
     result.as_ref().ok()?.1.as_ref()?.encode()
 }

@@ -33,12 +33,13 @@ impl AuthHeader {
     }
 }
 
-/// Reads the key. With OAuth, the result is for the token endpoint.
+/// Reads the key and formats it as a header. With OAuth, that header is only for the token endpoint.
 pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<AuthHeader> {
     let error = |problem: &str| Error::config(format!("source.{}.api.key", api.source), problem);
     let key = (api.read_secret)(&api.key_reference).map_err(|problem| error(&problem))?;
     let key = String::from_utf8(key).map_err(|_| error("is not UTF-8"))?;
     let key = key.trim_start_matches('\u{feff}').trim();
+
     let credential = match &api.access.auth {
         _ if key.is_empty() => return Err(error("is empty")),
         Auth::Oauth(_) if !key.contains(':') => {
@@ -68,10 +69,10 @@ pub(super) fn credential(api: &ProviderApi, now_ms: i64) -> Result<AuthHeader> {
 
 /// Signs a token that is valid for ten minutes, starting a minute ago in case the provider's clock is behind.
 fn jwt(pem: &str, issuer: &str, now_ms: i64) -> Option<String> {
-    let issued = now_ms / 1000 - 60;
+    let issued_secs = now_ms / 1000 - 60;
     let signed = [
         json!({ "alg": "RS256", "typ": "JWT" }),
-        json!({ "iss": issuer, "iat": issued, "exp": issued + 600 }),
+        json!({ "iss": issuer, "iat": issued_secs, "exp": issued_secs + 600 }),
     ]
     .map(|part| BASE64_URL_SAFE_NO_PAD.encode(part.to_string()))
     .join(".");

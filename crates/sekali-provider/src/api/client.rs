@@ -35,10 +35,10 @@ const MAX_PAUSE: Duration = Duration::from_mins(65);
 
 pub(crate) type ApiResponse = http::Response<Bytes>;
 
-/// Is told when a rate limit makes a client wait, and for how long.
+/// Is called with the length of the pause when a rate limit makes a client wait.
 pub(crate) type OnPause<'a> = &'a (dyn Fn(Duration) + Sync);
 
-/// When the request of a response was sent. It is among the response's extensions.
+/// When the request for a response was sent. It is stored in the response's extensions.
 #[derive(Clone, Copy)]
 pub(crate) struct SentAt(pub(crate) Instant);
 
@@ -87,11 +87,14 @@ impl<'r> Client<'r> {
             .clone()
             .map(|body| serde_json::Value::from(body).to_string());
         let body = json.as_deref().map(|json| ("application/json", json));
+
         let credential = match self.credential.clone() {
             Some(credential) => credential,
             None => self.log_in().await?,
         };
         let response = self.send(&target, body, &credential).await?;
+
+        // The token may have expired, or the key file may have been replaced. Try once more if a new login differs.
         if response.status() == StatusCode::UNAUTHORIZED {
             let renewed = self.log_in().await?;
             if renewed != credential {
@@ -128,6 +131,7 @@ impl<'r> Client<'r> {
         self.api.error(problem)
     }
 
+    /// Reads the key again, exchanges it for a token if the API uses OAuth, and keeps the header for later requests.
     async fn log_in(&mut self) -> Result<AuthHeader> {
         let api = self.api;
         let mut credential = auth::credential(api, self.store.clock().now_ms())?;
@@ -155,7 +159,9 @@ impl<'r> Client<'r> {
     ) -> Result<ApiResponse> {
         let api = self.api;
         let request = self.build(body, credential)?;
-        let (mut retries, mut pauses) = (0, 0);
+        let mut retries = 0;
+        let mut pauses = 0;
+
         loop {
             self.wait_for_turn().await?;
             match self.send_once(target, request.clone()).await {
@@ -178,6 +184,7 @@ impl<'r> Client<'r> {
                     return Err(api.error(format!("could not be called: {}", chain(&error))));
                 }
             }
+
             sleep(BACKOFF.delay(retries)).await;
             retries += 1;
         }
@@ -237,6 +244,7 @@ impl<'r> Client<'r> {
         Ok(ApiResponse::from_parts(parts, body?))
     }
 
+    /// Waits until no node has paused this host, and then until the API's minimum interval between requests has passed.
     async fn wait_for_turn(&self) -> Result<()> {
         loop {
             let pause = self.store.read(ReadApiPause(self.api.host.clone())).await?;
@@ -252,19 +260,28 @@ impl<'r> Client<'r> {
 
     /// Stores the pause that a response asks for. Returns whether a rate limit refused the request.
     async fn record_pause(&self, response: &ApiResponse, backoff: Duration) -> Result<bool> {
-        let asked = requested_pause(
+        let mut pause = requested_pause(
             response.headers(),
             self.api.access.rate.as_ref(),
             self.store.clock().now_ms(),
         );
-        // GitHub also reports a rate limit as 403. If no header says for how long, it wants a minute.
+
+        // GitHub also reports a rate limit as 403. If no header says for how long, it expects a pause of a minute.
         let is_forbidden = response.status() == StatusCode::FORBIDDEN;
         let says_limit =
             is_forbidden && String::from_utf8_lossy(response.body()).contains("rate limit");
-        let asked = asked.or(says_limit.then_some(Duration::from_mins(1)));
+        if says_limit && pause.is_none() {
+            pause = Some(Duration::from_mins(1));
+        }
+
+        // After a refused request, the pause is at least our own backoff.
         let is_limited =
-            response.status() == StatusCode::TOO_MANY_REQUESTS || (is_forbidden && asked.is_some());
-        if let Some(pause) = asked.max(is_limited.then_some(backoff)) {
+            response.status() == StatusCode::TOO_MANY_REQUESTS || (is_forbidden && pause.is_some());
+        if is_limited {
+            pause = pause.max(Some(backoff));
+        }
+
+        if let Some(pause) = pause {
             self.store
                 .write(PauseApi {
                     source: self.api.source.clone(),

@@ -1,4 +1,4 @@
-//! Makes an event of an object: finds the types of its state, and puts it into the provider's envelope. No I/O.
+//! Turns an object into an event: finds the event types for its state, and wraps it in the provider's envelope. No I/O.
 //!
 //! The object keeps its bytes, so its numbers keep their digits.
 
@@ -25,7 +25,7 @@ use serde_json::value::{RawValue, to_raw_value};
 
 use super::item::ResponseItem;
 
-/// A kind of object of one source.
+/// One kind of object that a source can read, such as its customers.
 pub(crate) struct SourceObjectKind {
     pub(crate) source: Arc<Source>,
     pub(crate) object: ObjectDescription,
@@ -44,16 +44,16 @@ pub(crate) struct FetchedObject {
     pub(crate) at: i64,
 }
 
-/// When an object got the state that one of its types reports.
+/// When an object entered the state that one of its event types reports.
 #[derive(Clone, Copy)]
 pub(crate) struct StateTime {
-    /// The earliest time at which that can have been, in milliseconds UTC.
+    /// The earliest possible time, in milliseconds UTC.
     pub(crate) since_ms: i64,
-    /// The time by which it is ordered among others.
+    /// The best estimate, by which the object is ordered among others.
     pub(crate) likely_ms: i64,
-    /// The latest time.
+    /// The latest possible time.
     pub(crate) until_ms: i64,
-    /// Whether it lasts, as a customer's address or an active subscription does. A payment or a cancellation happens once.
+    /// Whether the state lasts, as a customer's address or an active subscription does. A payment or a cancellation happens once.
     pub(crate) holds_now: bool,
 }
 
@@ -110,7 +110,7 @@ impl SourceObjectKind {
         let mut seen = BTreeSet::new();
         templates
             .filter_map(|template| item.expand(template, &Settings::default()))
-            .filter(|own| seen.insert(own.clone()))
+            .filter(|event_type| seen.insert(event_type.clone()))
             .collect()
     }
 
@@ -131,7 +131,7 @@ impl SourceObjectKind {
 }
 
 impl FetchedObject {
-    /// Stands for an object of which only the id is known.
+    /// Creates a placeholder for an object of which only the id is known.
     pub(crate) fn only_id(kind: &Arc<SourceObjectKind>, id: &str, tenant: &str) -> Self {
         let object = &kind.object;
         let json = serde_json::json!({ object.id_member(): id, "object": object.kind.as_ref().unwrap_or(&object.name) });
@@ -177,7 +177,7 @@ impl FetchedObject {
         self.time_ms(self.kind.source.objects.created_at.as_ref()?)
     }
 
-    /// Returns when it was paid, if it is. If it does not say when, that may have been just now.
+    /// Returns when the object was paid, if it is. If it has no such time, this is the time of the read.
     pub(crate) fn paid_ms(&self) -> Option<i64> {
         let mut pointers = self.kind.paid_state(self.item())?.paid_at.iter();
         Some(
@@ -192,10 +192,14 @@ impl FetchedObject {
         self.paid_ms().or_else(|| self.created_ms())
     }
 
-    /// In its own row, a cancelled subscription stays cancelled. In its customer's, another may have followed it.
+    /// Estimates when the object entered the state that an event type reports.
+    ///
+    /// `is_own_row` says whether only this object writes the row. In its own row, a cancelled subscription stays cancelled. In its
+    /// customer's row, another subscription may have followed it, so the time of the cancellation counts.
     pub(crate) fn state_time(&self, event_type: &str, is_own_row: bool) -> StateTime {
         const PAID_WITHIN_MS: i64 = 24 * 3_600_000;
         const REPORTED_WITHIN_MS: i64 = 10_000;
+
         let created = self.created_ms().unwrap_or(0);
         let exactly = |at| StateTime {
             since_ms: at,
@@ -206,11 +210,14 @@ impl FetchedObject {
         if event_type.ends_with("created") {
             return exactly(created);
         }
+
         let states = Vec::from_iter(self.kind.states(self.item()));
-        let own = states
+        let state_index = states
             .iter()
-            .position(|state| state.types.iter().any(|own| own == event_type))
+            .position(|state| state.types.iter().any(|name| name == event_type))
             .unwrap_or(0);
+
+        // This kind of object is never paid.
         if self.kind.object.paid_types().next().is_none() {
             return match states
                 .iter()
@@ -225,22 +232,23 @@ impl FetchedObject {
                 },
             };
         }
+
         let soon = StateTime {
             until_ms: created + PAID_WITHIN_MS,
             ..exactly(created)
         };
-        let state = states.get(own);
+        let state = states.get(state_index);
         match self.paid_ms() {
             None => StateTime {
                 likely_ms: created - state.and_then(|state| state.precedes).map_or(0, millis),
                 ..soon
             },
-            // A refund follows its payment, and the other objects that report that one.
-            Some(at) if states[own].paid_at.is_empty() => StateTime {
+            // A state after the payment, such as a refund, is ordered behind all objects that report the payment itself.
+            Some(at) if states[state_index].paid_at.is_empty() => StateTime {
                 until_ms: i64::MAX,
                 ..exactly(at + REPORTED_WITHIN_MS)
             },
-            // It does not say when it was paid.
+            // The object does not say when it was paid.
             Some(at) if at == created => soon,
             Some(at) => exactly(at),
         }
@@ -259,7 +267,7 @@ impl FetchedObject {
         }
     }
 
-    /// Returns the event that the provider's webhook for this state is, with the id that it usually has.
+    /// Returns the event that the provider's webhook would send for this state, with the id that it would usually have.
     pub(crate) fn own_event(&self) -> Result<NewEvent, String> {
         let source = &self.kind.source;
         let event_type = self
@@ -268,17 +276,18 @@ impl FetchedObject {
             .into_iter()
             .next()
             .unwrap_or_default();
-        let own = ObjectEvent {
+        let description = ObjectEvent {
             purpose: ObjectPurpose::Fact,
             event_id: None,
             ..self.as_import(&event_type)
         };
-        let mut event = self.event(&own, self.at, None)?;
+        let mut event = self.event(&description, self.at, None)?;
+
         if let Some(code) = source
             .objects
             .own_events
             .as_ref()
-            .and_then(|own| own.usual_codes.get(&event_type))
+            .and_then(|own_events| own_events.usual_codes.get(&event_type))
             && let Some((stem, suffix)) = source.sender.around_code(&event_type, &event.event_id)
         {
             event.event_id = format!("{stem}:{code}{suffix}");
@@ -287,7 +296,7 @@ impl FetchedObject {
         Ok(event)
     }
 
-    /// Wraps and identifies it. `shown_at` is the time in its envelope, in nanoseconds UTC.
+    /// Wraps the object in its envelope, and identifies it like a webhook. `shown_at` is the envelope's time, in nanoseconds UTC.
     pub(crate) fn event(
         &self,
         event: &ObjectEvent,
@@ -316,6 +325,7 @@ impl FetchedObject {
                 },
             })
         };
+
         let mut headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let mut body = self.json.get().to_owned();
@@ -324,6 +334,8 @@ impl FetchedObject {
             for step in steps.iter().rev() {
                 body = format!("{{{}:{body}}}", Value::from(&**step));
             }
+
+            // Each member is inserted at the front, so going backwards keeps their order.
             for (name, template) in envelope.members.iter().rev() {
                 let Some(value) = value(template) else {
                     continue;
@@ -341,6 +353,7 @@ impl FetchedObject {
                 }
             }
         }
+
         event.identify(
             &self.kind.source,
             &headers,
@@ -362,7 +375,7 @@ pub(crate) fn delivery(source: &Source, event: NewEvent, store: &Store) -> Deliv
     }
 }
 
-/// Returns the deliveries with which events are stored.
+/// Returns the deliveries that admit these events, with their payloads compressed.
 pub(crate) fn to_store(
     source: &Source,
     events: impl IntoIterator<Item = NewEvent>,

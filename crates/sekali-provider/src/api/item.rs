@@ -35,7 +35,7 @@ impl<'j> ResponseItem<'j> {
         Self::unless_null(found.0)
     }
 
-    /// Returns a member of an object, unless it is null or is there twice.
+    /// Returns a member of an object, unless it is null or occurs twice.
     pub(crate) fn member(self, name: &str) -> Option<Self> {
         Self::unless_null(self.0.deserialize_map(FindMember(name)).ok()??)
     }
@@ -58,7 +58,7 @@ impl<'j> ResponseItem<'j> {
         serde_json::from_str(self.0.get()).unwrap_or_else(|_| self.0.get().to_owned())
     }
 
-    /// Returns whether fields have one of their values. `*` matches any text, and a missing field counts as empty.
+    /// Returns whether each field matches one of its patterns. `*` matches any text, and a missing field counts as empty.
     pub(crate) fn has_values(self, values: &BTreeMap<String, Vec<String>>) -> bool {
         values.iter().all(|(pointer, patterns)| {
             let text = self.find(pointer).map(Self::text).unwrap_or_default();
@@ -73,14 +73,14 @@ impl<'j> ResponseItem<'j> {
         self.at(&pointer.parse().ok()?)
     }
 
-    /// Returns the amount at a pointer, or zero. It is only fit for comparing.
+    /// Returns the amount at a pointer, or zero. It is a float, so use it only for comparisons.
     pub(crate) fn amount(self, pointer: &Pointer) -> f64 {
         self.at(pointer)
             .and_then(|value| value.text().parse().ok())
             .unwrap_or(0.0)
     }
 
-    /// Returns its text, with another in place of one of its own values.
+    /// Returns this item's JSON, with `text` in place of `part`. `part` must be borrowed from this item.
     pub(crate) fn replacing(self, part: Self, text: &str) -> String {
         let whole = self.0.get();
         let start = part.0.get().as_ptr().addr() - whole.as_ptr().addr();

@@ -1,4 +1,4 @@
-//! Reads objects, with the lists inside them, and dates each read.
+//! Reads objects, with the lists inside them, and gives each read a time by which it is ordered.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,19 +25,19 @@ const SECOND_NS: i64 = 1_000_000_000;
 pub(crate) struct ObjectReader<'r> {
     pub(crate) client: Client<'r>,
     source: &'r Source,
-    /// How much earlier a read is dated, since its answer may be behind.
+    /// How much earlier a read is dated, since the API's answer may lag behind the true state.
     margin: Duration,
-    /// The database's time in nanoseconds, and a moment after it was read.
+    /// The database's time in nanoseconds, and the instant just after that was read.
     clock: (i64, Instant),
 }
 
 /// The answer about one object.
 pub(crate) enum ObjectAnswer {
-    /// The object, or each one that has the id.
+    /// The object, or all objects that have the id.
     Found(Vec<FetchedObject>),
     /// The provider does not know it. That is no deletion, since a wrong key gets the same answer.
     Unknown,
-    /// The provider refuses this request, but may take others.
+    /// The provider refuses this request, but may accept others.
     Refused(Error),
 }
 
@@ -68,20 +68,21 @@ impl<'r> ObjectReader<'r> {
                 .client
                 .headers
                 .keys()
-                .any(|own| own.eq_ignore_ascii_case(name))
+                .any(|header| header.eq_ignore_ascii_case(name))
         {
             self.client.headers.insert(name.clone(), version.to_owned());
         }
     }
 
-    /// Returns the database's time in nanoseconds, or a moment less.
+    /// Returns the database's time in nanoseconds. It may be slightly behind, but never ahead.
     pub(crate) fn now(&self) -> i64 {
         self.clock.0 + nanos(self.clock.1.elapsed())
     }
 
-    /// Returns a time that is not after the state which a response shows.
+    /// Returns the time of a read in nanoseconds UTC. It is never later than the state which the response shows.
     ///
-    /// Webhooks have the provider's time. A source that fetches has only reads, several in a second, so it uses the database's clock.
+    /// Webhooks carry the provider's time, so a read that competes with them is dated by the `Date` header. A source with `fetch`
+    /// has only reads, often several in one second, so it uses the database's clock.
     fn date(&self, response: &ApiResponse) -> i64 {
         let header = response
             .headers()
@@ -89,12 +90,13 @@ impl<'r> ObjectReader<'r> {
             .and_then(|value| value.to_str().ok());
         let ended_at = match header.map(jiff::fmt::rfc2822::parse) {
             Some(Ok(date)) if self.source.fetch().is_none() => {
-                // The header has whole seconds. The own clock orders two reads within one.
+                // The header has only whole seconds. Our clock orders two reads within the same second.
                 let latest = date.timestamp().as_second().saturating_mul(SECOND_NS);
                 (self.now() - SECOND_NS).clamp(latest.saturating_sub(SECOND_NS), latest)
             }
             _ => self.now(),
         };
+
         let took = response
             .extensions()
             .get()
@@ -137,7 +139,7 @@ impl<'r> ObjectReader<'r> {
     ) -> Result<Vec<FetchedObject>> {
         match pages.next(&mut self.client).await? {
             Some(page) => {
-                self.reads(kind, page.items, self.date(&page.response))
+                self.complete_objects(kind, page.items, self.date(&page.response))
                     .await
             }
             None => Ok(Vec::new()),
@@ -150,10 +152,14 @@ impl<'r> ObjectReader<'r> {
         kind: &Arc<SourceObjectKind>,
         id: &str,
     ) -> Result<ObjectAnswer> {
-        let (Some(request), false) = (self.request_for(&kind.object, id), id.is_empty()) else {
+        let Some(request) = self.request_for(&kind.object, id) else {
             return Ok(ObjectAnswer::Unknown);
         };
+        if id.is_empty() {
+            return Ok(ObjectAnswer::Unknown);
+        }
         let response = self.client.call(&request).await?;
+
         let described = &self.source.objects;
         let json = ResponseItem::parse(response.body()).unwrap_or(ResponseItem::NONE);
         let found = described
@@ -163,44 +169,47 @@ impl<'r> ObjectReader<'r> {
         let items = found.map(|found| found.elements().unwrap_or_else(|| vec![found]));
         let has_id = |item: &ResponseItem<'_>| item.member(kind.object.id_member()).is_some();
         let items = items.filter(|items| items.iter().all(has_id));
-        let own_status = described
+
+        // Some APIs put their status into the body. Midtrans gives an expired transaction the status of an error there, so an
+        // answer with such a status counts as an object if it is in a known state.
+        let body_status = described
             .error_status
             .as_ref()
             .and_then(|at| json.at(at)?.text().parse().ok());
-        // Midtrans gives an expired transaction the status of an error.
-        let is_object = |items: &[ResponseItem<'_>]| match own_status {
+        let is_object = |items: &[ResponseItem<'_>]| match body_status {
             Some(_) => items.iter().all(|item| !kind.types(*item).is_empty()),
             None => response.status().is_success(),
         };
-        Ok(
-            match (
-                items.filter(|items| is_object(items)),
-                own_status.unwrap_or(response.status()),
-            ) {
-                (Some(items), _) if items.is_empty() => ObjectAnswer::Unknown,
-                (Some(items), _) => {
-                    let items = items.iter().map(|item| item.0.to_owned()).collect();
-                    ObjectAnswer::Found(self.reads(kind, items, self.date(&response)).await?)
-                }
-                (None, StatusCode::NOT_FOUND | StatusCode::GONE) => ObjectAnswer::Unknown,
-                (
-                    None,
-                    status @ (StatusCode::BAD_REQUEST
-                    | StatusCode::FORBIDDEN
-                    | StatusCode::UNPROCESSABLE_ENTITY),
-                ) => ObjectAnswer::Refused(self.client.failure(status)),
-                (None, status) if status.is_success() => {
-                    return Err(self
-                        .client
-                        .api
-                        .error("answered without an object; check api.url"));
-                }
-                (None, status) => return Err(self.client.failure(status)),
-            },
-        )
+        if let Some(items) = items
+            && is_object(&items)
+        {
+            if items.is_empty() {
+                return Ok(ObjectAnswer::Unknown);
+            }
+            let items = items.iter().map(|item| item.0.to_owned()).collect();
+            let objects = self
+                .complete_objects(kind, items, self.date(&response))
+                .await?;
+            return Ok(ObjectAnswer::Found(objects));
+        }
+
+        match body_status.unwrap_or(response.status()) {
+            StatusCode::NOT_FOUND | StatusCode::GONE => Ok(ObjectAnswer::Unknown),
+            status @ (StatusCode::BAD_REQUEST
+            | StatusCode::FORBIDDEN
+            | StatusCode::UNPROCESSABLE_ENTITY) => {
+                Ok(ObjectAnswer::Refused(self.client.failure(status)))
+            }
+            status if status.is_success() => Err(self
+                .client
+                .api
+                .error("answered without an object; check api.url")),
+            status => Err(self.client.failure(status)),
+        }
     }
 
-    async fn reads(
+    /// Turns the items of a response into objects, and reads the rest of each inner list that the provider has cut short.
+    async fn complete_objects(
         &mut self,
         kind: &Arc<SourceObjectKind>,
         items: Vec<Box<RawValue>>,
@@ -214,6 +223,7 @@ impl<'r> ObjectReader<'r> {
                     .await?
                     .unwrap_or(json);
             }
+
             let member = kind.object.id_member();
             let id = ResponseItem(&json)
                 .member(member)
@@ -234,7 +244,7 @@ impl<'r> ObjectReader<'r> {
         Ok(reads)
     }
 
-    /// Returns an object with all of one of its lists, if that was cut short.
+    /// Returns the object with the whole list at `pointer`, or `None` if that list is complete already.
     async fn with_whole_list(
         &mut self,
         object: &ObjectDescription,
@@ -249,17 +259,22 @@ impl<'r> ObjectReader<'r> {
         let Some(flag) = flag.filter(|flag| flag.text() == "true") else {
             return Ok(None);
         };
+
         let mut pages = self.list(object, call, item)?;
         let mut all = Vec::new();
         while let Some(page) = pages.next(&mut self.client).await? {
             all.extend(page.items);
         }
+
+        // Clear the flag, and replace the list's first page with all items.
         let ended = item.replacing(flag, "false");
         let whole = || {
             let item = ResponseItem::parse(ended.as_bytes())?;
             let first = item.find(pointer)?.at(&listing.items)?;
-            // A list that ends early must delete no row.
-            (all.len() > first.elements()?.len()).then_some(())?;
+            // The provider announced more items. If none came, the list is incomplete, and would delete rows that still belong to it.
+            if all.len() <= first.elements()?.len() {
+                return None;
+            }
             RawValue::from_string(item.replacing(first, to_raw_value(&all).ok()?.get())).ok()
         };
         whole().map(Some).ok_or_else(|| {

@@ -5,7 +5,6 @@
 use std::collections::HashSet;
 
 use http::{HeaderMap, StatusCode};
-
 use sekali_db::error::Result;
 use sekali_engine::sources::objects::ListFormat;
 use sekali_model::event::Hash;
@@ -30,7 +29,7 @@ pub(crate) struct PageCursor {
     /// How many items came before it.
     #[serde(default)]
     offset: usize,
-    /// How many of the last ones were empty.
+    /// How many pages in a row were empty just before it.
     empty: u32,
 }
 
@@ -121,6 +120,7 @@ impl<'r> Pager<'r> {
         let Some(request) = self.next.take() else {
             return Ok(None);
         };
+
         let listing = &self.listing;
         let api = self.api;
         let response = client.call(&request).await?;
@@ -133,12 +133,15 @@ impl<'r> Pager<'r> {
         if self.is_refused {
             return Ok(None);
         }
+
         let page = client.json(&response)?;
         let items = match page.at(&listing.items) {
             Some(items) => items.elements(),
             None => (listing.omits_empty && is_plain_object(page)).then(Vec::new),
         }
         .ok_or_else(|| api.error(format!("answered without a list at \"{}\"", listing.items)))?;
+
+        // An API that ignores the paging would otherwise be read forever.
         let content = items
             .iter()
             .fold(Sha256::new(), |hash, item| hash.chain_update(item.0.get()));
@@ -156,6 +159,7 @@ impl<'r> Pager<'r> {
                 "returned more than {MAX_EMPTY_PAGES} empty pages in a row"
             )));
         }
+
         let has_more = listing
             .has_more
             .as_ref()
@@ -171,6 +175,7 @@ impl<'r> Pager<'r> {
                 return Err(api.error("has more pages, but named no way to the next one"));
             }
         }
+
         let items = items.iter().map(|item| item.0.to_owned()).collect();
         Ok(Some(ListPage { items, response }))
     }
@@ -188,6 +193,7 @@ impl<'r> Pager<'r> {
                 .filter(|cursor| !cursor.is_empty())?;
             Some(self.first.with(parameter, cursor.into()))
         };
+
         match &self.listing.next {
             Paging::LastItem { parameter, at } => last
                 .map(|item| {
@@ -215,12 +221,13 @@ impl<'r> Pager<'r> {
         let Some(link) = link.filter(|link| !link.is_empty()) else {
             return Ok(None);
         };
-        let ProviderApi {
-            access, host: own, ..
-        } = self.api;
+        let access = &self.api.access;
         let is_known = |host: String| {
-            host == *own || access.link_hosts.contains(&host) || Some(host) == host_of(&access.url)
+            host == self.api.host
+                || access.link_hosts.contains(&host)
+                || Some(host) == host_of(&access.url)
         };
+
         let is_relative = link.starts_with(['/', '?']) && !link.starts_with("//");
         if !is_relative && !host_of(&link).is_some_and(is_known) {
             return Err(self

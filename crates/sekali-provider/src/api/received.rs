@@ -15,7 +15,7 @@ use sekali_verify::Environment;
 
 use super::item::ResponseItem;
 
-/// The newest events of a source, which show its mode and its API version.
+/// The newest events of a source, which show its environment (live or test) and its API version.
 #[derive(Default)]
 pub(crate) struct SourceSample {
     /// Newest first.
@@ -63,6 +63,7 @@ impl Transaction for ReadReceived {
                     .step(Self::STEP)?;
             }
         }
+
         let only = source.only_environment();
         let mut received = SourceSample {
             environments: only.into_iter().collect(),
@@ -70,10 +71,11 @@ impl Transaction for ReadReceived {
         };
         for past in (ReadPast { seqs }).run(conn).await?.0 {
             match source.environment_of(&past.event) {
-                Some(own) if only.is_some_and(|only| only != own) => continue,
+                Some(environment) if only.is_some_and(|only| only != environment) => continue,
                 _ if source.environment == Some(EnvironmentSetting::Any) => {}
-                own => received.environments.extend(own),
+                environment => received.environments.extend(environment),
             }
+
             let version = || {
                 ResponseItem::parse(past.event.body.as_ref()?)?
                     .at(source.objects.api_version.as_ref()?)

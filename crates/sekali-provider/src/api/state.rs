@@ -1,4 +1,4 @@
-//! What nodes share about asking a provider: who runs each job, how far it got, and the provider's pauses.
+//! The state that nodes share for calling a provider: who runs each job, how far it got, and the pauses for rate limits.
 //!
 //! The lease only saves requests. If two runs overlap, admission still stores each event once.
 
@@ -13,7 +13,8 @@ use tokio::time::sleep;
 
 const STEP: &str = "record the state of reconciling";
 
-/// The right to run a job. `source` names its row: the source's id for reconciling, and otherwise that of a [`Job`](sekali_status::findings::Job).
+/// The right to run a job. `source` names the job's row. That is the source's id for reconciling, and otherwise the key of a
+/// [`ProviderJob`](sekali_status::findings::ProviderJob).
 #[derive(Clone)]
 pub(crate) struct RunLease {
     pub(crate) source: Arc<str>,
@@ -21,7 +22,7 @@ pub(crate) struct RunLease {
 }
 
 impl RunLease {
-    /// How long it lasts without renewal.
+    /// How long the lease lasts without renewal.
     pub(crate) const DURATION: Duration = Duration::from_secs(15);
 
     pub(crate) fn new(source: Arc<str>) -> Self {
@@ -31,7 +32,7 @@ impl RunLease {
         }
     }
 
-    /// Takes it if it is free, and if the last scheduled run ended at least `every` ago.
+    /// Takes the lease if it is free, and if the last scheduled run ended at least `every` ago.
     pub(crate) async fn take(
         &self,
         store: &Store,
@@ -47,7 +48,7 @@ impl RunLease {
             .await
     }
 
-    /// Takes it as soon as any other run has ended.
+    /// Takes the lease as soon as any other run has ended.
     pub(crate) async fn wait_for(
         &self,
         store: &Store,
@@ -63,7 +64,7 @@ impl RunLease {
         }
     }
 
-    /// Renews it while `work` runs, and cancels the work if it is lost.
+    /// Renews the lease while `work` runs, and cancels the work if the lease is lost.
     pub(crate) async fn during<T>(
         &self,
         store: &Store,
@@ -89,7 +90,7 @@ impl RunLease {
         }
     }
 
-    /// Returns the values for `where source = ? and lease_token = ?`, after `first`.
+    /// Returns the parameters `first`, followed by those for `where source = ? and lease_token = ?`.
     pub(crate) fn after<'v>(&'v self, first: &[Value<'v>]) -> Vec<Value<'v>> {
         [
             first,
@@ -116,11 +117,11 @@ pub(crate) enum RunStart {
 #[derive(Default)]
 pub(crate) struct LeasedState {
     pub(crate) now_ms: i64,
-    /// The end of the last scheduled run's window.
+    /// The end of the last scheduled run's window, in milliseconds UTC.
     pub(crate) checked_until: Option<i64>,
-    /// When the newest pruned event was received.
+    /// When the newest pruned event was received, in milliseconds UTC.
     pub(crate) pruned_until: Option<i64>,
-    /// Where the next command and the next scheduled run continue, as JSON.
+    /// The checkpoints from which the next command and the next scheduled run continue, as JSON.
     pub(crate) manual_rest: Option<String>,
     pub(crate) scheduled_rest: Option<String>,
 }
@@ -153,6 +154,7 @@ impl Transaction for LeaseRun {
             from webhook_reconciliations where source = ?";
         const TAKE: &str =
             "update webhook_reconciliations set lease_until = ?, lease_token = ? where source = ?";
+
         let source = Value::Text(&self.lease.source);
         lock_row(conn, &self.lease.source, &self.api_host).await?;
         let now_ms = conn.now_ms().await.step(STEP)?;
@@ -173,12 +175,14 @@ impl Transaction for LeaseRun {
             .await
             .step(STEP)?
             .unwrap_or_default();
+
         let free_at = lease_until.max(scheduled_at.saturating_add(millis(self.every)));
         if free_at > now_ms {
             return Ok(RunStart::Wait(Duration::from_millis(
                 free_at.abs_diff(now_ms),
             )));
         }
+
         let until = now_ms + millis(RunLease::DURATION);
         conn.execute(
             TAKE,
@@ -227,10 +231,11 @@ impl Transaction for FinishRun {
             where source = ? and lease_token = ?";
         const MANUAL: &str = "update webhook_reconciliations set manual_rest = ? where source = ? and lease_token = ?";
         const RELEASE: &str = "update webhook_reconciliations set lease_until = 0, lease_token = null where source = ? and lease_token = ?";
+
         if let Some(until) = self.checked_until {
-            let now = conn.now_ms().await.step(STEP)?;
+            let now_ms = conn.now_ms().await.step(STEP)?;
             let values = self.lease.after(&[
-                now.into(),
+                now_ms.into(),
                 until.into(),
                 self.problem.as_deref().into(),
                 self.rest.as_deref().into(),
@@ -241,6 +246,7 @@ impl Transaction for FinishRun {
                 .await
                 .step(STEP)?;
         }
+
         conn.execute(RELEASE, &self.lease.after(&[]))
             .await
             .step(STEP)
@@ -289,7 +295,9 @@ impl Transaction for ReadApiPause {
     }
 }
 
-/// Reads the time up to which a source's events may have been pruned, in milliseconds UTC. Their ids no longer make a duplicate.
+/// Reads the time up to which a source's events may have been pruned, in milliseconds UTC.
+///
+/// Admission no longer recognizes those events as duplicates, so admitting one again would apply it twice.
 pub(crate) struct ReadPruned(pub(crate) Arc<str>);
 
 impl Transaction for ReadPruned {
@@ -308,5 +316,5 @@ impl Transaction for ReadPruned {
     }
 }
 
-/// The provider's clock may be ahead of the one that received a pruned event.
+/// A margin for pruned events, since the provider's clock may be ahead of ours.
 pub(crate) const PRUNED_SKEW_MS: i64 = 60_000;

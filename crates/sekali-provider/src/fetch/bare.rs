@@ -1,6 +1,7 @@
-//! Makes events of the facts about an object that a bare notice names. A fact's id is the same in every read, so it runs once.
+//! Creates an event for each fact about the object that a bare notice names. A fact has the same id in every read, so admission
+//! stores it only once.
 //!
-//! Say a payment of 10.00 is first read after a refund of 4.00. That gives `ID:paid`, and then `ID:refunded:4.00`.
+//! Example: a payment of 10.00 is first read after a refund of 4.00. That gives `ID:paid`, and then `ID:refunded:4.00`.
 
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -16,7 +17,7 @@ use sekali_status::findings::unhandled::ReadSent;
 use sekali_verify::Settings;
 use tokio::time::{Instant, sleep_until};
 
-use super::{ClaimedNotices, ObjectFetch, erased, gave};
+use super::{ClaimedNotices, ObjectFetch, admitted, erased};
 use crate::api::envelope::{FetchedObject, delivery};
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
@@ -25,7 +26,7 @@ use crate::api::state::ReadPruned;
 
 /// The minimum time between two reads of one object. The notices that come meanwhile share the next read.
 const READ_AGAIN_AFTER: Duration = Duration::from_millis(250);
-/// How often a signed notice is tried before its id counts as unknown. It can come before the API has its object.
+/// How often a signed notice is tried before its id counts as unknown. A notice can arrive before the API has its object.
 const ATTEMPTS_IF_SIGNED: i64 = 4;
 
 impl ObjectFetch<'_> {
@@ -41,6 +42,7 @@ impl ObjectFetch<'_> {
             ObjectAnswer::Unknown => FetchResult::Unknown,
             ObjectAnswer::Refused(error) => FetchResult::Unconfirmed(chain(&error)),
         };
+
         let attempts = ATTEMPTS_IF_SIGNED.min(self.source.retry.max_attempts.into());
         let outcomes = notices.iter().map(|(event, _)| match &outcome {
             FetchResult::Unknown if !bare.unsigned && event.attempt < attempts => {
@@ -51,6 +53,7 @@ impl ObjectFetch<'_> {
         Ok(outcomes.collect())
     }
 
+    /// Reserves the next time at which an object may be read.
     fn take_turn(&self, id: &str) -> Instant {
         let mut turns = self
             .fetcher
@@ -63,12 +66,15 @@ impl ObjectFetch<'_> {
         std::mem::replace(next, *next + READ_AGAIN_AFTER)
     }
 
-    /// A payment without a time counts from its object's creation, unless an earlier read has found it unpaid.
+    /// Returns whether an object was paid before `reconcile.start`.
+    ///
+    /// A payment without a time counts from its object's creation, unless an earlier read has found the object unpaid.
     async fn was_paid_before_start(&self, read: &FetchedObject, event: &NewEvent) -> Result<bool> {
         let seems_older = read.paid_ms() < self.fetcher.start_ms;
         if !seems_older || read.paid_ms() != read.created_ms() {
             return Ok(seems_older);
         }
+
         let entity = delivery(&read.kind.source, event.clone(), self.store).entity();
         let sent = self.store.read(ReadSent(Vec::from_iter(entity))).await?;
         let seqs = sent.iter().flatten().map(|event| event.seq).collect();
@@ -79,32 +85,36 @@ impl ObjectFetch<'_> {
         Ok(count_showing(self.store, &self.kind.object, seqs, is_unpaid).await? == 0)
     }
 
+    /// Admits the object's facts that are new, oldest first. If none of them writes rows, the object itself is imported.
     async fn admit_facts(&self, read: &FetchedObject) -> Result<FetchResult> {
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let may_be_pruned = read.earliest_ms() < pruned_ms;
         let expand =
             |template: Option<&String>| read.item().expand(template?, &Settings::default());
+
         let mut events = Vec::new();
-        let mut is_doubtful = false;
+        let mut may_skip_reversal = false;
         for (read_at, state) in (read.at..).zip(self.kind.states(read.item()).rev()) {
             let Some((id, event_type)) =
                 expand(state.fact.as_ref()).zip(expand(state.types.first()))
             else {
                 continue;
             };
-            let own = ObjectEvent {
+
+            let description = ObjectEvent {
                 purpose: ObjectPurpose::Fact,
                 event_id: Some(id),
                 read_at,
                 ..read.as_import(&event_type)
             };
-            let event = match read.event(&own, read.at, None) {
+            let event = match read.event(&description, read.at, None) {
                 Ok(event) if self.is_erased(&event, read.created_ms()).await? => {
                     return Ok(erased());
                 }
                 Ok(event) => event,
                 Err(problem) => return Ok(FetchResult::Refused(problem)),
             };
+
             let was_paid_before =
                 !state.paid_at.is_empty() && self.was_paid_before_start(read, &event).await?;
             if was_paid_before
@@ -115,23 +125,34 @@ impl ObjectFetch<'_> {
             {
                 continue;
             }
+
+            // The fact may have been applied and pruned, and admission would then apply it twice. So it is left out. If it has
+            // an amount, as a refund does, an operator has to check it.
             if may_be_pruned {
-                is_doubtful |= state.total.is_some();
+                may_skip_reversal |= state.total.is_some();
             } else {
                 events.push(event);
             }
         }
+
         let types = self.admit(events).await?;
-        if types.iter().any(|own| {
+        if types.iter().any(|event_type| {
             self.source
                 .importing_effects()
-                .any(|effect| effect.matches(own))
+                .any(|effect| effect.matches(event_type))
         }) {
-            return Ok(gave(&types));
+            return Ok(admitted(&types));
         }
-        Ok(match self.write_rows(read).await? {
-            _ if is_doubtful => FetchResult::Refused("its payment is older than retention.keys, so its refund or chargeback may have run before; only rows were written, so check it by hand".to_owned()),
-            FetchResult::Done(_) if !types.is_empty() => gave(&types),
+
+        let outcome = self.write_rows(read).await?;
+        if may_skip_reversal {
+            let problem = "its payment is older than retention.keys, \
+                so its refund or chargeback may have run before; \
+                only rows were written, so check it by hand";
+            return Ok(FetchResult::Refused(problem.to_owned()));
+        }
+        Ok(match outcome {
+            FetchResult::Done(_) if !types.is_empty() => admitted(&types),
             outcome => outcome,
         })
     }

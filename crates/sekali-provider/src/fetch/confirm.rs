@@ -1,4 +1,5 @@
-//! Lets an event run only if the API has its order, its amount, and its state or one that follows it.
+//! Confirms events that are not wholly signed. An event runs only if the API shows the same order and amount, and either the same
+//! state or one that follows it.
 
 use sekali_db::error::Result;
 use sekali_engine::admit::identify::announced_event;
@@ -10,7 +11,7 @@ use sekali_model::pattern::matches_pattern;
 use sekali_verify::Settings;
 use serde_json::Value;
 
-use super::{ClaimedNotices, ObjectFetch, gave};
+use super::{ClaimedNotices, ObjectFetch, admitted};
 use crate::api::envelope::FetchedObject;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
@@ -39,6 +40,7 @@ impl ObjectFetch<'_> {
         Ok(vec![FetchResult::Unconfirmed(problem); notices.len()])
     }
 
+    /// Compares one notice with the object that the API shows, and admits what the API confirms.
     async fn confirm_one(
         &self,
         rules: &Confirmation,
@@ -52,6 +54,7 @@ impl ObjectFetch<'_> {
             (Ok(claimed), Ok(current)) => (claimed, current),
             (Err(problem), _) | (_, Err(problem)) => return Ok(FetchResult::Refused(problem)),
         };
+
         let body = claimed.body.clone();
         let both = [
             ResponseItem::parse(&body).unwrap_or(ResponseItem::NONE),
@@ -66,47 +69,54 @@ impl ObjectFetch<'_> {
                 "the API has another {field}, so it may be forged"
             )));
         }
+
         // An unusable event would take the id of the genuine one, and one with a later time would win over the states that follow it.
         let is_usable = claimed.initial_state == InitialState::Due;
-        let time = claimed
+        let time_order = claimed
             .position
             .occurred_at
             .cmp(&current.position.occurred_at);
         if self.is_same_event(&claimed, &current) {
-            // Anyone may have changed an unsigned field.
-            let event = if is_usable && time.is_eq() && self.agrees(both) {
+            // Anyone may have changed an unsigned field, so the API's version is admitted if the two differ.
+            let event = if is_usable && time_order.is_eq() && self.agrees(both) {
                 claimed
             } else {
                 current
             };
-            return Ok(gave(&self.admit(vec![event]).await?));
+            return Ok(admitted(&self.admit(vec![event]).await?));
         }
+
         if !has_passed(rules, both) {
             return Ok(FetchResult::Unconfirmed(format!(
                 "the API has the state {}, which does not confirm it; it may be forged",
                 current.event_type
             )));
         }
-        if !is_usable || time.is_gt() {
-            return Ok(FetchResult::Refused("it is unusable, or its time is later than that of the API's newer state, so it may be forged".to_owned()));
+        if !is_usable || time_order.is_gt() {
+            let problem = "it is unusable, or its time is later than that of the API's newer state, \
+                so it may be forged";
+            return Ok(FetchResult::Refused(problem.to_owned()));
         }
+
         let pruned_ms = self.store.read(ReadPruned(self.source.id.clone())).await?;
         let mut events = vec![claimed];
+        // The newer state runs all effects only if it cannot have run before. Otherwise it only writes rows.
         if read.earliest_ms() >= pruned_ms.max(self.fetcher.start_ms) {
             events.push(current);
         } else {
             self.write_rows(read).await?;
         }
-        Ok(gave(&self.admit(events).await?))
+        Ok(admitted(&self.admit(events).await?))
     }
 
+    /// Returns whether two events have the same id, apart from the code in it.
     fn is_same_event(&self, one: &NewEvent, other: &NewEvent) -> bool {
-        let [own, theirs] = [one, other].map(|event| {
+        let [one_parts, other_parts] = [one, other].map(|event| {
             self.source
                 .sender
                 .around_code(&event.event_type, &event.event_id)
         });
-        one.event_id == other.event_id || (own.is_some() && own == theirs)
+        one.event_id == other.event_id || (one_parts.is_some() && one_parts == other_parts)
     }
 
     /// Returns whether an event has the answer's value in each field that both have.
@@ -123,14 +133,14 @@ impl ObjectFetch<'_> {
         };
         answer.iter().all(|(name, value)| {
             is_volatile(name)
-                || claimed
-                    .get(name)
-                    .is_none_or(|own| is_same([Some(ResponseItem(own)), Some(ResponseItem(value))]))
+                || claimed.get(name).is_none_or(|claimed_value| {
+                    is_same([Some(ResponseItem(claimed_value)), Some(ResponseItem(value))])
+                })
         })
     }
 }
 
-/// `10000.00` and `10000` are one amount, but `007` and `7` are two ids.
+/// Returns whether two values are equal. `10000.00` and `10000` are the same amount, but `007` and `7` are different ids.
 fn is_same(both: [Option<ResponseItem<'_>>; 2]) -> bool {
     let [one, other] = both.map(|item| {
         let text = item?.text();
@@ -148,7 +158,7 @@ fn is_same(both: [Option<ResponseItem<'_>>; 2]) -> bool {
     one == other
 }
 
-/// Returns whether the answer's state shows that the claimed one was passed.
+/// Returns whether the API's state follows the claimed one. `both` has the claimed object, and then the API's.
 fn has_passed(rules: &Confirmation, both: [ResponseItem<'_>; 2]) -> bool {
     let state = |item: ResponseItem<'_>| {
         rules
@@ -163,11 +173,14 @@ fn has_passed(rules: &Confirmation, both: [ResponseItem<'_>; 2]) -> bool {
         .followed_by
         .iter()
         .filter(|(pattern, _)| matches_pattern(pattern, &claimed));
-    let [own, theirs] = both.map(|item| rules.total.as_ref().map_or(0.0, |at| item.amount(at)));
+
+    // A state can only follow itself if its total has grown, as with a second partial refund.
+    let [claimed_total, current_total] =
+        both.map(|item| rules.total.as_ref().map_or(0.0, |at| item.amount(at)));
     let has_grown = if claimed == current {
-        own < theirs
+        claimed_total < current_total
     } else {
-        own <= theirs
+        claimed_total <= current_total
     };
     has_grown
         && earlier

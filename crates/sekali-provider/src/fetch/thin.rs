@@ -1,4 +1,4 @@
-//! Gives thin events their objects. Each keeps its id, and is ordered by the time of the read.
+//! Completes thin events, which name an object without containing it. Each keeps its id, and is ordered by the time of the read.
 
 use sekali_db::error::Result;
 use sekali_db::{Conn, Transaction};
@@ -12,12 +12,13 @@ use sekali_model::event::{ClaimedEvent, EntityKey};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 
-use super::{ClaimedNotices, ObjectFetch, erased, gave};
+use super::{ClaimedNotices, ObjectFetch, admitted, erased};
 use crate::api::envelope::FetchedObject;
 use crate::api::item::ResponseItem;
 use crate::api::objects::ObjectAnswer;
 
 impl<'f> ObjectFetch<'f> {
+    /// Returns the result of a thin event that needs no request, or `None` if its object has to be read.
     pub(super) async fn thin_without_read(
         &self,
         thin: &ThinEvents,
@@ -25,24 +26,31 @@ impl<'f> ObjectFetch<'f> {
         notice: &Notice,
     ) -> Result<Option<FetchResult>> {
         let object = &self.kind.object;
-        let named = || {
+
+        // The request is built from the object's description, never from the path in the event. The two must agree.
+        let named_path = || {
             Some(
                 ResponseItem::parse(event.body.as_ref()?)?
                     .at(thin.path.as_ref()?)?
                     .text(),
             )
         };
-        let own = self
+        let expected_path = self
             .reader
             .request_for(object, &notice.id)
             .map(|request| request.path);
         let decoded = |path: &str| percent_encoding::percent_decode_str(path).collect::<Vec<u8>>();
-        if own.is_none_or(|own| named().is_some_and(|named| decoded(&named) != decoded(&own))) {
+        let is_wrong_path = expected_path.is_none_or(|expected| {
+            named_path().is_some_and(|named| decoded(&named) != decoded(&expected))
+        });
+        if is_wrong_path {
             return Ok(Some(FetchResult::Refused(format!(
                 "it names a path that is not that of its {}, so nothing was fetched",
                 object.name
             ))));
         }
+
+        // A deletion needs only the object's id.
         if object.deleted_type.as_ref() == Some(&notice.event_type) {
             let json = json!({ object.id_member(): notice.id, "object": object.kind.as_ref().unwrap_or(&object.name), "deleted": true });
             let json = to_raw_value(&json).unwrap_or_default().into();
@@ -58,13 +66,14 @@ impl<'f> ObjectFetch<'f> {
                 .await
                 .map(Some);
         }
-        let is_wanted = self.source.effects_for(&notice.event_type).next().is_some();
-        Ok((!is_wanted).then(|| {
-            FetchResult::Done(format!(
+
+        if self.source.effects_for(&notice.event_type).next().is_none() {
+            return Ok(Some(FetchResult::Done(format!(
                 "no effect matches {}, so nothing was fetched",
                 notice.event_type
-            ))
-        }))
+            ))));
+        }
+        Ok(None)
     }
 
     pub(super) async fn thin(
@@ -75,6 +84,7 @@ impl<'f> ObjectFetch<'f> {
         let (first, notice) = notices[0];
         let client = &mut self.reader.client;
         client.tenant_header = thin.tenant_header.as_deref().or(client.tenant_header);
+
         let outcome = match self.reader.one(&self.kind, &notice.id).await? {
             ObjectAnswer::Found(reads) if self.kind.is_deleted(reads[0].item()) => {
                 self.write_rows(&reads[0]).await?
@@ -86,7 +96,7 @@ impl<'f> ObjectFetch<'f> {
                         self.complete(event, notice, &reads[0], ObjectPurpose::Thin)
                             .await?,
                     );
-                    // They show one state, so none of them should be late.
+                    // All notices show the same state. Each gets a later nanosecond, so that none of them counts as late.
                     reads[0].at += 1;
                 }
                 return Ok(outcomes);
@@ -111,13 +121,13 @@ impl<'f> ObjectFetch<'f> {
         read: &FetchedObject,
         purpose: ObjectPurpose,
     ) -> Result<FetchResult> {
-        let own = ObjectEvent {
+        let description = ObjectEvent {
             purpose,
             event_id: Some(notice.event_id.clone()),
             ..read.as_import(&notice.event_type)
         };
         let occurred_at = thin.position.occurred_at.unwrap_or(read.at);
-        Ok(match read.event(&own, occurred_at, None) {
+        Ok(match read.event(&description, occurred_at, None) {
             Ok(event)
                 if self
                     .is_erased(&event, Some(occurred_at / 1_000_000))
@@ -125,7 +135,7 @@ impl<'f> ObjectFetch<'f> {
             {
                 erased()
             }
-            Ok(event) => gave(&self.admit(vec![event]).await?),
+            Ok(event) => admitted(&self.admit(vec![event]).await?),
             Err(problem) => FetchResult::Refused(problem),
         })
     }

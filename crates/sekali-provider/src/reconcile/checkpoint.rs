@@ -1,4 +1,4 @@
-//! The limits of a run, and what it leaves to the next one.
+//! The limits of a run, and the checkpoint from which the next run continues if one is reached.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ pub(super) struct ReadLimits {
     pub(super) time: Duration,
 }
 
-/// The part of a window that is still to be compared.
+/// The part of a window that is still to be compared. It is stored as JSON, and its times are in milliseconds UTC.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct ReconcileCheckpoint {
     pub(super) since: i64,
@@ -22,6 +22,7 @@ pub(super) struct ReconcileCheckpoint {
     /// The tenant whose log is read next. Those that sort before it are done.
     pub(super) tenant: String,
     pub(super) page: Option<PageCursor>,
+    /// Whether the log is known to be this endpoint's.
     pub(super) is_confirmed: bool,
     /// Whether missing events were passed over, because the log was not yet known to be this endpoint's.
     pub(super) has_passed_over: bool,
@@ -38,7 +39,7 @@ impl ReconcileCheckpoint {
         serde_json::to_string(self).ok()
     }
 
-    /// Returns whether a command asks for the same again. `--since 24h` has moved by then, but has the same length.
+    /// Returns whether a command asks for this window again. With `--since 24h` the window has moved, but has the same length.
     pub(super) fn is_asked_for(&self, since: i64, until: i64, fill: bool) -> bool {
         const SLACK_MS: u64 = 60_000;
         let is_as_long = (until - since).abs_diff(self.until - self.since) < SLACK_MS

@@ -46,7 +46,7 @@ pub(super) struct ReconcileRun<'r> {
     pub(super) safe_from_ms: Option<i64>,
     pub(super) evidence: AccountEvidence,
     pub(super) seen: HashMap<KeyInSource, FirstEntry>,
-    /// The missing events that are not judged yet.
+    /// The missing events that are not yet reported or filled.
     collected: Vec<ListedEvent>,
     collected_bytes: usize,
     /// See [`ReconcileCheckpoint::has_passed_over`].
@@ -55,39 +55,38 @@ pub(super) struct ReconcileRun<'r> {
     refused: BTreeSet<String>,
 }
 
-/// Compares a window, or its `rest`. Also returns what is left if it reaches a limit.
+/// Compares a window, or continues from a checkpoint. If the run reaches a limit, it also returns a new checkpoint.
 pub(super) async fn run(
     reconciler: &Reconciler,
     store: &Store,
     options: &RunOptions,
     leased: &LeasedState,
-    rest: Option<ReconcileCheckpoint>,
+    checkpoint: Option<ReconcileCheckpoint>,
     progress: OnProgress<'_>,
 ) -> Result<(Report, Option<ReconcileCheckpoint>)> {
-    let (
-        Reconciler {
-            source,
-            api,
-            settings,
-            ..
-        },
-        now_ms,
-    ) = (reconciler, leased.now_ms);
+    let Reconciler {
+        source,
+        api,
+        settings,
+        ..
+    } = reconciler;
+    let now_ms = leased.now_ms;
     if api.omits_tenant && store.read(SourceHasTenants(source.id.clone())).await? {
         let problem = "this source has tenants, but the provider's log does not name them, so its events cannot be compared";
         return Err(Error::config(format!("source.{}.api", source.id), problem));
     }
+
     let log_start_ms = (now_ms - millis(api.keeps)).max(0);
-    let (since, until) = rest.as_ref().map_or_else(
-        || {
-            let since = options.since_ms.max(log_start_ms);
-            (
-                since,
-                options.until_ms.unwrap_or(now_ms).min(now_ms).max(since),
-            )
-        },
-        |rest| (rest.since, rest.until),
-    );
+    let (since, until) = if let Some(checkpoint) = &checkpoint {
+        (checkpoint.since, checkpoint.until)
+    } else {
+        let since = options.since_ms.max(log_start_ms);
+        (
+            since,
+            options.until_ms.unwrap_or(now_ms).min(now_ms).max(since),
+        )
+    };
+
     let on_pause = |pause| progress(Progress::RateLimited(pause));
     let mut run = ReconcileRun {
         reconciler,
@@ -119,28 +118,35 @@ pub(super) async fn run(
         seen: HashMap::new(),
         collected: Vec::new(),
         collected_bytes: 0,
-        has_passed_over: rest.as_ref().is_some_and(|rest| rest.has_passed_over),
+        has_passed_over: checkpoint
+            .as_ref()
+            .is_some_and(|earlier| earlier.has_passed_over),
         refused: BTreeSet::new(),
     };
-    run.evidence.is_confirmed = rest.as_ref().is_some_and(|rest| rest.is_confirmed);
-    let (is_continued, missing_before) =
-        (rest.is_some(), rest.as_ref().map_or(0, |rest| rest.missing));
+    run.evidence.is_confirmed = checkpoint
+        .as_ref()
+        .is_some_and(|earlier| earlier.is_confirmed);
+    let is_continued = checkpoint.is_some();
+    let missing_before = checkpoint.as_ref().map_or(0, |earlier| earlier.missing);
+
     let tenants = tenants(&reconciler.provider, &settings.tenants, store).await?;
-    let left = run.read_logs(&tenants, rest).await?;
+    let left = run.read_logs(&tenants, checkpoint).await?;
     if run.refused.len() == tenants.len() {
         return Err(reconciler.provider.error(format!(
             "refused to list the events of any tenant; api.key needs {}",
             api.permission
         )));
-    } else if let Some(objection) = run
-        .evidence
-        .objection(reconciler)
-        .filter(|_| left.is_none())
+    }
+
+    // An objection is final only after the whole window was read. A later page may still show that the log is this endpoint's.
+    if let Some(objection) = run.evidence.objection(reconciler)
+        && left.is_none()
     {
         return Err(reconciler
             .provider
             .error(format!("{objection}. Nothing was filled")));
     }
+
     run.settle_collected().await?;
     let report = run.finish(left.is_some(), is_continued.then_some(missing_before));
     let left = left.map(|left| ReconcileCheckpoint {
@@ -149,19 +155,14 @@ pub(super) async fn run(
         missing: missing_before + report.missing.len() - report.filled(),
         ..left
     });
-    // Earlier runs have saved a part of the window's missing events.
-    save(
-        reconciler,
-        store,
-        &report,
-        log_start_ms,
-        !is_continued && left.is_none(),
-    )
-    .await?;
+
+    // If several runs share the window, each adds its part of the missing events, and none replaces those of the others.
+    let is_whole = !is_continued && left.is_none();
+    save(reconciler, store, &report, log_start_ms, is_whole).await?;
     Ok((report, left))
 }
 
-/// Lists the tenants that are asked for separately, in order. The empty one is the key's own account.
+/// Lists the tenants that need their own requests, in order. The empty one is the key's own account.
 pub(crate) async fn tenants(
     api: &ProviderApi,
     named: &[String],
@@ -187,7 +188,10 @@ async fn save(
     log_start_ms: i64,
     is_whole: bool,
 ) -> Result<()> {
-    let (source, since_ms, until_ms) = (reconciler.source.id.clone(), report.since, report.until);
+    let source = reconciler.source.id.clone();
+    let since_ms = report.since;
+    let until_ms = report.until;
+
     let open = report
         .missing
         .iter()
@@ -211,7 +215,9 @@ async fn save(
             events: events.collect(),
         })
         .await?;
-    // An event that is older than the source's first one is missing without counting as such.
+
+    // Record that the window was compared, unless the result is in doubt. An event that is older than the source's first one
+    // does not count as missing, although it may be.
     if report.unknown.is_none()
         && report
             .missing
@@ -233,11 +239,16 @@ async fn save(
 
 /// Returns a warning if the log starts after the window does.
 fn gap(since_ms: i64, log_start_ms: i64) -> Option<String> {
-    /// `--since 3d` on a log of three days is a moment too old by the time it runs.
+    /// `--since 3d` on a log of three days is slightly too old by the time it runs. That deserves no warning.
     const SLACK_MS: i64 = 60_000;
     let start = Timestamp::from_second(log_start_ms / 1000).unwrap_or_default();
-    (since_ms < log_start_ms - SLACK_MS)
-        .then(|| format!("the provider's log only goes back to {start}, so events that were lost before then cannot be found"))
+    if since_ms >= log_start_ms - SLACK_MS {
+        return None;
+    }
+    Some(format!(
+        "the provider's log only goes back to {start}, \
+         so events that were lost before then cannot be found"
+    ))
 }
 
 impl ReconcileRun<'_> {
@@ -245,14 +256,22 @@ impl ReconcileRun<'_> {
     async fn read_logs(
         &mut self,
         tenants: &[String],
-        rest: Option<ReconcileCheckpoint>,
+        checkpoint: Option<ReconcileCheckpoint>,
     ) -> Result<Option<ReconcileCheckpoint>> {
-        let (since, until, began) = (self.report.since, self.report.until, Instant::now());
-        let (first, mut page) = rest
-            .map(|rest| (rest.tenant, rest.page))
+        let since = self.report.since;
+        let until = self.report.until;
+        let began = Instant::now();
+        let mut pages_read = 0;
+
+        // Continue with the checkpoint's tenant. If that one is gone, the next tenant starts at its first page.
+        let (first, mut page) = checkpoint
+            .map(|checkpoint| (checkpoint.tenant, checkpoint.page))
             .unwrap_or_default();
-        let (mut index, mut count) = (tenants.partition_point(|tenant| *tenant < first), 0);
-        page.take_if(|_| tenants.get(index) != Some(&first));
+        let mut index = tenants.partition_point(|tenant| *tenant < first);
+        if tenants.get(index) != Some(&first) {
+            page = None;
+        }
+
         'tenants: while let Some(tenant) = tenants.get(index) {
             self.client.tenant.clone_from(tenant);
             let mut log = LogReader::new(
@@ -262,20 +281,22 @@ impl ReconcileRun<'_> {
                 page.take(),
             )?;
             while let Some(cursor) = log.pages.cursor() {
-                if count >= self.limits.pages || (count > 0 && began.elapsed() >= self.limits.time)
+                // The time limit does not stop the first page, so that every run makes progress.
+                if pages_read >= self.limits.pages
+                    || (pages_read > 0 && began.elapsed() >= self.limits.time)
                 {
-                    let (tenant, page, fill) = (tenant.clone(), Some(cursor), self.options.fill);
                     return Ok(Some(ReconcileCheckpoint {
                         since,
                         until,
-                        fill,
-                        tenant,
-                        page,
+                        fill: self.options.fill,
+                        tenant: tenant.clone(),
+                        page: Some(cursor),
                         is_confirmed: false,
                         has_passed_over: false,
                         missing: 0,
                     }));
                 }
+
                 let entries = log.next(&mut self.client).await?.unwrap_or_default();
                 let reader = EntryReader {
                     tenant,
@@ -288,8 +309,10 @@ impl ReconcileRun<'_> {
                         .collect(),
                 )
                 .await?;
-                count += 1;
+                pages_read += 1;
                 (self.progress)(Progress::Compared(self.seen.len()));
+
+                // Missing events were passed over while the log might have been another endpoint's. Once it is trusted, read it again.
                 let is_last = log.pages.cursor().is_none() && index + 1 == tenants.len();
                 if self.has_passed_over
                     && (self.evidence.is_confirmed || is_last)
@@ -300,8 +323,10 @@ impl ReconcileRun<'_> {
                     continue 'tenants;
                 }
             }
-            self.refused
-                .extend(log.pages.is_refused().then(|| tenant.clone()));
+
+            if log.pages.is_refused() {
+                self.refused.insert(tenant.clone());
+            }
             index += 1;
         }
         Ok(None)
@@ -309,17 +334,18 @@ impl ReconcileRun<'_> {
 
     /// Forgets what was read, so that the events that were passed over are found again.
     fn start_over(&mut self) {
-        (self.has_passed_over, self.collected_bytes) = (false, 0);
+        self.has_passed_over = false;
+        self.collected_bytes = 0;
         self.collected.clear();
         self.seen.clear();
-        (
-            self.report.applied,
-            self.report.pending,
-            self.report.dead_letters,
-        ) = (0, 0, 0);
+        self.report.applied = 0;
+        self.report.pending = 0;
+        self.report.dead_letters = 0;
     }
 
+    /// Looks up the events of one page, and collects the missing ones.
     async fn compare(&mut self, mut listed: Vec<ListedEvent>) -> Result<()> {
+        // An event may be listed once for each attempt. It is compared once, and its earliest entry is remembered.
         listed.retain(|event| {
             let is_new = !self.seen.contains_key(&event.keys[0]);
             let first = self
@@ -329,6 +355,7 @@ impl ReconcileRun<'_> {
             *first = event.entry().min(*first);
             is_new
         });
+
         for event in self.keep_missing(listed).await? {
             for event in self.with_detail(event).await? {
                 self.collected_bytes += event.body_len();
@@ -364,15 +391,15 @@ impl ReconcileRun<'_> {
     }
 
     fn warn_of_version(&mut self, event: &ListedEvent) {
-        if let Some(version) = self
-            .other_version(event)
-            .filter(|_| self.report.other_version.is_none())
+        if let Some(version) = self.other_version(event)
+            && self.report.other_version.is_none()
         {
-            let own = Vec::from_iter(self.evidence.versions.iter().map(String::as_str)).join(", ");
+            let received =
+                Vec::from_iter(self.evidence.versions.iter().map(String::as_str)).join(", ");
             self.report.other_version = Some(format!(
                 "the log has events in the API version {}, but this source receives {}; those that lack a field which an effect reads are not filled",
                 version.escape_debug(),
-                own.escape_debug()
+                received.escape_debug()
             ));
         }
     }
@@ -395,7 +422,7 @@ impl ReconcileRun<'_> {
 
     /// Fetches a payload that the log leaves out. Its mapping may yield another key, so it is looked up again.
     async fn with_detail(&mut self, event: ListedEvent) -> Result<Vec<ListedEvent>> {
-        // Whether a redelivery is too old shows only later.
+        // Whether a redelivery is too old is only known once its first attempt has been searched for, so it is fetched for now.
         let entry = FirstEntry {
             is_redelivery: false,
             ..event.entry()
@@ -423,6 +450,7 @@ impl ReconcileRun<'_> {
             self.has_passed_over |= !missing.is_empty();
             return Ok(());
         }
+
         self.find_first_entries(&missing).await?;
         let mut events = Vec::new();
         for mut event in missing {
@@ -433,7 +461,8 @@ impl ReconcileRun<'_> {
                 obstacle => self.report.missing.push(event.as_missing(obstacle)),
             }
         }
-        // The sort is stable, so events of one second keep the log's order.
+
+        // The log has the newest first. The sort is stable, so the events of one second end up in the reverse of the log's order.
         events.reverse();
         events.sort_by_key(|event| event.at_ms);
         self.fill(events).await
@@ -450,6 +479,7 @@ impl ReconcileRun<'_> {
         {
             report.gap = Some("the provider lists events, but this source has received none; check its webhook, or set reconcile.start".into());
         }
+
         report.listed =
             report.applied + report.pending + report.dead_letters + report.missing.len();
         report.missing.sort_by_key(|event| event.listed_at);

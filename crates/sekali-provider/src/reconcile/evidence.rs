@@ -1,6 +1,6 @@
 //! Checks that a log belongs to this endpoint. A key of the test mode, or of another account, reads a log that looks just as valid.
 //!
-//! One listed event that the endpoint has received settles it. Without one, the log must at least not contradict the inbox.
+//! One listed event that the endpoint has received proves it. Without one, the log must at least not contradict the inbox.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ use super::listed::ListedEvent;
 use super::log::TimeWindow;
 use crate::api::item::ResponseItem;
 
-/// How many stored events are read to learn the endpoint's mode and API version.
+/// How many stored events are read to learn the endpoint's environment and API version.
 const SAMPLE_LEN: usize = 20;
 /// How many pages of stored events are searched for them.
 const MAX_PAGES: usize = 20;
@@ -32,7 +32,7 @@ const DELAY_MS: i64 = 3_600_000;
 pub(super) struct AccountEvidence {
     /// Whether the log has an event that the endpoint received.
     pub(super) is_confirmed: bool,
-    /// How many received events the log must have, as far as they were read.
+    /// How many events of the sample were received in the window, and so must be in the log.
     awaited: usize,
     environments: BTreeSet<Environment>,
     /// The API versions of received events.
@@ -41,7 +41,7 @@ pub(super) struct AccountEvidence {
     tenants: BTreeSet<String>,
     listed_environments: BTreeSet<Environment>,
     listed_tenants: BTreeSet<String>,
-    /// Whether a listed event has no id, and so may be a received one under another.
+    /// Whether a listed event has no id. It may then have been received under another one.
     has_unnamed: bool,
 }
 
@@ -54,6 +54,8 @@ impl AccountEvidence {
         now_ms: i64,
     ) -> Result<Self> {
         let (source, log) = (&reconciler.source, &reconciler.api.log);
+
+        // Only events well inside the window are certain to be listed.
         let end = if *window.end() > now_ms - EDGE_MS {
             *window.end()
         } else {
@@ -73,6 +75,7 @@ impl AccountEvidence {
         if !is_in_window {
             sample = received(reconciler, store, EventFilter::default(), |_| true).await?;
         }
+
         let only = source.only_environment();
         let mut evidence = Self {
             awaited: if is_in_window { sample.len() } else { 0 },
@@ -83,11 +86,13 @@ impl AccountEvidence {
         let seqs = sample.iter().map(|event| event.seq).collect();
         for past in store.read(ReadPast { seqs }).await?.0 {
             match source.environment_of(&past.event) {
-                Some(own) if only.is_some_and(|only| only != own) => {
+                // An event of the excluded environment need not be in this key's log.
+                Some(environment) if only.is_some_and(|only| only != environment) => {
                     evidence.awaited = evidence.awaited.saturating_sub(1)
                 }
-                own => evidence.environments.extend(own),
+                environment => evidence.environments.extend(environment),
             }
+
             let version =
                 || ResponseItem::parse(past.event.body.as_ref()?)?.at(log.api_version.as_ref()?);
             evidence.versions.extend(version().map(ResponseItem::text));
@@ -108,8 +113,9 @@ impl AccountEvidence {
         let only = reconciler.source.only_environment();
         let is_excluded = only
             .zip(event.environment)
-            .is_some_and(|(only, own)| only != own);
-        // An earlier run may have filled it from the same wrong log.
+            .is_some_and(|(only, listed)| only != listed);
+
+        // A reconciled event proves nothing, since an earlier run may have filled it from the same wrong log.
         self.is_confirmed =
             origin.is_some_and(|origin| origin != EventOrigin::Reconciled) && !is_excluded;
         self.has_unnamed |= !event.has_id && event.delivery.is_some();
@@ -117,22 +123,24 @@ impl AccountEvidence {
         self.listed_tenants.insert(event.keys[0].scope.clone());
     }
 
-    /// Returns why the log cannot be this endpoint's, if that is so.
+    /// Returns the reason why the log cannot be this endpoint's, if there is one.
     pub(super) fn objection(&self, reconciler: &Reconciler) -> Option<String> {
         if self.is_confirmed {
             return None;
         }
-        if let Some((own, listed)) = self
+        if let Some((received, listed)) = self
             .environments
             .first()
             .zip(self.listed_environments.first())
             && self.environments.is_disjoint(&self.listed_environments)
         {
             return Some(format!(
-                "lists {listed} events, but this source has {own} ones; api.key must be a {own} key"
+                "lists {listed} events, but this source has {received} ones; api.key must be a {received} key"
             ));
         }
-        // A log of deliveries belongs to one endpoint, whose tenants may change. So may those of a source that has several.
+
+        // Other tenants are a sign of another account only if the source has a single one. A source with several may get more,
+        // and so may the endpoint to which a log of deliveries belongs.
         let api = &reconciler.api;
         let has_one_account = api.log.kind == LogKind::Events
             && api.tenant_header.is_none()
@@ -146,14 +154,21 @@ impl AccountEvidence {
                     .to_owned(),
             );
         }
-        (self.awaited > 0 && !self.has_unnamed).then(|| {
-            let more = if self.awaited == SAMPLE_LEN { " or more" } else { "" };
-            format!(
-                "lists nothing that this source received in the window ({}{more}), so its log may be another endpoint's, switched off or \
-                 behind; check api.key and api.settings",
-                counted(self.awaited, "event")
-            )
-        })
+
+        if self.awaited == 0 || self.has_unnamed {
+            return None;
+        }
+        let more = if self.awaited == SAMPLE_LEN {
+            " or more"
+        } else {
+            ""
+        };
+        Some(format!(
+            "lists nothing that this source received in the window ({}{more}), \
+             so its log may be another endpoint's, switched off or behind; \
+             check api.key and api.settings",
+            counted(self.awaited, "event")
+        ))
     }
 }
 
@@ -172,13 +187,15 @@ async fn received(
         before_seq: None,
         limit: 200,
     };
-    // A body that could not be read has no id of the provider's.
+
+    // The type `unknown` marks a body that could not be read. It lacks the provider's id, so it cannot be found in the log.
     let counts = |event: &EventRow| {
         event.origin == EventOrigin::Webhook
             && event.event_type != "unknown"
             && reconciler.subscribes_to(&event.event_type)
             && is_wanted(event)
     };
+
     let mut found = Vec::new();
     for _ in 0..MAX_PAGES {
         let page = store.read(list.clone()).await?;

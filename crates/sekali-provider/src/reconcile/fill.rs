@@ -29,13 +29,17 @@ const BATCH_BYTES: usize = 1 << 20;
 impl ReconcileRun<'_> {
     /// Fills in events, which are sorted by time.
     pub(super) async fn fill(&mut self, mut events: Vec<ListedEvent>) -> Result<()> {
-        if let (Some(resend), None) = (&self.reconciler.api.resend, &self.report.resend_problem) {
+        if let Some(resend) = &self.reconciler.api.resend
+            && self.report.resend_problem.is_none()
+        {
             let mut asked = Vec::new();
             if let Err(error) = self.ask_to_resend(resend, &mut events, &mut asked).await {
                 self.report.resend_problem = Some(chain(&error));
             }
             events = self.await_deliveries(events, &asked).await?;
         }
+
+        // Admit the rest in batches. An event that is larger than a batch gets one of its own.
         let mut rest = &events[..];
         while !rest.is_empty() {
             let mut bytes = 0;
@@ -50,7 +54,7 @@ impl ReconcileRun<'_> {
         Ok(())
     }
 
-    /// Adds the index of each event that the provider agreed to resend to `asked`.
+    /// Asks the provider to resend events, and adds the index of each one that it accepts to `asked`.
     async fn ask_to_resend(
         &mut self,
         resend: &Resend,
@@ -60,18 +64,20 @@ impl ReconcileRun<'_> {
         if let Some(log) = &resend.log {
             self.find_deliveries(log, events).await?;
         }
+
         let began = Instant::now();
         let mut next_at = began;
         let mut accepted = HashSet::new();
         for (index, event) in events.iter().enumerate() {
             // A resend would run all effects of an event without an id, and would pass a redacted payload off as signed.
-            let Some(request) = event
-                .resend
-                .as_ref()
-                .filter(|_| event.has_id && !event.is_redacted)
-            else {
+            if !event.has_id || event.is_redacted {
+                continue;
+            }
+            let Some(request) = &event.resend else {
                 continue;
             };
+
+            // One delivery can carry several events, and is requested only once.
             if !accepted.contains(request) {
                 if began.elapsed() > RESEND_FOR {
                     return Err(self
@@ -79,6 +85,7 @@ impl ReconcileRun<'_> {
                         .provider
                         .error("resends too slowly for this many events"));
                 }
+
                 sleep_until(next_at).await;
                 let status = self.client.call(request).await?.status();
                 next_at = Instant::now() + resend.interval.map_or(Duration::ZERO, Into::into);
@@ -157,8 +164,9 @@ impl ReconcileRun<'_> {
     }
 
     async fn admit(&mut self, events: &[ListedEvent]) -> Result<()> {
-        // They arrive now, not when they were listed. Searches by time rely on arrival times that rise.
-        let (received_at, started) = (self.store.clock().now_ms(), std::time::Instant::now());
+        // The events count as arriving now, not when they were listed. Searches by time rely on rising arrival times.
+        let received_at = self.store.clock().now_ms();
+        let started = std::time::Instant::now();
         let deliveries = events
             .iter()
             .filter_map(|event| event.delivery.clone())
@@ -171,13 +179,10 @@ impl ReconcileRun<'_> {
                 }
             })
             .collect();
-        for (receipt, event) in self
-            .store
-            .write(AdmitListed(deliveries))
-            .await?
-            .iter()
-            .zip(events)
-        {
+
+        // An event that is a duplicate by now was delivered in the meantime.
+        let receipts = self.store.write(AdmitListed(deliveries)).await?;
+        for (receipt, event) in receipts.iter().zip(events) {
             let recovery = if receipt.outcome == Outcome::Accepted {
                 Recovery::Reconciled
             } else {

@@ -19,14 +19,14 @@ use super::{MissingEvent, Obstacle, Reconciler};
 use crate::api::item::{ApiRequest, ResponseItem};
 use crate::reconcile::store::KeyInSource;
 
-/// Starts the id of an event that may only write rows. A later delivery of it is then new and runs all effects. The
-/// parenthesis sorts below letters and digits, so that delivery also wins a tie.
+/// The prefix for the id of an event that may only write rows. A later delivery of that event then counts as new, and runs all
+/// effects. The parenthesis sorts below letters and digits, so that delivery also wins a tie.
 const ROWS_ONLY_PREFIX: &str = "(reconciled)";
 
 /// An event that the provider listed.
 pub(super) struct ListedEvent {
     pub(super) at_ms: i64,
-    /// The keys that it may be stored under. There is at least one, and it would get the first.
+    /// The keys that it may be stored under. There is at least one. If it is filled, it gets the first.
     pub(super) keys: Vec<KeyInSource>,
     /// `None` if the entry has no usable payload.
     pub(super) delivery: Option<Delivery>,
@@ -87,11 +87,13 @@ pub(super) struct EntryReader<'r> {
 impl EntryReader<'_> {
     /// Returns the events of an entry. A delivery can carry several.
     pub(super) fn read(self, entry: &LogEntry) -> Vec<ListedEvent> {
-        let (item, values) = (ResponseItem(&entry.json), &self.reconciler.provider.values);
+        let item = ResponseItem(&entry.json);
+        let values = &self.reconciler.provider.values;
         let key_at = |pointer: &Option<Pointer>| {
             let text = item.at(pointer.as_ref()?)?.text();
             (text.len() <= MAX_KEY_BYTES && !text.contains(char::is_control)).then_some(text)
         };
+
         let id = key_at(&self.log.id);
         let bare = ListedEvent {
             at_ms: entry.at_ms,
@@ -117,6 +119,8 @@ impl EntryReader<'_> {
                 .as_ref()
                 .and_then(|resend| item.request(&resend.request, values)),
         };
+
+        // If the payload needs a request of its own, it is only fetched for events that turn out to be missing.
         if self.log.detail.is_some() {
             vec![bare]
         } else {
@@ -142,6 +146,7 @@ impl EntryReader<'_> {
         let Some(payload) = payload.filter(|_| !is_placeholder).map(ResponseItem::text) else {
             return vec![bare];
         };
+
         let redacted = log
             .redacted
             .as_deref()
@@ -151,21 +156,25 @@ impl EntryReader<'_> {
             .as_ref()
             .and_then(|pointer| ResponseItem::parse(payload.as_bytes())?.at(pointer))
             .map(ResponseItem::text);
+
         let headers = self.headers(item);
         let now_ms = self.clock.now_ms();
         let Some(events) = self.identify(headers.clone(), payload.into(), now_ms) else {
             return vec![bare];
         };
+
         events
             .into_iter()
             .map(|event| {
                 let mut delivery = self.delivery(event, now_ms);
                 let (has_id, mut ids) = self.ids(&headers, &delivery.event.body);
                 ids.extend(delivery.former_id().map(str::to_owned));
-                let (source, event) = (&self.reconciler.source, &mut delivery.event);
+                let source = &self.reconciler.source;
+                let event = &mut delivery.event;
                 if event.scope.is_empty() {
                     self.tenant.clone_into(&mut event.scope);
                 }
+
                 let is_redacted = redacted.is_some_and(|mark| {
                     [&event.event_id, &event.entity_id, &event.scope]
                         .iter()
@@ -176,6 +185,7 @@ impl EntryReader<'_> {
                 });
                 let environment =
                     source.environment_of(&ClaimedEvent::new(event, &source.id, 0, None, now_ms));
+
                 if !has_id {
                     self.name_by_content(event, &mut ids);
                 }
@@ -203,8 +213,10 @@ impl EntryReader<'_> {
             .collect()
     }
 
+    /// Finds the events in a payload, as admission would. Returns `None` if the source refuses it.
     fn identify(self, mut headers: HeaderMap, body: Bytes, now_ms: i64) -> Option<Vec<NewEvent>> {
-        let (source, body) = (&self.reconciler.source, Verified::unsigned(body));
+        let source = &self.reconciler.source;
+        let body = Verified::unsigned(body);
         let read = |headers: &HeaderMap| {
             identify(
                 source,
@@ -218,7 +230,7 @@ impl EntryReader<'_> {
             .ok()
         };
         read(&headers).or_else(|| {
-            // The id may be in a header that the log lacks. `name_by_content` then replaces this one.
+            // The id may be in a header that the log lacks. Try a placeholder, which `name_by_content` replaces later.
             for choice in source.mapping.id_places() {
                 if let ValueSource::Header(name) = choice {
                     headers
@@ -230,6 +242,7 @@ impl EntryReader<'_> {
         })
     }
 
+    /// Restores a delivery's headers from those that the log has, and those that its description adds.
     fn headers(self, item: ResponseItem<'_>) -> HeaderMap {
         let logged = self
             .log
@@ -300,6 +313,7 @@ impl EntryReader<'_> {
                     _ => false,
                 })
         };
+
         mapping.look(headers, body, |lookup| {
             let id = |choice: &ValueSource| lookup.id(slice::from_ref(choice)).ok().flatten();
             let choices = mapping.id_places().iter();
@@ -317,7 +331,7 @@ impl EntryReader<'_> {
         })
     }
 
-    /// Gives an event without a reliable id one that is the same in every run, and restricts its effects.
+    /// Gives an event without a reliable id one that is the same in every run. Without `all_effects`, it may then only write rows.
     fn name_by_content(self, event: &mut NewEvent, ids: &mut Vec<String>) {
         let hash = hex::encode(event.payload_hash);
         ids.push(hash.clone());

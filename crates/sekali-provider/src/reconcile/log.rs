@@ -63,6 +63,7 @@ impl<'r> LogReader<'r> {
         let Some(page) = self.pages.next(client).await? else {
             return Ok(None);
         };
+
         let log = self.log;
         let mut entries = Vec::new();
         let mut is_past_window = false;
@@ -76,6 +77,7 @@ impl<'r> LogReader<'r> {
                         .error(format!("listed an item without a time at \"{}\"", log.time))
                 })?
                 / 1_000_000;
+
             is_past_window = log.newest_first && at_ms < *self.window.start();
             let expand = |template| item.expand(template, &client.api.values);
             if self.window.contains(&at_ms)
@@ -90,6 +92,7 @@ impl<'r> LogReader<'r> {
                 });
             }
         }
+
         if is_past_window {
             self.pages.stop();
         }
@@ -97,8 +100,8 @@ impl<'r> LogReader<'r> {
     }
 }
 
-/// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses fractions. They are a
-/// second wider, since some providers exclude them.
+/// Adds a window's bounds to the template values. They are whole seconds, since PayPal refuses fractions. The window is widened
+/// by a second at each end, since some providers exclude the bounds.
 pub(super) fn with_window(values: &Settings, window: &TimeWindow) -> Settings {
     let mut values = values.clone();
     for (name, second) in [

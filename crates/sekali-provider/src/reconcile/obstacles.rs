@@ -15,8 +15,10 @@ use super::{Obstacle, Reconciler};
 use crate::api::state::PRUNED_SKEW_MS;
 use crate::reconcile::store::{FindOldest, IsChangedSince};
 
-/// Returns the time before which a listed event may have been applied, although the inbox lacks it. Returns `None` if the source has
-/// received no event and has no `reconcile.start`. Then that is true of every listed event.
+/// Returns the time from which a missing event is safe to fill, in milliseconds UTC.
+///
+/// An earlier event may have been applied although the inbox lacks it: by the handler that preceded Sekali, or before its key was
+/// pruned. Returns `None` if the source has received no event and has no `reconcile.start`, so that no event is safe.
 pub(super) async fn safe_from(
     reconciler: &Reconciler,
     store: &Store,
@@ -43,19 +45,24 @@ pub(super) async fn safe_from(
                 .await?
         }
     };
+
     // An old dead letter outlives the keys around it, so the oldest event does not show what was pruned.
     let expired_until = reconciler.keys_kept_ms.map_or(0, |kept| now_ms - kept);
     let pruned_until = pruned_until.map_or(0, |at| at + PRUNED_SKEW_MS);
-    // Most logs have whole seconds.
+    // Round down, since most logs have whole seconds.
     Ok(start.map(|start| (start / 1000 * 1000).max(expired_until).max(pruned_until)))
 }
 
 impl ReconcileRun<'_> {
-    /// Reads the log before the window, if one of these events may have had its first attempt when it was not safe.
+    /// Searches a log of deliveries for the first attempts of these events, if one of those may lie before the safe time.
+    ///
+    /// An attempt in the window may only repeat an old delivery, which was applied at the time.
     pub(super) async fn find_first_entries(&mut self, events: &[ListedEvent]) -> Result<()> {
-        let (api, Some(safe_from)) = (&self.reconciler.api, self.safe_from_ms) else {
+        let api = &self.reconciler.api;
+        let Some(safe_from) = self.safe_from_ms else {
             return Ok(());
         };
+
         let is_doubtful = |event: &ListedEvent| match api.log.redelivery {
             Some(_) => {
                 self.first_entry(event).is_redelivery && self.is_too_old(self.first_entry(event))
@@ -68,6 +75,7 @@ impl ReconcileRun<'_> {
         {
             return Ok(());
         }
+
         let until = if api.log.redelivery.is_some() {
             self.report.until
         } else {
@@ -79,6 +87,7 @@ impl ReconcileRun<'_> {
             self.log_start_ms..=until,
             None,
         )?;
+
         while let Some(entries) = log.next(&mut self.client).await? {
             for event in entries.iter().flat_map(|entry| self.reader.read(entry)) {
                 if let Some(first) = self.seen.get_mut(&event.keys[0]) {
@@ -86,7 +95,9 @@ impl ReconcileRun<'_> {
                 }
             }
             if log.pages.count() >= self.limits.pages.max(MAX_EARLIER_PAGES) {
-                return Err(self.reconciler.provider.error("has too many pages to find out whether missing events are redeliveries; raise reconcile.max_pages"));
+                let problem = "has too many pages to find out whether missing events are redeliveries; \
+                    raise reconcile.max_pages";
+                return Err(self.reconciler.provider.error(problem));
             }
         }
         Ok(())
@@ -103,8 +114,9 @@ impl ReconcileRun<'_> {
         self.options.include.contains(&obstacle)
     }
 
+    /// Returns whether an event's first attempt may lie before the safe time, unless the operator has allowed that.
     pub(super) fn is_too_old(&self, entry: FirstEntry) -> bool {
-        // Only a delivery that is still in the log can be redelivered.
+        // A delivery can only be redelivered while it is in the log. That limits how long ago the first attempt can have been.
         let first_ms = if entry.is_redelivery {
             self.log_start_ms - millis(self.reconciler.api.keeps)
         } else {
@@ -113,10 +125,12 @@ impl ReconcileRun<'_> {
         self.safe_from_ms.is_none_or(|safe| first_ms < safe) && !self.includes(Obstacle::Older)
     }
 
+    /// Returns why a missing event must not be filled, if there is a reason that the operator has not overridden.
     pub(super) async fn obstacle(&self, event: &ListedEvent) -> Result<Option<Obstacle>> {
         if self.is_too_old(self.first_entry(event)) {
             return Ok(Some(Obstacle::Older));
         }
+
         let Some(delivery) = &event.delivery else {
             return Ok(Some(Obstacle::NoPayload));
         };
@@ -138,11 +152,11 @@ impl ReconcileRun<'_> {
 
     /// Returns an event's API version, if the received events have others.
     pub(super) fn other_version<'e>(&self, event: &'e ListedEvent) -> Option<&'e str> {
-        let own = &self.evidence.versions;
+        let received = &self.evidence.versions;
         event
             .api_version
             .as_deref()
-            .filter(|version| !own.is_empty() && !own.contains(*version))
+            .filter(|version| !received.is_empty() && !received.contains(*version))
     }
 
     /// Returns whether an event lacks a field that a matching effect reads.

@@ -88,7 +88,7 @@ pub struct MissingEvent {
 }
 
 impl MissingEvent {
-    /// Returns whether it counts for the metric. An older event was another handler's to receive.
+    /// Returns whether the event counts for the metric. One that is older than the source's first was another receiver's job.
     pub(crate) fn is_open(&self) -> bool {
         self.recovery.is_none() && self.obstacle != Some(Obstacle::Older)
     }
@@ -114,7 +114,7 @@ pub struct Report {
     pub dead_letters: usize,
     /// The events that the inbox lacked, oldest first.
     pub missing: Vec<MissingEvent>,
-    /// A warning if a part of the window could not be judged.
+    /// A warning if a part of the window could not be checked.
     pub gap: Option<String>,
     /// Why the provider was not asked to resend everything.
     pub resend_problem: Option<String>,

@@ -21,18 +21,24 @@ impl Reconciler {
         keys_kept_ms: Option<i64>,
         read_secret: ReadSecret,
     ) -> Result<Self> {
-        let mut api = config.log_api().cloned().ok_or_else(|| {
-            config.error("api", "Sekali knows no log of events for this provider; if it has one, write api.description")
-        })?;
+        let Some(mut api) = config.log_api().cloned() else {
+            let problem = "Sekali knows no log of events for this provider; \
+                if it has one, write api.description";
+            return Err(config.error("api", problem));
+        };
         if let Some(FetchRules::Thin(_)) = source.fetch() {
-            return Err(config.error("fetch", "the provider's log has no thin events, so it cannot be reconciled; `sekali import` finds wrong rows"));
+            let problem = "the provider's log has no thin events, so it cannot be reconciled; \
+                `sekali import` finds wrong rows";
+            return Err(config.error("fetch", problem));
         }
+
         let provider = ProviderApi::new(&source, config, ApiAccess::of_log(&api), read_secret)?;
         let mut settings = config.reconcile.clone().unwrap_or_default();
         settings.types = source.mapping.rules.with_actions(&settings.types);
         if settings.max_pages == 0 {
             return Err(config.error("reconcile.max_pages", "write 1 or more"));
-        } else if !settings.tenants.is_empty() && api.tenant_header.is_none() {
+        }
+        if !settings.tenants.is_empty() && api.tenant_header.is_none() {
             return Err(config.error(
                 "reconcile.tenants",
                 "this provider has one log for all tenants; remove the key",
@@ -53,8 +59,11 @@ impl Reconciler {
                 "name at least one type, or leave the key out",
             ));
         }
+
         let values = with_window(&provider.values, &(0..=0));
         require_settings(config, templates_of_log(&api.log), &values)?;
+
+        // Resending is optional. If its requests lack a setting, missing events are filled from the log instead.
         api.resend = api.resend.filter(|resend| {
             let templates = resend
                 .log

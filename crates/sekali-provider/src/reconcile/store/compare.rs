@@ -48,6 +48,8 @@ impl Transaction for FindStatuses {
 
     async fn run(&self, conn: &mut Conn<'_>) -> Result<Self::Output> {
         let erasure = ErasureKey::read(conn).await?;
+
+        // Besides its plain id, an event may be stored under its `webhook_id`, or under its mask if it was erased.
         let mut sought = Vec::new();
         for (event, keys) in self.events.iter().enumerate() {
             for KeyInSource { scope, event_id } in keys {
@@ -60,6 +62,7 @@ impl Transaction for FindStatuses {
                 );
             }
         }
+
         let mut rows = ValueRows::with_capacity(3, sought.len());
         for (_, scope, event_id) in &sought {
             rows.push([&*self.source, scope, event_id].map(Value::Text));
@@ -76,6 +79,7 @@ impl Transaction for FindStatuses {
             })
             .await
             .step(STEP)?;
+
         let mut statuses: Self::Output = vec![None; self.events.len()];
         for (row, stored) in found {
             // A discarded event may have been replaced by its webhook.
@@ -88,8 +92,8 @@ impl Transaction for FindStatuses {
     }
 }
 
-/// Finds the time of a source's oldest delivered event. Any time before `since_ms` is as good as the oldest, which
-/// saves reading all events of an old source.
+/// Finds the time of a source's oldest delivered event, in milliseconds UTC. If any event was received before `since_ms`, its
+/// time is returned instead. That is enough for the caller, and saves reading all events of an old source.
 pub(crate) struct FindOldest {
     pub(crate) source: Arc<str>,
     pub(crate) since_ms: i64,
@@ -108,6 +112,7 @@ impl Transaction for FindOldest {
         if let Some(at) = conn.query_value::<i64>(&older, &values).await.step(STEP)? {
             return Ok(Some(at));
         }
+
         let oldest = format!(
             "select min(received_at) as first_received_at, min(occurred_at) as first_occurred_at {delivered}"
         );

@@ -1,4 +1,4 @@
-//! Stores which events are missing, for the metric and the verdict.
+//! Stores which events are missing, for the metric and for `sekali status`.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ const STEP: &str = "record the state of reconciling";
 /// Replaces the missing events of a window, and forgets those that have left the provider's log.
 pub(crate) struct SaveMissing {
     pub(crate) source: Arc<str>,
-    /// The window, unless the events are only added.
+    /// The window whose stored events are replaced. With `None`, events are only added.
     pub(crate) replaces: Option<RangeInclusive<i64>>,
     pub(crate) log_start_ms: i64,
-    /// Without a schedule, the problem of an earlier one is cleared.
+    /// Whether the source has a schedule. If not, any problem that an earlier schedule left is cleared.
     pub(crate) has_schedule: bool,
     /// Each event with the time under which it is listed.
     pub(crate) events: Vec<(KeyInSource, i64)>,
@@ -42,6 +42,8 @@ impl Transaction for SaveMissing {
         const CLEAR: &str = "delete from webhook_missing where source = ? and (listed_at between ? and ? or listed_at < ?)";
         const COMPARED: &str = "update webhook_reconciliations set compared_at = ?, problem = case when ? = 1 then problem end where source = ?";
         let source = Value::Text(&self.source);
+
+        // Without a window, the range is empty.
         let (since_ms, until_ms) = self
             .replaces
             .clone()
@@ -53,6 +55,7 @@ impl Transaction for SaveMissing {
             self.log_start_ms.into(),
         ];
         conn.execute(CLEAR, &window).await.step(STEP)?;
+
         for events in self.events.chunks(500) {
             let mut rows = ValueRows::with_capacity(4, events.len());
             for (key, at) in events {
@@ -67,10 +70,11 @@ impl Transaction for SaveMissing {
                 .await
                 .step(STEP)?;
         }
-        let now = conn.now_ms().await.step(STEP)?;
+
+        let now_ms = conn.now_ms().await.step(STEP)?;
         conn.execute(
             COMPARED,
-            &[now.into(), i64::from(self.has_schedule).into(), source],
+            &[now_ms.into(), i64::from(self.has_schedule).into(), source],
         )
         .await
         .step(STEP)
